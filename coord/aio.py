@@ -36,7 +36,9 @@ import coord
 from coord.bridge import loops
 from coord.bridge.facade import Facades
 from coord.bridge.remote_classes import LIVING, public_names
+from coord.bridge.watch_facade import QuickWatch
 
-_names = public_names(Facades(loops.Loops(), LIVING, {coord.Client: loops.EnteredClient}))
+_MIXINS = {coord.Client: loops.EnteredClient, coord.Watch: QuickWatch}
+_names = public_names(Facades(loops.Loops(), LIVING, _MIXINS))
 globals().update(_names)
 __all__ = sorted(_names)  # type checkers use aio.pyi

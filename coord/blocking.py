@@ -40,9 +40,11 @@ from coord.bridge import thread_grants, threads
 from coord.bridge.deadlines import fail_after, move_on_after
 from coord.bridge.facade import Facades
 from coord.bridge.remote_classes import LIVING, public_names
+from coord.bridge.watch_facade import QuickWatch
 
 _MIXINS = {
     coord.Client: threads.StartableClient,
+    coord.Watch: QuickWatch,
     recipes.Grant: thread_grants.HeldGrant,
     recipes.Term: thread_grants.HeldGrant,
     **{one: thread_grants.Releasing for one in LIVING if thread_grants.gives_grants(one)},

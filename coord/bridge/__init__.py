@@ -9,7 +9,11 @@
 `block`                         the trio task behind a `with` or `async with` block of the other side
 `facade`, `remote_classes`      classes for the other side, made from those for trio; their list
 `threads`, `loops`              how callers wait: in threads, and in asyncio's event loops
-`arrivals`                      answers that an event loop receives itself
+`single_call`                   a call that needs no task: one request, or the next event
+`thread_call`, `loop_call`      how a thread and a task of asyncio wait for that
+`arrivals`                      answers that a caller receives itself
+`mailbox`                       the way from the trio thread into an event loop
+`watch_facade`                  the block of a one-shot watch, which needs no task either
 `cancelling`                    cancels a task of asyncio repeatedly until it ends
 `deadlines`, `thread_grants`    deadlines of a thread's calls, and grants held without a block
 `iterators`                     members of the facades that are iterators

@@ -1,4 +1,4 @@
-"""Answers that an event loop receives itself, without the trio thread. The client lends it the receiving.
+"""Answers that a caller receives itself, without the trio thread. The client lends it the receiving.
 
 Synopsis::
 
@@ -10,7 +10,9 @@ Synopsis::
 
 from __future__ import annotations
 
+import os
 import select
+import weakref
 from collections.abc import Callable
 from typing import Final
 
@@ -41,3 +43,26 @@ class Arrivals:
         end, self._end_loan = self._end_loan, None
         if end is not None:
             end(take)
+
+
+class ThreadArrivals(Arrivals):
+    """What a thread waits for. It has no loop that others could wake, so there is a bell."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._bell = os.eventfd(0)
+        weakref.finalize(self, os.close, self._bell).atexit = False  # clients are still used at the exit
+        self.epoll.register(self._bell, select.EPOLLIN | select.EPOLLET)  # so it never has to be read
+
+    def wait(self, seconds: float) -> None:
+        """If an answer is to arrive here, wait for it and take it. After `seconds` or `stop_waiting`, it is
+        left to the trio thread."""
+        if self._end_loan is not None:
+            self.epoll.poll(seconds, 2)
+            self._end(take=True)
+
+    def stop_waiting(self) -> None:
+        """End the `wait`, from any thread: the trio thread has taken the receiving back, and has the
+        answer."""
+        if self._end_loan is not None:
+            os.eventfd_write(self._bell, 1)

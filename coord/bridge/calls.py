@@ -26,7 +26,6 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 import trio
 
-from coord.bridge.arrivals import Arrivals
 from coord.bridge.outcome import Outcome
 from coord.errors import ClientClosed, CoordError
 from coord.urgent_warning import warn
@@ -51,30 +50,6 @@ INTERRUPTED_SECONDS: Final = 1.0
 
 class TooSlowError(trio.TooSlowError, TimeoutError):
     """A timeout of the caller has passed: trio's error and Python's `TimeoutError` in one."""
-
-
-class Single(Protocol):
-    """An operation of a client that consists of one request and one reply."""
-
-    def begin(self, wake: Callable[[], object], arrivals: Arrivals | None, /) -> None:
-        """Send the request. `wake` is called when it is done; both in the trio thread."""
-
-    def begin_outside(self, wake: Callable[[], object], arrivals: Arrivals | None, /) -> bool:
-        """The same in the caller's thread, if that is possible; returns whether it was. `wake` may be called
-        there, too, if the caller waits for these `arrivals`."""
-
-    def abandon(self) -> None:
-        """Forget the request. Called in the trio thread."""
-
-    def result(self) -> Any:
-        """The result, once it is done."""
-
-
-class NextEvent(Single, Protocol):
-    """The next event of a queue. `result` raises `trio.WouldBlock` while there is none."""
-
-    def is_decided(self) -> bool:
-        """Whether `result` returns or raises another error. Can be called in any thread."""
 
 
 class Interruptible(Protocol):
@@ -148,39 +123,6 @@ def _warn_of_unseen(error: BaseException) -> None:
     program has raised meanwhile."""
     if isinstance(error, Exception) and not isinstance(error, (CoordError, CancelledError)):
         warn(logger, "a function has failed after it had to stop: %r", error, error=error)
-
-
-class SingleCall(Waited[None]):
-    """A `Single` in progress, without a task. When this is done, the single has its result."""
-
-    def __init__(self, portal: Portal, single: Single, arrivals: Arrivals | None = None) -> None:
-        super().__init__()
-        self._arrivals = arrivals
-        self._portal = portal
-        self._single = single
-
-    def begin(self) -> None:
-        """Send the request. Called in the trio thread."""
-        try:
-            self._single.begin(self._finish, self._arrivals)
-        except BaseException as error:
-            self._portal.forget(self)
-            self.fail(error)
-
-    def begin_outside(self) -> bool:
-        """Send the request in the caller's thread, if that is possible; returns whether it was."""
-        return self._single.begin_outside(self._finish, self._arrivals)
-
-    def _finish(self) -> None:
-        self._portal.forget(self)
-        if not (self._portal.silent or self.done()):
-            self.set_result(None)
-
-    def give_up(self) -> None:
-        self._portal.forget(self)
-        if not self.done():
-            self._single.abandon()
-            self.set_cancelled()
 
 
 class Running(Waited[T], Generic[T]):

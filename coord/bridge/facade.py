@@ -19,14 +19,14 @@ import inspect
 import re
 import typing
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from types import FunctionType, MethodType
 from typing import Any, ClassVar, Final, Self
 
 import trio
 
-from coord import Transaction
+from coord import Client, Transaction, Watch
 from coord.bridge.awaited_function import AwaitedFunction
 from coord.bridge.entered import Entered
 from coord.bridge.iterators import Values, close_unused, iterate
@@ -46,12 +46,17 @@ INTERNAL: Final = frozenset(
 OURS: Final = frozenset(("coord", "recipes", "trio", "trio_util", "contextlib", "builtins"))
 """packages with context managers and iterators for trio; those of other packages are the user's own"""
 
-NOTING: Final = frozenset(
-    getattr(cls, name)
-    for cls in (Transaction, FencedTransaction)
-    for name in ("check", "create", "set", "delete")
+IN_PLACE: Final = frozenset(
+    (
+        *(
+            getattr(cls, name)
+            for cls in (Transaction, FencedTransaction)
+            for name in ("check", "create", "set", "delete")
+        ),
+        *(Client.transaction, Client.watch, Watch.clear),
+    )
 )
-"""plain methods that only note something for later, and so are called in the caller's thread"""
+"""plain methods that touch nothing of the trio thread's, and so are called in the caller's thread"""
 
 PLAIN: Final = frozenset((str, bytes, int, float, bool, type(None)))
 """the most frequent types of arguments, which need no translation"""
@@ -254,10 +259,10 @@ class Facades:
 
     def arguments(
         self, portal: Portal, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
-    ) -> tuple[list[Any], dict[str, Any]]:
+    ) -> tuple[Sequence[Any], dict[str, Any]]:
         """Translate the arguments of a call of `fn` to trio."""
-        if PLAIN.issuperset(map(type, args)) and PLAIN.issuperset(map(type, kwargs.values())):
-            return list(args), kwargs
+        if PLAIN.issuperset(map(type, (*args, *kwargs.values()) if kwargs else args)):
+            return args, kwargs
         if not any(callable(one) for one in (*args, *kwargs.values())):
             return [self.unwrap(portal, one) for one in args], {
                 name: self.unwrap(portal, one) for name, one in kwargs.items()
@@ -413,9 +418,8 @@ def _plain(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         self._check()
         real_args, real_kwargs = self._facades.arguments(self._portal, original, args, kwargs)
         call = functools.partial(getattr(self._real, name), *real_args, **real_kwargs)
-        if original in NOTING:
-            return call()
-        return self._facades.wrap(self._portal, self._facades.in_trio(self._portal, call))
+        result = call() if original in IN_PLACE else self._facades.in_trio(self._portal, call)
+        return None if result is None else self._facades.wrap(self._portal, result)
 
     return method
 

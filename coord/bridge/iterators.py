@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from coord import Events, Watch
-from coord.bridge.calls import NextEvent
+from coord.bridge.single_call import NextEvent
 from coord.errors import ClientClosed
 
 if TYPE_CHECKING:

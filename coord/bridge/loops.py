@@ -25,26 +25,24 @@ import contextvars
 import functools
 import inspect
 import sys
-from collections import deque
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from types import TracebackType
 from typing import Any, Generic, TypeVar
-from weakref import WeakKeyDictionary, ref
-
-import trio
+from weakref import ref
 
 from coord import Client, Events
-from coord.bridge.arrivals import Arrivals
+from coord.bridge import loop_call
 from coord.bridge.awaited_function import AwaitedFunction
 from coord.bridge.block import Block, ContextManager
-from coord.bridge.calls import NextEvent, Running, Single, SingleCall
+from coord.bridge.calls import Running
 from coord.bridge.cancelling import Insistence, Stopped, check_body_follows
 from coord.bridge.entered import Entered, ending
 from coord.bridge.facade import Facade, Side
 from coord.bridge.iterators import END, NEXT_EVENT, itself, next_value
+from coord.bridge.mailbox import Mailbox, mailbox_of
 from coord.bridge.outcome import Outcome
 from coord.bridge.portal import Portal
+from coord.bridge.single_call import takes_keywords
 from coord.recipes.double_barrier import DoubleBarrier
 from coord.recipes.grants.acquirable import Acquirable
 from coord.recipes.grants.entry import Entry
@@ -52,59 +50,8 @@ from coord.recipes.grants.entry import Entry
 T = TypeVar("T")
 
 
-class _Mailbox:
-    """Calls to be made in an event loop. The loop is woken once for all that are waiting.
-
-    It also waits for the answers that the loop receives itself, without the trio thread."""
-
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = ref(loop)
-        self._calls: deque[Callable[[], object]] = deque()
-        self._woken = False
-        self.arrivals: Arrivals | None = None
-        if sys.platform == "linux":
-            arrivals = Arrivals()
-            with suppress(NotImplementedError):  # loops may lack add_reader: the trio thread receives then
-                loop.add_reader(arrivals.epoll.fileno(), self._receive, arrivals)
-                self.arrivals = arrivals
-
-    def _receive(self, arrivals: Arrivals) -> None:
-        self._woken = True  # so that `put` does not wake the loop, which runs
-        try:
-            arrivals.receive()
-        finally:
-            self._open()
-
-    def put(self, fn: Callable[[], object]) -> bool:
-        """Add a call, from any thread; False if the loop is closed."""
-        loop = self._loop()
-        if loop is None or loop.is_closed():
-            return False
-        self._calls.append(fn)
-        if not self._woken:
-            self._woken = True
-            try:
-                loop.call_soon_threadsafe(self._open)
-            except RuntimeError:  # it was closed at this moment
-                return False
-        return True
-
-    def _open(self) -> None:
-        self._woken = False
-        while self._calls:
-            self._calls.popleft()()
-
-
-_mailboxes: WeakKeyDictionary[asyncio.AbstractEventLoop, _Mailbox] = WeakKeyDictionary()
-
-
-def _mailbox() -> _Mailbox:
-    """The mailbox of the running event loop."""
-    loop = asyncio.get_running_loop()
-    found = _mailboxes.get(loop)
-    if found is None:
-        found = _mailboxes[loop] = _Mailbox(loop)
-    return found
+def _mailbox() -> Mailbox:
+    return mailbox_of(asyncio.get_running_loop())
 
 
 def _loop() -> asyncio.AbstractEventLoop | None:
@@ -125,14 +72,11 @@ def _this_task() -> asyncio.Task[Any]:
 
 
 async def wait_until_done(
-    future: Outcome[Any],
-    cancel: Callable[[], object],
-    is_over: Callable[[], bool] = lambda: False,
-    mailbox: _Mailbox | None = None,
+    future: Outcome[Any], cancel: Callable[[], object], is_over: Callable[[], bool] = lambda: False
 ) -> None:
     """Wait until `future` is done. If this task is cancelled, call `cancel`, and raise the cancellation after
     `future` is done, unless `is_over` says that the cancellation has been withdrawn."""
-    mailbox, cancelled = mailbox or _mailbox(), None
+    mailbox, cancelled = _mailbox(), None
     while not future.done():
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         future.add_done_callback(_waker(mailbox, waiter))
@@ -149,7 +93,7 @@ async def wait_until_done(
         raise cancelled
 
 
-def _waker(mailbox: _Mailbox, waiter: asyncio.Future[None]) -> Callable[[object], object]:
+def _waker(mailbox: Mailbox, waiter: asyncio.Future[None]) -> Callable[[object], object]:
     weak = ref(waiter)
 
     def wake() -> None:
@@ -166,41 +110,6 @@ async def call(portal: Portal, fn: Callable[[], Awaitable[T]], what: str = "call
     running = portal.submit(fn)
     await wait_until_done(running, running.cancel)
     return running.result()
-
-
-async def _call_single(portal: Portal, single: Single, what: str) -> Any:
-    """Make a single request, without a task in the trio thread, which costs less than half as much."""
-    portal.check_elsewhere(what)
-    await _wait_single(portal, single)
-    return single.result()
-
-
-async def _wait_single(portal: Portal, single: Single) -> None:
-    mailbox = _mailbox()
-    arrivals = mailbox.arrivals
-    single_call = SingleCall(portal, single, arrivals)
-
-    def cancel() -> None:
-        if arrivals is not None:
-            arrivals.give_back()  # so that only the trio thread decides what becomes of the call
-        single_call.cancel()
-
-    portal.begin_single(single_call)
-    await wait_until_done(single_call, cancel, mailbox=mailbox)
-    single_call.result()
-
-
-async def _next_event(portal: Portal, event: NextEvent, what: str) -> Any:
-    """Return the next event. One that is there already is taken here, after all other tasks have had their
-    turn, and this one its cancellation."""
-    portal.check_elsewhere(what)
-    if event.is_decided():
-        await asyncio.sleep(0)
-    while True:
-        try:
-            return event.result()
-        except trio.WouldBlock:
-            await _wait_single(portal, event)
 
 
 # -- blocks -------------------------------------------------------------------------------------------
@@ -323,15 +232,16 @@ class Loops(Side):
 
     def method(self, name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         single, next_event = Client.SINGLES.get(original), NEXT_EVENT.get(original)
+        is_single = takes_keywords(single)
 
         async def method(self: Facade, *args: Any, **kwargs: Any) -> Any:
             self._check()
             real_args, real_kwargs = self._facades.arguments(self._portal, original, args, kwargs)
-            if single and "linearizable" not in kwargs:
-                return await _call_single(self._portal, single(self._real, *real_args, **real_kwargs), name)
+            if single and is_single(kwargs):
+                return await loop_call.ask(self._portal, single(self._real, *real_args, **real_kwargs), name)
             if next_event:
                 event = next_event(self._real, *real_args, **real_kwargs)
-                return await _next_event(self._portal, event, name)
+                return await loop_call.next_event(self._portal, event, name)
             fn = functools.partial(getattr(self._real, name), *real_args, **real_kwargs)
             return self._facades.wrap(self._portal, await call(self._portal, fn, name))
 
@@ -394,7 +304,7 @@ def _newest(self: Facade, frame: int) -> Held[Any]:
 
 async def _anext(self: Facade) -> Any:
     if isinstance(self._real, Events):
-        return await _next_event(self._portal, self._real._next(), "anext()")
+        return await loop_call.next_event(self._portal, self._real._next(), "anext()")
     value = await call(self._portal, functools.partial(next_value, self), "anext()")
     if value is END:
         raise StopAsyncIteration
@@ -418,7 +328,7 @@ class _Work(AwaitedFunction):
         self,
         portal: Portal,
         fn: Callable[..., Any],
-        mailbox: _Mailbox,
+        mailbox: Mailbox,
         context: contextvars.Context,
         args: list[Any],
     ) -> None:

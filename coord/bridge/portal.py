@@ -20,6 +20,7 @@ import _thread
 import logging
 import os
 import select
+import sys
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -31,8 +32,10 @@ from typing import Any, Final, Protocol, Self, TypeVar
 
 import trio
 
-from coord.bridge.calls import Running, SingleCall, Waited
+from coord.bridge.arrivals import ThreadArrivals
+from coord.bridge.calls import Running, Waited
 from coord.bridge.outcome import Outcome
+from coord.bridge.single_call import SingleCall
 from coord.bridge.steady_clock import SteadyClock
 from coord.errors import ClientClosed, ForkedClient
 from coord.urgent_warning import warn
@@ -88,7 +91,13 @@ class Portal:
         and then for ever, once Ctrl-C has come inside it.)"""
         self._crash: BaseException = ClientClosed()
         """the exception that ended the thread"""
-        self._running: dict[Waited[Any], None] = {}
+        self._running: dict[Running[Any], None] = {}
+        self.singles: Final[dict[SingleCall, None]] = {}
+        """the calls in progress that have no task. Each removes itself, in any thread"""
+        self.spare_arrivals: ThreadArrivals | None = None
+        """None while a thread has taken it for a call. One is enough: only who is alone gets a loan."""
+        self._ident: int | None = None
+        """of the thread, while it lives"""
         self.calling: tuple[str] | None = None
         """the name of the function of the program that is called in the trio thread at this moment, and holds
         it up. Each call has a tuple of its own"""
@@ -144,7 +153,10 @@ class Portal:
         self.close()
 
     def _run(self) -> None:
+        self._ident = threading.get_ident()
         try:
+            if sys.platform == "linux":
+                self.spare_arrivals = ThreadArrivals()
             trio.run(self._serve, clock=self._clock, strict_exception_groups=True)
         except BaseException as error:
             self._crash = error
@@ -154,6 +166,10 @@ class Portal:
             self._open_inbox()  # calls that arrived after the end of the trio run
             for running in list(self._running):
                 running.fail(self._crash)
+            for single in list(self.singles):
+                single.fail(self._crash)
+            self.spare_arrivals = None
+            self._ident = None  # another thread may get it
             self._has_ended = True
 
     async def _serve(self) -> None:
@@ -182,7 +198,7 @@ class Portal:
 
     async def _end_calls(self) -> None:
         blocks = {block.task for block in self.blocks}
-        calls = [one for one in list(self._running) if isinstance(one, Running) and one not in blocks]
+        calls = [one for one in list(self._running) if one not in blocks]
         for call in calls:
             call.scope.cancel(reason="the portal is closed")
             if self.silent:  # the process ends, and its functions with it
@@ -196,7 +212,7 @@ class Portal:
     @property
     def is_current_thread(self) -> bool:
         """Whether this is the portal's own thread."""
-        return threading.current_thread() is self._thread
+        return threading.get_ident() == self._ident and not self.foreign
 
     @property
     def usable(self) -> bool:
@@ -246,15 +262,15 @@ class Portal:
             raise ClientClosed
 
     def begin_single(self, asked: SingleCall) -> None:
-        """Start a single request. Raises `ClientClosed` if the portal is closed.
+        """Start a single request, after `check_elsewhere`. Raises `ClientClosed` if the portal is closed.
 
         If nothing else is waiting for the trio thread, the request is sent here. So it overtakes no other.
         """
         if not (self._inbox or self.closing):
-            self._running[asked] = None
-            if asked.begin_outside():
+            self.singles[asked] = None
+            if asked.single.begin_outside(asked.finish, asked.arrivals):
                 return
-        if not self.post(self._begin_single, asked):
+        if not self._post(partial(self._begin_single, asked)):
             raise ClientClosed
 
     def call(self, fn: Callable[..., Awaitable[T]], *args: Any) -> T:
@@ -284,8 +300,11 @@ class Portal:
         """Have ``fn(*args)`` called in the trio thread, soon; False if that has ended."""
         if self.foreign:
             raise ForkedClient
+        return self._post(partial(fn, *args))
+
+    def _post(self, fn: Callable[[], object]) -> bool:
         assert self._token is not None, "the portal was not started"
-        self._inbox.append(partial(fn, *args))
+        self._inbox.append(fn)
         openings, me = self._openings, threading.get_ident()
         # A signal handler may call this function while its own thread is waking the trio thread.
         if self._woken_after == openings and self._waking != me and not self.closing:
@@ -305,9 +324,9 @@ class Portal:
     def check_elsewhere(self, what: str) -> None:
         """Raise RuntimeError in the portal's own thread, which would wait for itself, and `ForkedClient` in
         another process."""
-        if self.foreign:
+        if self.pid != os.getpid():
             raise ForkedClient
-        if self.is_current_thread:
+        if threading.get_ident() == self._ident:
             raise RuntimeError(
                 f"{what} waits, and so cannot be called in a function that coord calls in the trio thread"
             )
@@ -334,8 +353,8 @@ class Portal:
         if self.closing:
             asked.fail(ClientClosed())
         else:
-            self._running[asked] = None
-            asked.context.run(asked.begin)
+            self.singles[asked] = None
+            asked.begin()
 
     def cancel(self, running: Running[Any]) -> None:
         """Cancel its task, if it has started."""
@@ -343,8 +362,8 @@ class Portal:
         if running not in self._running and not running.done():
             running.set_cancelled()
 
-    def forget(self, running: Waited[Any]) -> None:
-        """Remove a call that has ended. Single ones may end in any thread."""
+    def forget(self, running: Running[Any]) -> None:
+        """Remove a call whose task has ended."""
         self._running.pop(running, None)
-        if self._call_ended is not None and isinstance(running, Running):
+        if self._call_ended is not None:
             self._call_ended.set()

@@ -37,16 +37,18 @@ from typing import Any, ClassVar, Final, Self, TypeVar
 import trio
 
 from coord import Client, Events
+from coord.bridge import thread_call
 from coord.bridge.awaited_function import AwaitedFunction
 from coord.bridge.block import Block, ContextManager, Entering
 from coord.bridge.called_function import CalledFunction, local
-from coord.bridge.calls import NextEvent, Running, Single, SingleCall, TooSlowError
+from coord.bridge.calls import Running, TooSlowError
 from coord.bridge.deadlines import Cancelled, Timeout, is_bounded, strictest
 from coord.bridge.entered import Entered, ending
 from coord.bridge.facade import Facade, Side
 from coord.bridge.iterators import END, NEXT_EVENT, itself, next_value
 from coord.bridge.outcome import Outcome
 from coord.bridge.portal import Portal
+from coord.bridge.single_call import NextEvent, takes_keywords
 from coord.recipes.grants.acquirable import runs_event_loop
 from coord.recipes.grants.background_task import beside
 from coord.urgent_warning import warn
@@ -82,7 +84,7 @@ def call(
         if not result_notifies:
             _register_wait(portal, running)
         if runs_event_loop():
-            _warn_if_blocked(running, what)
+            _warn_if_blocked(running.wait, what)
         return running.result()
     except CancelledError:
         what += _outage_of(of)
@@ -102,40 +104,14 @@ def _only_ctrl_c_interrupts() -> bool:
     return local.work is None and not is_bounded()
 
 
-def _call_single(portal: Portal, single: Single, what: str) -> Any:
-    """Make a single request, without a task in the trio thread, which costs less than half as much."""
-    portal.check_elsewhere(what)
-    _wait_single(portal, single)
-    return single.result()
-
-
-def _wait_single(portal: Portal, single: Single, what: str = "") -> None:
-    """Wait until `single` is done. With `what`, a wait that blocks an event loop is reported."""
-    single_call = SingleCall(portal, single)
-    try:
-        portal.begin_single(single_call)
-        if what and runs_event_loop():
-            _warn_if_blocked(single_call, what)
-        single_call.result()
-    except BaseException:
-        if not portal.foreign:
-            single_call.end()
-        raise
-
-
 def _next_event(portal: Portal, event: NextEvent, what: str) -> Any:
-    """Return the next event. One that is there already is taken without the trio thread."""
-    portal.check_elsewhere(what)
-    while True:
-        try:
-            return event.result()
-        except trio.WouldBlock:
-            _wait_single(portal, event, what)
+    meanwhile = partial(_warn_if_blocked, what=what) if runs_event_loop() else None
+    return thread_call.next_event(portal, event, what, meanwhile)
 
 
-def _warn_if_blocked(waited: Outcome[Any], what: object) -> None:
+def _warn_if_blocked(wait: thread_call.Wait, what: object) -> None:
     """Warn if an event loop stands still for long: what this thread waits for may depend on a task in it."""
-    if not waited.wait(BLOCKED_LOOP_SECONDS):
+    if not wait(BLOCKED_LOOP_SECONDS):
         warn(
             logger,
             "the event loop of thread %s stands still, because `coord.blocking` waits in it (%s): "
@@ -178,7 +154,7 @@ def enter(block: Block[T], portal: Portal, what: object = "entering a block") ->
         deadline, by = strictest(portal)
         _register_wait(portal, block.enter(deadline))
         if block.caller.blocks_loop:
-            _warn_if_blocked(block.entered, what)
+            _warn_if_blocked(block.entered.wait, what)
         value = block.entered.result()
         block.caller.entered()
         return value
@@ -252,13 +228,14 @@ class Threads(Side):
         signature = inspect.signature(original)
         bounded = "timeout" in signature.parameters
         single, next_event = Client.SINGLES.get(original), NEXT_EVENT.get(original)
+        is_single = takes_keywords(single)
 
         def method(self: Facade, *args: Any, **kwargs: Any) -> Any:
             self._check()
             timeout = None if bounded else kwargs.pop("timeout", None)
             real_args, real_kwargs = self._facades.arguments(self._portal, original, args, kwargs)
-            if single and timeout is None and "linearizable" not in kwargs and _only_ctrl_c_interrupts():
-                return _call_single(self._portal, single(self._real, *real_args, **real_kwargs), name)
+            if single and timeout is None and is_single(kwargs) and _only_ctrl_c_interrupts():
+                return thread_call.ask(self._portal, single(self._real, *real_args, **real_kwargs), name)
             if next_event and _only_ctrl_c_interrupts():
                 event = next_event(self._real, *real_args, **real_kwargs)
                 if timeout is None or (timeout > 0 and event.is_decided()):

@@ -1,4 +1,4 @@
-"""Lends the receiving from a socket to the event loop of a caller, for one answer.
+"""Lends the receiving from a socket to a caller (a thread, or an event loop), for one answer.
 
 The trio thread receives everything else. If it received this, too, it would have to wake up, and to wake the
 caller.
@@ -6,14 +6,14 @@ caller.
 Owns whose turn it is to receive.
 
 - The trio thread does not wait for the socket, but for an epoll with the socket in it. While the socket is in
-  that of an event loop instead, the trio thread sleeps.
+  that of a caller instead, the trio thread sleeps.
 - A turn passes on in one step of Python, so neither a signal handler nor another thread sees half of it.
 - Whoever has the turn may lose it to the trio thread at any moment, and then receives nothing.
 
 Synopsis::
 
     await turns.mine()  # in the trio thread, before each `recv`
-    if turns.lend(call, arrivals):  # in the thread of an event loop
+    if turns.lend(call, arrivals):  # in the caller's thread
         answer = turns.peek()  # when arrivals.epoll is readable
         turns.take(call, len(answer))
     turns.take_back()  # in the trio thread
@@ -29,6 +29,7 @@ from contextlib import suppress
 from functools import partial
 from operator import call
 from typing import Any, Final, Protocol
+from weakref import WeakSet
 
 import trio
 
@@ -39,12 +40,15 @@ PEEK_BYTES: Final = 64 * 1024
 
 _PEEK: Final = int(socket.MSG_PEEK | getattr(socket, "MSG_DONTWAIT", 0))  # Windows has no such flag
 
+LENDERS_MAX: Final = 16
+"""So many connections of a process lend at most: each needs a second descriptor for it."""
+
 TRIO: Final = None
 """the trio thread, as the one whose turn it is"""
 
 
 class Arrivals(Protocol):
-    """How an event loop outside of trio hears of an answer: it waits until `epoll` is readable."""
+    """How a caller outside of trio hears of an answer: it waits until `epoll` is readable."""
 
     @property
     def epoll(self) -> select.epoll: ...
@@ -57,7 +61,7 @@ class Arrivals(Protocol):
 class Turns:
     """The turns to receive from `sock`. The first is that of the trio thread."""
 
-    __slots__ = ("_epoll", "_is_mine", "_lock", "_process", "_socket", "_turn")
+    __slots__ = ("__weakref__", "_epoll", "_is_mine", "_lock", "_process", "_socket", "_turn")
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
@@ -89,7 +93,9 @@ class Turns:
         """Return what has arrived, but do not take it."""
         try:
             return self._socket.recv(PEEK_BYTES, _PEEK)
-        except OSError:
+        except OSError as error:
+            if error.errno is None:  # raised by a signal handler
+                raise
             return b""
 
     def take(self, of: Hashable, length: int, *notes: Callable[[], object]) -> bool:
@@ -119,11 +125,15 @@ class Turns:
             partial(self._turn.__setitem__, taker, epoll),
         )
         done: list[Any] = []
+        calls = map(call, all_steps)  # not below: after any call, a signal handler may raise
         try:
-            done.extend(map(call, all_steps))
-        except KeyError:  # another thread was faster
-            return False
-        except (OSError, ValueError):  # the socket is closed, or broken, which the trio thread will find out
+            done.extend(calls)
+        except (KeyError, OSError, ValueError):
+            if len(done) == len(all_steps):  # raised by a signal handler, afterwards
+                raise
+            if not done:  # another thread was faster
+                return False
+            # The socket is closed, or broken, which the trio thread will find out.
             with suppress(OSError, ValueError):
                 epoll.register(self._socket, select.EPOLLIN)
             self._lock.release()
@@ -136,8 +146,24 @@ class Turns:
         if self._epoll.closed:
             return
         trio.lowlevel.notify_closing(self._epoll)
+        _open.discard(self)
         self.take_back()
         with self._lock:
             self._turn.clear()
             self._epoll.close()
             self._socket.close()
+
+
+_open: Final[WeakSet[Turns]] = WeakSet()
+
+
+def turns_of(sock: socket.socket) -> Turns | None:
+    """Return the turns to receive from `sock`; None if the process has no descriptor to spare."""
+    if len(_open) >= LENDERS_MAX:
+        return None
+    try:
+        turns = Turns(sock)
+    except OSError:
+        return None
+    _open.add(turns)
+    return turns

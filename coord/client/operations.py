@@ -19,7 +19,17 @@ from coord.client.single_request import SingleRequest
 from coord.client.transaction import Transaction
 from coord.client.watch_table import WatchKind
 from coord.client.watching import Watch
-from coord.errors import BadArguments, CoordError, NoAuth, NodeExists, NoNode, NotEmpty, NotReadOnly, error_of
+from coord.errors import (
+    BadArguments,
+    CoordError,
+    ErrorCode,
+    NoAuth,
+    NodeExists,
+    NoNode,
+    NotEmpty,
+    NotReadOnly,
+    error_of,
+)
 from coord.wire.fast_client import pack_path_watch, pack_set_data, read_data_stat, read_stat
 from coord.wire.paths import join, parent_of
 from coord.wire.records import (
@@ -91,10 +101,29 @@ class Operations:
         `InvalidACL`, `QuotaExceeded`, `BadArguments`; for a ttl also `Unimplemented`, if the server does not
         enable it.
         """
-        options = CreateOptions(acl, ephemeral, sequential, container, ttl)
-        frame, with_stat = await self._create(path, data, options, make_parents, with_stat=False)
-        reply = (PathStatReply if with_stat else PathReply).from_bytes(frame, REPLY_HEADER_BYTES)
-        return self._chroot.outside(reply.path)
+        single = self._create(
+            path, data, acl=acl, ephemeral=ephemeral, sequential=sequential, container=container, ttl=ttl
+        )
+        return single.read(await self._ask_to_create(single.call, acl, make_parents=make_parents))
+
+    def _create(
+        self,
+        path: str,
+        data: bytes | None = b"",
+        *,
+        acl: Sequence[ACL] | None = None,
+        ephemeral: bool = False,
+        sequential: bool = False,
+        container: bool = False,
+        ttl: float | None = None,
+    ) -> SingleRequest[str]:
+        call = self._creating(path, data, CreateOptions(acl, ephemeral, sequential, container, ttl))
+        record = PathReply if call.op == Op.CREATE else PathStatReply
+
+        def read(frame: bytes) -> str:
+            return self._chroot.outside(record.from_bytes(frame, REPLY_HEADER_BYTES).path)
+
+        return SingleRequest(self._connector, call, read)
 
     async def create_with_stat(
         self,
@@ -110,24 +139,27 @@ class Operations:
     ) -> tuple[str, Stat]:
         """Like `create`, but also return the new znode's Stat. Its czxid can be used as a fencing token."""
         options = CreateOptions(acl, ephemeral, sequential, container, ttl)
-        frame, _ = await self._create(path, data, options, make_parents, with_stat=True)
+        call = self._creating(path, data, options, with_stat=True)
+        frame = await self._ask_to_create(call, acl, make_parents=make_parents)
         reply = PathStatReply.from_bytes(frame, REPLY_HEADER_BYTES)
         return self._chroot.outside(reply.path), reply.stat
 
-    async def _create(
-        self, path: str, data: bytes | None, options: CreateOptions, make_parents: bool, *, with_stat: bool
-    ) -> tuple[bytes, bool]:
-        """Return the reply frame, and whether it has a Stat."""
+    def _creating(
+        self, path: str, data: bytes | None, options: CreateOptions, *, with_stat: bool = False
+    ) -> Call:
         op, request = create_request(self._chroot, path, data, options, with_stat=with_stat)
-        body = request.encode()
+        return Call(op, request.encode(), path=path, operation="create")
+
+    async def _ask_to_create(self, call: Call, acl: Sequence[ACL] | None, *, make_parents: bool) -> bytes:
+        """Return the reply frame."""
         while True:
             try:
-                frame = await self._connector.ask(Call(op, body, path=path, operation="create"))
-                return frame, op != Op.CREATE
+                return await self._connector.ask(call)
             except NoNode:
                 if not make_parents:
                     raise
-                await self.ensure_path(parent_of(path), acl=options.acl)
+                await self.ensure_path(parent_of(call.path), acl=acl)
+                call = Call(call.op, call.body, path=call.path, operation=call.operation)
 
     async def ensure_path(
         self, path: str, *, acl: Sequence[ACL] | None = None, container: bool = False
@@ -192,12 +224,15 @@ class Operations:
     ) -> Stat | None:
         """Return the znode's Stat, or None if it does not exist. `watch` is notified when the znode is next
         changed, deleted or created."""
+        single = self._exists(path, watch=watch)
         try:
-            call = self._looking("exists", Op.EXISTS, path, WatchKind.DATA, watch)
-            frame = await self._look(call, linearizable=linearizable)
+            return single.read(await self._look(single.call, linearizable=linearizable))
         except NoNode:
             return None
-        return read_stat(frame, REPLY_HEADER_BYTES)
+
+    def _exists(self, path: str, *, watch: Watch | None = None) -> SingleRequest[Stat | None]:
+        call = self._looking("exists", Op.EXISTS, path, WatchKind.DATA, watch)
+        return _Existence(self._connector, call, _stat)
 
     async def children(
         self, path: str, *, watch: Watch | None = None, linearizable: bool = False
@@ -365,17 +400,27 @@ class Operations:
     async def _reply(self, call: Call, record: type[R]) -> R:
         return record.from_bytes(await self._connector.ask(call), REPLY_HEADER_BYTES)
 
-    # The methods that send one request (unless `linearizable` is set), each with the function that makes the
-    # request. Only for coord's bridge, so this is a comment: a docstring would be shown in the reference.
+    # The methods that send one request, each with the function that makes the request. That lacks the
+    # keywords that would take more. Only for coord's bridge, so this is a comment: a docstring would be shown
+    # in the reference.
     SINGLES: ClassVar[dict[Callable[..., Any], Callable[..., SingleRequest[Any]]]]
 
 
 Operations.SINGLES = {
+    Operations.create: Operations._create,
+    Operations.exists: Operations._exists,
     Operations.get: Operations._get,
     Operations.children: Operations._children,
     Operations.set: Operations._set,
     Operations.delete: Operations._delete,
 }
+
+
+class _Existence(SingleRequest[Stat | None]):
+    __slots__ = ()
+
+    def result(self) -> Stat | None:
+        return None if self.call.error == ErrorCode.NO_NODE else super().result()
 
 
 def _data_and_stat(frame: bytes) -> tuple[bytes, Stat]:

@@ -83,6 +83,7 @@ _pack_framed_header = Struct(">iii").pack
 """the length of the frame, xid, opcode"""
 _REPLY_HEADER = Struct(">iqi")
 _NOTIFICATION: Final = int(Xid.NOTIFICATION)
+_EVENT_TYPES: Final = {int(one): one for one in EventType}
 _CLOSED_REQUIRE_AUTH: Final = int(ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
 
 
@@ -412,10 +413,9 @@ class Session:
 
     def _receive_event(self, frame: bytes, zxid: int) -> None:
         number, path = read_event(frame, REPLY_HEADER_BYTES)
-        try:
-            event = WatchEvent(EventType(number), path, zxid)
-        except ValueError:
-            return  # an unknown type of event: no watch of ours can cause it
+        if number not in _EVENT_TYPES:
+            return  # no watch of ours can cause it
+        event = WatchEvent(_EVENT_TYPES[number], path, zxid)
         watchers = self.watches.fire(event)
         if watchers:
             self._outcomes.append(Fired(event, watchers))

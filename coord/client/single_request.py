@@ -15,7 +15,7 @@ Synopsis::
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, TypeVar
 
 from coord.client.calls import Call
 from coord.client.connector import Connector, reply_of
@@ -24,11 +24,14 @@ from coord.client.loan import Arrivals
 T = TypeVar("T")
 
 
-class SingleRequest(NamedTuple, Generic[T]):
-    connector: Connector
-    call: Call
-    read: Callable[[bytes], T]
-    """turns the reply frame into the result"""
+class SingleRequest(Generic[T]):
+    __slots__ = ("call", "connector", "read")
+
+    def __init__(self, connector: Connector, call: Call, read: Callable[[bytes], T]) -> None:
+        """`read` turns the reply frame into the result."""
+        self.connector = connector
+        self.call = call
+        self.read = read
 
     def begin(self, wake: Callable[[], object], arrivals: Arrivals | None = None) -> None:
         """Send the request. `wake` is called when there is an outcome. Raises `ClientClosed`."""

@@ -29,7 +29,7 @@ from typing import Any, Final
 
 import trio
 
-from coord.client.loan import Turns
+from coord.client.loan import Turns, turns_of
 
 RECEIVE_BYTES: Final = 128 * 1024
 """The most that is received in one turn of the event loop. Readers of watch events run after the next turn at
@@ -118,7 +118,7 @@ class _Socket(Transport):
         if self._line is None and not self._unsent:
             self._line = threading.Lock()
         if receiving and self.turns is None:
-            self.turns = Turns(self._socket)
+            self.turns = turns_of(self._socket)
         return self._line is not None
 
     def send_outside(self, data: bytes, note: Callable[[], object]) -> bool:

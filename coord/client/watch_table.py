@@ -32,6 +32,8 @@ class WatchKind(Enum):
     PERSISTENT = "persistent"
     RECURSIVE = "persistent_recursive"
 
+    __hash__ = object.__hash__  # that of enums is in Python, and each event looks up several kinds
+
 
 ONE_SHOT: Final = (WatchKind.DATA, WatchKind.EXISTS, WatchKind.CHILDREN)
 LASTING: Final = (WatchKind.PERSISTENT, WatchKind.RECURSIVE)

@@ -153,6 +153,11 @@ class Watch:
         self._closed = True
         self._heard.events.notify()
 
+    def _close_outside(self, post: Callable[[Callable[[], None]], object]) -> None:
+        """`close`, for coord's bridge. `post` has a function called in the trio thread."""
+        post(self.close)
+        self._closed = True
+
     def __del__(self) -> None:
         if hasattr(self, "_heard") and not self._closed:  # Ctrl-C may have come while it was made
             self._connector.forget_soon(self._heard)

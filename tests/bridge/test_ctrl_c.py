@@ -16,10 +16,11 @@ from tests.bridge.conftest import World
 
 
 class Interruption:
-    """Raises KeyboardInterrupt at this step of its block, and suppresses it. A step is a place where Python
+    """Raises `kind` at this step of its block, and suppresses it. A step is a place where Python
     looks for signals: the start of a Python function, or the return of one in C."""
 
-    def __init__(self, step: int, spared: Callable[..., object] | None) -> None:
+    def __init__(self, step: int, spared: Callable[..., object] | None, kind: type[BaseException]) -> None:
+        self._kind = kind
         self.has_come = False
         self._left = step
         self._spared = getattr(spared, "__code__", None)
@@ -30,7 +31,7 @@ class Interruption:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> bool:
         sys.setprofile(self._before)
-        return kind is KeyboardInterrupt and self.has_come
+        return kind is self._kind and self.has_come
 
     def _look(self, frame: FrameType, event: str, _: object) -> None:
         may_come = event == "c_return" or (event == "call" and frame.f_code is not self._spared)
@@ -38,21 +39,23 @@ class Interruption:
             self._left -= 1
             if self._left == 0:
                 self.has_come = True
-                raise KeyboardInterrupt
+                raise self._kind
 
 
 def _is_outside(frame: FrameType | None) -> bool:
     """Whether it belongs to the test itself, or to a destructor, in which Python drops an interruption."""
-    own = frame is not None and frame.f_code.co_filename == __file__
+    own = frame is not None and frame.f_globals["__name__"].startswith("tests.")
     while frame is not None and frame.f_code.co_name != "__del__":
         frame = frame.f_back
     return own or frame is not None
 
 
-def interruptions(*, spared: Callable[..., object] | None = None) -> Iterator[Interruption]:
+def interruptions(
+    *, spared: Callable[..., object] | None = None, kind: type[BaseException] = KeyboardInterrupt
+) -> Iterator[Interruption]:
     """One for each step of the block that it guards. The start of `spared` is not interrupted."""
     for step in count(1):
-        yield (interruption := Interruption(step, spared))
+        yield (interruption := Interruption(step, spared, kind))
         if not interruption.has_come:
             assert step > 10
             return

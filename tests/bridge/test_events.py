@@ -211,3 +211,18 @@ def test_waiting_in_an_event_loop_is_reported(
     with blocking.connect(world.hosts) as zk, zk.add_watch("/") as events:
         in_thread(end_the_wait)
         asyncio.run(main())
+
+
+def test_a_watch_is_closed_at_the_end_of_its_block_while_the_trio_thread_is_busy(world: World) -> None:
+    with blocking.connect(world.hosts) as zk:
+        watch = zk.watch()
+        zk.exists("/a", watch=watch)
+        zk.exists("/b", watch=watch)
+        zk.create("/a")
+        with busy_trio_thread(world.portal):
+            with watch as entered:
+                assert entered is watch
+            with pytest.raises(blocking.ClosedResourceError):
+                watch.wait()
+        assert world.portal.call_sync(lambda: zk._real._connector.watches.is_empty)
+    watch.close()

@@ -1,24 +1,29 @@
-"""The only request of an event loop is answered without the trio thread, and holds nothing up there."""
+"""The only request of a loop or a thread is answered without the trio thread, and holds nothing up there."""
 
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import signal
 import socket
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import ExitStack
 
 import pytest
 import trio
+import trio.testing
 
 import coord
 from coord import aio, blocking
 from coord.bridge.portal import Portal
 from coord.bridge.process import as_default
+from coord.client.loan import LENDERS_MAX
 from tests.bridge.conftest import World
-from tests.bridge.test_singles import busy_trio_thread
+from tests.bridge.test_ctrl_c import interruptions
+from tests.bridge.test_singles import busy_trio_thread, under_way, wait_for
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 
@@ -158,3 +163,65 @@ def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
         finally:
             signal.setitimer(signal.ITIMER_REAL, 0)
             signal.signal(signal.SIGALRM, earlier)
+
+
+# -- threads ------------------------------------------------------------------------------------------
+
+
+@linux
+def test_calls_of_a_thread_succeed_while_the_trio_thread_is_busy(world: World) -> None:
+    with Portal() as portal, as_default(portal), blocking.connect(world.hosts) as zk:
+        zk.get("/")  # from then on, other threads may send and receive
+        portal.call(trio.testing.wait_all_tasks_blocked)
+        with busy_trio_thread(portal):
+            assert zk.exists("/a") is None
+            assert zk.create("/a", b"one", ephemeral=True) == "/a"
+            assert zk.set("/a", b"two") == zk.exists("/a") == zk.get("/a")[1]
+            with pytest.raises(coord.NodeExists):
+                zk.create("/a")
+            with zk.watch() as watch:
+                watch.clear()
+
+
+@linux
+def test_a_thread_is_woken_if_the_trio_thread_has_received_its_answer(
+    world: World, in_thread: InThread, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.bridge.thread_call.LOOK_SECONDS", 3600)
+    with Portal() as portal, as_default(portal), blocking.connect(world.hosts) as zk:
+        zk.get("/")
+        portal.call(trio.testing.wait_all_tasks_blocked)
+        connector = zk._real._connector
+        with busy_trio_thread(world.portal):  # that of the server
+            alone = in_thread(lambda: zk.get("/"))
+            wait_for(lambda: bool(connector._core.outside))
+            assert None not in connector._transport.turns._turn
+            in_thread(lambda: zk.get("/"))
+            wait_for(lambda: not connector._core.quiet and None in connector._transport.turns._turn)
+        alone.join()
+
+
+@pytest.mark.parametrize("kind", [KeyboardInterrupt, TimeoutError, KeyError, ValueError])
+def test_an_error_of_a_signal_handler_passes_at_any_step(world: World, kind: type[BaseException]) -> None:
+    """`signal.alarm` with a handler that raises is how many programs bound a call."""
+    with Portal() as portal, as_default(portal), blocking.connect(world.hosts) as zk:
+        busy = under_way(portal)
+        for interruption in interruptions(kind=kind):
+            version = zk.set("/", b"").version
+            portal.call(trio.testing.wait_all_tasks_blocked)
+            with interruption:
+                zk.set("/", b"")
+                assert not interruption.has_come
+            assert not busy()
+            assert zk.get("/")[1].version - version in (0, 1)
+        assert (portal.spare_arrivals is not None) == (sys.platform == "linux")
+
+
+@linux
+def test_many_clients_need_one_descriptor_each(world: World) -> None:
+    with ExitStack() as stack:
+        clients = [stack.enter_context(blocking.connect(world.hosts)) for _ in range(2 * LENDERS_MAX)]
+        before = len(os.listdir("/proc/self/fd"))
+        for zk in clients:
+            zk.get("/")
+        assert len(os.listdir("/proc/self/fd")) <= before + LENDERS_MAX

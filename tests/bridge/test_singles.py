@@ -16,12 +16,14 @@ import pytest
 import coord
 from coord import aio, blocking
 from coord.bridge.portal import Portal
-from coord.bridge.threads import _call_single as ask
+from coord.bridge.thread_call import ask
 from tests.bridge.conftest import World
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 
 CALLS: dict[str, Callable[[Any], Any]] = {
+    "create": lambda zk: zk.create("/a"),
+    "exists": lambda zk: zk.exists("/a"),
     "get": lambda zk: zk.get("/"),
     "children": lambda zk: zk.children("/"),
     "set": lambda zk: zk.set("/", b""),
@@ -32,8 +34,8 @@ every_call = pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
 
 def under_way(portal: Portal) -> Callable[[], bool]:
     """Whether anything is running in `portal` except the present blocks."""
-    before = portal.call_sync(lambda: set(portal._running))
-    return lambda: bool(portal.call_sync(lambda: set(portal._running) - before))
+    before = portal.call_sync(lambda: {*portal._running, *portal.singles})
+    return lambda: bool(portal.call_sync(lambda: {*portal._running, *portal.singles} - before))
 
 
 @contextmanager
@@ -228,3 +230,16 @@ def test_a_waiting_call_ends_with_the_portal(in_thread: InThread) -> None:
         thread = in_thread(work)
         began.wait()
     thread.join()
+
+
+def test_a_call_with_more_than_one_request_goes_the_general_way(world: World) -> None:
+    with blocking.connect(world.hosts + "/app") as zk:
+        zk.ensure_chroot()
+        with pytest.raises(coord.NoNode):
+            zk.create("/a/b-", sequential=True)
+        assert zk.create("/a/b-", sequential=True, make_parents=True) == "/a/b-0000000000"
+        assert zk.create("/a/b-", sequential=True) == "/a/b-0000000001"
+        assert zk.create("/c", container=True) == "/c"
+        assert zk.exists("/d", linearizable=True) is zk.exists("/d") is None
+        with pytest.raises(TypeError, match=r"\.create\(\) got an unexpected keyword argument 'ephemral'"):
+            zk.create("/d", ephemral=True)

@@ -1,0 +1,106 @@
+"""A call into the trio thread that needs no task there: one request and its reply, or the next event.
+
+Most calls of a program are of this kind, so it is kept small. `thread_call` and `loop_call` add how their
+callers wait.
+
+- It is done once: when its `Single` has an outcome, when it has failed, or when it was given up.
+- It may end in the caller's own thread, if that receives the answer itself (`arrivals`).
+
+Synopsis::
+
+    portal.begin_single(call)  # `call._wake()` follows, in any thread
+    portal.post(call.give_up)  # if the result is no longer needed
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable
+from concurrent.futures import CancelledError
+from contextvars import copy_context
+from typing import TYPE_CHECKING, Any, Protocol
+
+from coord.bridge.arrivals import Arrivals
+
+if TYPE_CHECKING:
+    from coord.bridge.portal import Portal
+
+
+class Single(Protocol):
+    """An operation of a client that consists of one request and one reply."""
+
+    def begin(self, wake: Callable[[], object], arrivals: Arrivals | None, /) -> None:
+        """Send the request. `wake` is called when it is done; both in the trio thread."""
+
+    def begin_outside(self, wake: Callable[[], object], arrivals: Arrivals | None, /) -> bool:
+        """The same in the caller's thread, if that is possible; returns whether it was. `wake` may be called
+        there, too, if the caller waits for these `arrivals`."""
+
+    def abandon(self) -> None:
+        """Forget the request. Called in the trio thread."""
+
+    def result(self) -> Any:
+        """The result, once it is done."""
+
+
+class NextEvent(Single, Protocol):
+    """The next event of a queue. `result` raises `trio.WouldBlock` while there is none."""
+
+    def is_decided(self) -> bool:
+        """Whether `result` returns or raises another error. Can be called in any thread."""
+
+
+def takes_keywords(make: Callable[..., Single] | None) -> Callable[[Iterable[str]], bool]:
+    """Return a function that says whether `make` takes these keywords. With others, such as `linearizable`,
+    a call is more than one request."""
+    return frozenset(inspect.signature(make).parameters if make else ()).issuperset
+
+
+class SingleCall:
+    """A `Single` in progress. When this is done without an `error`, the single has its result."""
+
+    __slots__ = ("_context", "_portal", "arrivals", "error", "is_done", "single")
+
+    def __init__(self, portal: Portal, single: Single, arrivals: Arrivals | None) -> None:
+        self._portal = portal
+        self._context = copy_context()  # for an observer
+        self.single = single
+        self.arrivals = arrivals
+        self.is_done = False
+        self.error: BaseException | None = None
+
+    def _wake(self) -> None:
+        """Tell the caller that it is done."""
+        raise NotImplementedError
+
+    def finish(self) -> None:
+        """End the call, in any thread. At the exit of the process nobody is told, and waiting threads end
+        with it."""
+        portal = self._portal
+        portal.singles.pop(self, None)
+        if not (self.is_done or portal.silent):
+            self.is_done = True
+            self._wake()
+
+    # -- in the trio thread ---------------------------------------------------------------------------
+
+    def begin(self) -> None:
+        """Send the request."""
+        try:
+            self._context.run(self.single.begin, self.finish, self.arrivals)
+        except BaseException as error:
+            self.fail(error)
+
+    def fail(self, error: BaseException) -> None:
+        if not self.is_done:
+            self.error = error
+        self.finish()
+
+    def give_up(self) -> None:
+        """Stop the call, because its result is no longer needed."""
+        if not self.is_done:
+            self.single.abandon()
+            self.error = CancelledError()
+            self.is_done = True
+            self._wake()
+        self._portal.singles.pop(self, None)

@@ -1,0 +1,100 @@
+"""How a thread waits for a single call: at the socket if it is alone, else for the trio thread.
+
+Ctrl-C may come between any two steps. The call is then given up, as described in `calls`.
+
+Synopsis::
+
+    data, stat = ask(portal, single, "get")
+    event = next_event(portal, watch._next(), "wait")
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from threading import Lock
+from typing import Any
+
+import trio
+
+from coord.bridge.arrivals import ThreadArrivals
+from coord.bridge.calls import Waited
+from coord.bridge.outcome import LOOK_SECONDS
+from coord.bridge.portal import Portal
+from coord.bridge.single_call import NextEvent, Single, SingleCall
+
+Wait = Callable[[float], bool]
+"""waits for so many seconds at most, and returns whether the call is done"""
+
+
+class _ThreadCall(SingleCall):
+    __slots__ = ("_latch",)
+    arrivals: ThreadArrivals | None
+
+    def _wake(self) -> None:
+        self._latch.release()
+        if self.arrivals is not None:
+            self.arrivals.stop_waiting()
+
+    def _wait(self, seconds: float) -> bool:
+        return self.is_done or self._latch.acquire(True, seconds)
+
+    def run(self, meanwhile: Callable[[Wait], object] | None = None) -> None:
+        """Begin the call, and wait until it is done."""
+        self._latch = latch = Lock()
+        latch.acquire()
+        try:
+            self._portal.begin_single(self)
+            if self.arrivals is not None:
+                self.arrivals.wait(LOOK_SECONDS)
+            if meanwhile is not None:
+                meanwhile(self._wait)
+            while not self.is_done:
+                latch.acquire(True, LOOK_SECONDS)
+        except BaseException:
+            if not (self.is_done or self._portal.foreign):
+                if self.arrivals is not None:
+                    self.arrivals.give_back()  # so that only the trio thread decides what becomes of the call
+                _Withdrawal(self._portal, self).end()
+            raise
+        if self.error is not None:
+            raise self.error
+
+
+class _Withdrawal(Waited[None]):
+    """The end of a single call whose caller was interrupted."""
+
+    def __init__(self, portal: Portal, call: SingleCall) -> None:
+        super().__init__()
+        self._portal = portal
+        self._call_to_end = call
+
+    def give_up(self) -> None:
+        self._call_to_end.give_up()
+        if not self.done():
+            self.set_cancelled()
+
+
+def ask(portal: Portal, single: Single, what: str) -> Any:
+    """Make a single request, and return its result."""
+    portal.check_elsewhere(what)
+    arrivals, portal.spare_arrivals = portal.spare_arrivals, None  # no call, so no other thread and no Ctrl-C
+    try:
+        _ThreadCall(portal, single, arrivals).run()
+    finally:
+        if arrivals is not None:
+            portal.spare_arrivals = arrivals
+    return single.result()
+
+
+def next_event(
+    portal: Portal, event: NextEvent, what: str, meanwhile: Callable[[Wait], object] | None = None
+) -> Any:
+    """Return the next event. One that is there already is taken without the trio thread. Else `meanwhile` is
+    called when the wait has begun."""
+    portal.check_elsewhere(what)
+    while True:
+        try:
+            return event.result()
+        except trio.WouldBlock:
+            pass
+        _ThreadCall(portal, event, None).run(meanwhile)

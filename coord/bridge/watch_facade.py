@@ -1,0 +1,26 @@
+"""The facade of a one-shot watch, whose block does not wait for the trio thread.
+
+Programs make one for each change that they wait for. It holds nothing that could be lost, so it needs no
+task there, as other blocks do.
+"""
+
+from __future__ import annotations
+
+from typing import Self
+
+from coord.bridge.facade import Facade
+
+
+class QuickWatch(Facade):
+    __slots__ = ()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if not self._portal.foreign:  # in a forked child, it belongs to the parent
+            self.close()
+
+    def close(self) -> None:
+        """Stop watching."""
+        self._real._close_outside(self._portal.post)

@@ -19,7 +19,8 @@ SAMPLES = sorted(Path(__file__).with_name("samples").glob("*.tar.xz"))
 
 def unpacked(sample: Path, folder: Path) -> dict[str, Any]:
     with tarfile.open(sample) as archive:
-        archive.extractall(folder, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
+        archive.extractall(folder)
     contents: dict[str, Any] = json.loads((folder / "contents.json").read_text())
     return contents
 

@@ -6,7 +6,7 @@ Translates arguments into requests, and replies into results. `client` adds the 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Any, ClassVar, NamedTuple, TypeVar
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
 import trio
 
@@ -53,6 +53,12 @@ from coord.wire.records import (
 )
 
 R = TypeVar("R", bound=Record)
+
+AT_ONCE_TRIES: Final = 3
+AT_ONCE_BYTES: Final = 64 * 1024
+"""of a transaction that deletes a subtree: far less than any server accepts"""
+DELETE_BYTES: Final = 17
+"""what a delete takes there beside its path"""
 
 
 class GetData(NamedTuple):
@@ -384,7 +390,30 @@ class Operations:
                 await self.delete(path)
                 return
             except NotEmpty:
+                if await self._delete_at_once(path):
+                    return
                 children = await self.children(path)
+
+    async def _delete_at_once(self, path: str) -> bool:
+        """Delete a small subtree in one transaction; False if it is large or keeps changing. Others may put
+        back each znode as soon as it is deleted, as the consumers of a queue do."""
+        for _ in range(AT_ONCE_TRIES):
+            paths, size = [path], 0
+            try:
+                for parent in paths:
+                    below = [join(parent, name) for name in await self.children(parent)]
+                    size += sum(len(self._chroot.inside(one).encode()) + DELETE_BYTES for one in below)
+                    if size > AT_ONCE_BYTES:
+                        return False
+                    paths += below
+                transaction = self.transaction()
+                for one in reversed(paths):
+                    transaction.delete(one)
+                await transaction.commit()
+                return True
+            except (NoNode, NotEmpty):
+                pass
+        return False
 
     def transaction(self) -> Transaction:
         """Return a transaction: several changes that are applied all together or not at all. Add the changes,

@@ -283,6 +283,22 @@ async def test_delete_recursive_takes_everything_below(zk: Client) -> None:
 
 
 @pytest.mark.trio
+async def test_delete_recursive_ends_although_each_deleted_znode_is_put_back(server: LiveServer) -> None:
+    deleted: list[str] = []
+
+    class PutBack(coord.Observer):
+        def request_ended(self, operation: str, path: str, seconds: float, error: str) -> None:
+            if (operation, path) == ("delete", "/a/b") and len(deleted) < 50:
+                deleted.append(path)
+                zk._connector.submit(zk._create(path).call)  # ahead of the caller's next request
+
+    async with coord.connect(server.connect_string, observer=PutBack()) as zk:
+        await zk.create("/a/b", make_parents=True)
+        await zk.delete_recursive("/a")
+        assert (await zk.exists("/a"), deleted) == (None, ["/a/b"])
+
+
+@pytest.mark.trio
 @pytest.mark.parametrize("linearizable", [False, True])
 async def test_multi_read(zk: Client, linearizable: bool) -> None:
     await zk.create("/a", b"x")

@@ -418,7 +418,8 @@ def _plain(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         self._check()
         real_args, real_kwargs = self._facades.arguments(self._portal, original, args, kwargs)
         call = functools.partial(getattr(self._real, name), *real_args, **real_kwargs)
-        result = call() if original in IN_PLACE else self._facades.in_trio(self._portal, call)
+        in_place = original in IN_PLACE and not self._portal.foreign
+        result = call() if in_place else self._facades.in_trio(self._portal, call)
         return None if result is None else self._facades.wrap(self._portal, result)
 
     return method

@@ -24,6 +24,8 @@ from coord.bridge.single_call import NextEvent, Single, SingleCall
 
 Wait = Callable[[float], bool]
 """waits for so many seconds at most, and returns whether the call is done"""
+Meanwhile = Callable[[Wait], object]
+"""is called when the wait has begun"""
 
 
 class _ThreadCall(SingleCall):
@@ -38,7 +40,7 @@ class _ThreadCall(SingleCall):
     def _wait(self, seconds: float) -> bool:
         return self.is_done or self._latch.acquire(True, seconds)
 
-    def run(self, meanwhile: Callable[[Wait], object] | None = None) -> None:
+    def run(self, meanwhile: Meanwhile | None = None) -> None:
         """Begin the call, and wait until it is done."""
         self._latch = latch = Lock()
         latch.acquire()
@@ -74,23 +76,20 @@ class _Withdrawal(Waited[None]):
             self.set_cancelled()
 
 
-def ask(portal: Portal, single: Single, what: str) -> Any:
+def ask(portal: Portal, single: Single, what: str, meanwhile: Meanwhile | None = None) -> Any:
     """Make a single request, and return its result."""
     portal.check_elsewhere(what)
     arrivals, portal.spare_arrivals = portal.spare_arrivals, None  # no call, so no other thread and no Ctrl-C
     try:
-        _ThreadCall(portal, single, arrivals).run()
+        _ThreadCall(portal, single, arrivals).run(meanwhile)
     finally:
         if arrivals is not None:
             portal.spare_arrivals = arrivals
     return single.result()
 
 
-def next_event(
-    portal: Portal, event: NextEvent, what: str, meanwhile: Callable[[Wait], object] | None = None
-) -> Any:
-    """Return the next event. One that is there already is taken without the trio thread. Else `meanwhile` is
-    called when the wait has begun."""
+def next_event(portal: Portal, event: NextEvent, what: str, meanwhile: Meanwhile | None = None) -> Any:
+    """Return the next event. One that is there already is taken without the trio thread."""
     portal.check_elsewhere(what)
     while True:
         try:

@@ -48,7 +48,7 @@ from coord.bridge.facade import Facade, Side
 from coord.bridge.iterators import END, NEXT_EVENT, itself, next_value
 from coord.bridge.outcome import Outcome
 from coord.bridge.portal import Portal
-from coord.bridge.single_call import NextEvent, takes_keywords
+from coord.bridge.single_call import takes_keywords
 from coord.recipes.grants.acquirable import runs_event_loop
 from coord.recipes.grants.background_task import beside
 from coord.urgent_warning import warn
@@ -104,9 +104,9 @@ def _only_ctrl_c_interrupts() -> bool:
     return local.work is None and not is_bounded()
 
 
-def _next_event(portal: Portal, event: NextEvent, what: str) -> Any:
-    meanwhile = partial(_warn_if_blocked, what=what) if runs_event_loop() else None
-    return thread_call.next_event(portal, event, what, meanwhile)
+def _warning(what: str) -> thread_call.Meanwhile | None:
+    """What a single call does while it waits."""
+    return partial(_warn_if_blocked, what=what) if runs_event_loop() else None
 
 
 def _warn_if_blocked(wait: thread_call.Wait, what: object) -> None:
@@ -235,11 +235,12 @@ class Threads(Side):
             timeout = None if bounded else kwargs.pop("timeout", None)
             real_args, real_kwargs = self._facades.arguments(self._portal, original, args, kwargs)
             if single and timeout is None and is_single(kwargs) and _only_ctrl_c_interrupts():
-                return thread_call.ask(self._portal, single(self._real, *real_args, **real_kwargs), name)
+                request = single(self._real, *real_args, **real_kwargs)
+                return thread_call.ask(self._portal, request, name, _warning(name))
             if next_event and _only_ctrl_c_interrupts():
                 event = next_event(self._real, *real_args, **real_kwargs)
                 if timeout is None or (timeout > 0 and event.is_decided()):
-                    return _next_event(self._portal, event, name)
+                    return thread_call.next_event(self._portal, event, name, _warning(name))
             fn = partial(getattr(self._real, name), *real_args, **real_kwargs)
             result = call(self._portal, fn, name, inf if timeout is None else timeout, of=self._real)
             return self._facades.wrap(self._portal, result)
@@ -289,25 +290,29 @@ def leave_newest(
     self: Facade, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
 ) -> bool:
     """`__exit__` of facades that can be entered: leaves the block that this thread has entered last."""
-    if not self._blocks:
+    blocks = self._blocks[:]  # another thread may close the client at the same time
+    if not blocks:
         return False  # the client was closed, or the grant released, inside its block
     entry = None  # and no call before `try`: after each, Ctrl-C may come
     try:
-        entry = _newest(self, sys._getframe(1))
+        entry = _newest(blocks, sys._getframe(1))
         return leave(entry.block, self._portal, error)
     finally:
-        entry = entry or _newest(self, sys._getframe(1))
-        self._blocks.remove(entry)  # first, because Ctrl-C may come even here, after all else is done
+        entry = entry or _newest(blocks, sys._getframe(1))
+        try:
+            self._blocks.remove(entry)  # first, because Ctrl-C may come even here, after all else is done
+        except ValueError:
+            pass  # that other thread was faster
         if not (entry.block.task.done() or _is_elsewhere(self._portal)):  # the block was not told to end
             entry.block.leave(error)
             entry.block.task.end()
 
 
-def _newest(self: Facade, frame: FrameType) -> Entered:
+def _newest(blocks: list[Entered], frame: FrameType) -> Entered:
     """The block that ends here. (A client, say, may be closed by another thread than has entered it.)"""
     thread = threading.current_thread()
     return ending(
-        self._blocks,
+        blocks,
         id(frame),
         lambda one: one.runner is thread and one.block.caller.encloses_this,
         lambda one: one.runner is thread,
@@ -316,7 +321,7 @@ def _newest(self: Facade, frame: FrameType) -> Entered:
 
 def _next(self: Facade) -> Any:
     if isinstance(self._real, Events) and _only_ctrl_c_interrupts():
-        return _next_event(self._portal, self._real._next(), "next()")
+        return thread_call.next_event(self._portal, self._real._next(), "next()", _warning("next()"))
     value = call(self._portal, partial(next_value, self), "next()")
     if value is END:
         raise StopIteration

@@ -9,12 +9,15 @@ from __future__ import annotations
 from typing import Self
 
 from coord.bridge.facade import Facade
+from coord.errors import ForkedClient
 
 
 class QuickWatch(Facade):
     __slots__ = ()
 
     def __enter__(self) -> Self:
+        if self._portal.foreign:
+            raise ForkedClient
         return self
 
     def __exit__(self, *_: object) -> None:

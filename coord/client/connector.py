@@ -149,7 +149,8 @@ class Connector:
         # The connection has ended meanwhile, and the trio thread has not seen the call.
         if call.repeatable:
             return False
-        call.error = ConnectionLost(path=call.path, operation=call.operation)
+        error = ClientClosed if self.closed else ConnectionLost
+        call.error = error(path=call.path, operation=call.operation)
         self._wake_caller(call)
         return True
 
@@ -225,6 +226,8 @@ class Connector:
 
     def abandon(self, call: Call) -> None:
         self._core.abandon(call)
+        if self._transport is not None and self._transport.turns is not None:
+            self._transport.turns.take_back()  # Ctrl-C may have kept its caller from ending a loan
 
     @property
     def watches(self) -> WatchTable:

@@ -94,7 +94,7 @@ class Turns:
         try:
             return self._socket.recv(PEEK_BYTES, _PEEK)
         except OSError as error:
-            if error.errno is None:  # raised by a signal handler
+            if error.__traceback__ and error.__traceback__.tb_next:  # raised by a signal handler
                 raise
             return b""
 

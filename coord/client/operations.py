@@ -390,9 +390,10 @@ class Operations:
                 await self.delete(path)
                 return
             except NotEmpty:
-                if await self._delete_at_once(path):
+                deleted, children = {*children}, await self.children(path)
+                are_back = bool(children) and deleted.issuperset(children)
+                if are_back and await self._delete_at_once(path):
                     return
-                children = await self.children(path)
 
     async def _delete_at_once(self, path: str) -> bool:
         """Delete a small subtree in one transaction; False if it is large or keeps changing. Others may put

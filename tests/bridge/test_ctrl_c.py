@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -39,7 +40,7 @@ class Interruption:
             self._left -= 1
             if self._left == 0:
                 self.has_come = True
-                raise self._kind
+                raise self._kind(errno.EINTR, "at a step")
 
 
 def _is_outside(frame: FrameType | None) -> bool:

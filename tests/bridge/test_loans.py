@@ -213,6 +213,8 @@ def test_an_error_of_a_signal_handler_passes_at_any_step(world: World, kind: typ
                 zk.set("/", b"")
                 assert not interruption.has_come
             assert not busy()
+            turns = zk._real._connector._transport.turns
+            assert turns is None or {*turns._turn} <= {None}  # else nobody would notice a broken connection
             assert zk.get("/")[1].version - version in (0, 1)
         assert (portal.spare_arrivals is not None) == (sys.platform == "linux")
 

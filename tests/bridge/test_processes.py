@@ -513,6 +513,7 @@ with connect(HOSTS, timeout=60) as zk:
     zk.exists("/parent", watch=watch)
     zk.create("/parent", b"", ephemeral=True)
     uses = zk.get, lambda _: zk.session.id, lambda _: Lock(zk, "/lock").__enter__(), lambda _: watch.wait()
+    uses += lambda _: zk.watch(), lambda _: zk.transaction(), lambda _: watch.__enter__()
     children = []
     for number in range(3):
         child = os.fork()

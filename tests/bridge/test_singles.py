@@ -6,9 +6,11 @@ import asyncio
 import random
 import signal
 import socket
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from types import FrameType
 from typing import Any
 
 import pytest
@@ -243,3 +245,44 @@ def test_a_call_with_more_than_one_request_goes_the_general_way(world: World) ->
         assert zk.exists("/d", linearizable=True) is zk.exists("/d") is None
         with pytest.raises(TypeError, match=r"\.create\(\) got an unexpected keyword argument 'ephemral'"):
             zk.create("/d", ephemral=True)
+
+
+@every_call
+def test_waiting_in_an_event_loop_is_reported(
+    world: World,
+    in_thread: InThread,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    call: Callable[[Any], Any],
+) -> None:
+    monkeypatch.setattr("coord.bridge.threads.BLOCKED_LOOP_SECONDS", 0.01)
+
+    async def main() -> None:
+        call(zk)
+
+    def end_the_wait() -> None:
+        wait_for(lambda: "stands still" in caplog.text)
+        zk.close()
+
+    with blocking.connect(world.hosts) as zk:
+        world.portal.call(world.server.kill)
+        world.pass_time_until(lambda: not zk._real._core.connected)
+        in_thread(end_the_wait)
+        with pytest.raises(coord.ClientClosed):
+            asyncio.run(main())
+
+
+def test_a_write_whose_client_is_closed_right_before_it_is_sent_says_so(world: World) -> None:
+    def close_first(frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and frame.f_code.co_name == "send_outside":
+            zk.close()  # as a signal handler may
+
+    with blocking.connect(world.hosts) as zk:
+        zk.get("/")  # from then on, threads may send
+        before = sys.getprofile()
+        sys.setprofile(close_first)
+        try:
+            with pytest.raises(coord.ClientClosed):
+                zk.create("/a")
+        finally:
+            sys.setprofile(before)

@@ -20,6 +20,7 @@ from coord import aio, blocking
 from coord.blocking import Client, Grant, Lock, LockLost, connect, fail_after, move_on_after
 from coord.bridge.threads import call, hold
 from tests.bridge.conftest import World
+from tests.bridge.test_singles import busy_trio_thread, wait_for
 from tests.patience import PATIENCE_SECONDS
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
@@ -29,13 +30,6 @@ InThread = Callable[[Callable[[], object]], threading.Thread]
 def zk(world: World) -> Any:
     with connect(world.hosts) as zk:
         yield zk
-
-
-def wait_for(holds: Callable[[], bool]) -> None:
-    """Wait in real time for a condition that other threads change."""
-    pause = threading.Event()
-    while not holds():
-        pause.wait(0.001)
 
 
 # -- losses -------------------------------------------------------------------------------------------
@@ -591,3 +585,14 @@ def test_docstrings_are_those_for_threads() -> None:
     for method in (blocking.Election.run, blocking.Election.lead, blocking.Topics.watch):
         assert re.search("Await|Async", str(inspect.signature(method))) is None
     assert Lock.__name__ == "Lock"
+
+
+def test_two_threads_may_close_a_client_at_the_same_time(world: World, in_thread: Any) -> None:
+    zk = connect(world.hosts).start()
+    with busy_trio_thread(world.portal):
+        closing = [in_thread(zk.close) for _ in range(2)]
+        wait_for(lambda: len(world.portal._inbox) >= 2)
+    for thread in closing:
+        thread.join()
+    with pytest.raises(coord.ClientClosed):
+        zk.get("/")

@@ -299,6 +299,24 @@ async def test_delete_recursive_ends_although_each_deleted_znode_is_put_back(ser
 
 
 @pytest.mark.trio
+async def test_delete_recursive_outruns_a_steady_producer(server: LiveServer) -> None:
+    asked: list[str] = []
+
+    class Produce(coord.Observer):
+        def request_ended(self, operation: str, path: str, seconds: float, error: str) -> None:
+            if operation != "create":
+                asked.append(operation)
+                if len(asked) % 5 == 0 and len(asked) < 1000:
+                    zk._connector.submit(zk._create("/a/item-", sequential=True).call)
+
+    async with coord.connect(server.connect_string, observer=Produce()) as zk:
+        for _ in range(20):
+            await zk.create("/a/item-", sequential=True, make_parents=True)
+        await zk.delete_recursive("/a")
+        assert len(asked) < 200
+
+
+@pytest.mark.trio
 @pytest.mark.parametrize("linearizable", [False, True])
 async def test_multi_read(zk: Client, linearizable: bool) -> None:
     await zk.create("/a", b"x")

@@ -75,19 +75,15 @@ async def _delete_one(zk: Client, path: str) -> None:
     """Delete the znode, and everything that others have created below it."""
     while True:
         try:
-            await zk.delete(path)
+            try:
+                await zk.delete(path)
+            except NotEmpty:
+                await zk.delete_recursive(path)
             return
         except NoNode:
             return
         except ConnectionLost:
             continue  # it may have been deleted or not: try again
-        except NotEmpty:
-            pass
-        try:
-            for name in await zk.children(path):
-                await _delete_one(zk, f"{path.rstrip('/')}/{name}")
-        except NoNode:
-            return
 
 
 async def set_all_acls(

@@ -18,8 +18,6 @@ import argparse
 import ast
 import os
 import random
-import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -27,9 +25,21 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-ROOT: Final = Path(__file__).parents[1]
+from tests.simulation.mutants import ROOT, copy_sources, seen_by_tests
+
 PLACES: Final = ("bridge", "cli", "client", "config", "operating", "recipes", "server", "storage")
-TESTS: Final = ("bridge", "cli", "client", "config", "local", "operating", "recipes", "storage", "web")
+TESTS: Final = (
+    "bridge",
+    "cli",
+    "client",
+    "config",
+    "local",
+    "operating",
+    "recipes",
+    "server",
+    "storage",
+    "web",
+)
 """the folders that are asked"""
 PATIENCE_SECONDS: Final = 900
 
@@ -100,26 +110,19 @@ def seen(change: Change | None) -> str | None:
     """By which test. None if all pass, as they must without a change."""
     with tempfile.TemporaryDirectory() as folder:
         copy = Path(folder, "coord")
-        left_out = shutil.ignore_patterns(".*", "__pycache__", "*.edn", "*.egg-info")
-        shutil.copytree(ROOT, copy, ignore=left_out)
+        copy_sources(copy)
         if change is not None:
             (copy / change.file.relative_to(ROOT)).write_text(applied(change))
-        command = [sys.executable, "-m", "pytest", "-xq", "-n2", "-p", "no:cacheprovider", "--timeout=100"]
-        environment = {**os.environ, "PYTHONPATH": str(copy), "COORD_TEST_EXTENT": "quick"}
-        try:
-            run = subprocess.run(
-                [*command, *(f"tests/{one}" for one in TESTS)],
-                cwd=copy,
-                env=environment,
-                capture_output=True,
-                text=True,
-                timeout=PATIENCE_SECONDS,
-                check=False,
-            )
-        except subprocess.TimeoutExpired:
-            return "a test that waits for ever"
-    failed = re.search(r"^(?:FAILED|ERROR) (\S+)", run.stdout, re.MULTILINE)
-    return None if run.returncode == 0 else failed[1] if failed else run.stdout[-300:]
+        place = change.file.relative_to(ROOT).parts[1] if change else ""
+        nearest = [one for one in TESTS if one == place]  # most mutants die there, in a fraction of the time
+        for folders in filter(None, (nearest, [one for one in TESTS if one != place])):
+            cases = ["-n2", "--timeout=100", *(f"tests/{one}" for one in folders)]
+            try:
+                if by := seen_by_tests(copy, cases, PATIENCE_SECONDS):
+                    return by
+            except subprocess.TimeoutExpired:
+                return "a test that waits for ever"
+    return None
 
 
 def main() -> int:
@@ -129,6 +132,7 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=20)
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1_000_000))
     arguments = parser.parse_args()
+    os.environ["COORD_TEST_EXTENT"] = "quick"
     chance = random.Random(arguments.seed)
     files = sorted(file for place in PLACES for file in (ROOT / "coord" / place).rglob("*.py"))
     every = [change for file in files for change in changes(file)]

@@ -84,6 +84,8 @@ class Explorer:
             for index in self._all:
                 state = self.play(state, Step(((index, ("upgrade",)),), state[-1]))
             state = self._with_leader(state)
+        for index in self._all[:-1] if scenario.deserted else ():
+            state = self.play(state, Step(((index, ("give_up",)),), state[-1]))
         promises = self._rests[state[-1]].promises
         asked = Rest(scenario.writes, scenario.reads, scenario.troubles, scenario.elections, promises)
         return (*state[:-1], self._rests.number(asked))
@@ -178,6 +180,10 @@ class Explorer:
                 if self.play(state, tick) != state:
                     yield tick
                     return
+        known = [self._places.at(state[index]) for index in self._all]
+        leaders = {one.settled[0] for one in known}
+        has_cause = len(leaders) > 1 or None in leaders or any(one.hangs for one in known)
+        demand(has_cause, "all follow one leader, and only a time-out helps")
         for index in self._all:
             if not self._places.at(state[index]).looks:
                 yield Step(((index, ("give_up",)),), state[-1])

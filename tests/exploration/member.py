@@ -111,6 +111,11 @@ class Member:
         self.work, self.fetches, self.question, self.hangs = None, [], None, False
         self.peer = self._start()
 
+    def start_from_snapshot(self) -> None:
+        """It has made a snapshot of what it has applied, purged the log before that, and starts again."""
+        self.disk.snapshot = self.disk.purged = min(self.peer.committed, self.peer.history.durable)
+        self.crash(0)
+
     def wipe(self) -> None:
         """Everything on the disk is gone, and the member knows that."""
         self.disk.wipe()

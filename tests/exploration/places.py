@@ -51,6 +51,7 @@ class Facts(NamedTuple):
 class Known(NamedTuple):
     """What is asked of a member again and again."""
 
+    id: int
     ends: frozenset[Link]
     busy: frozenset[Link]
     """links that it may still speak of"""
@@ -144,6 +145,7 @@ class Places:
         facts = Facts(client.id, (), Epochs(0, 0), (), 0, (), None, tuple(client.heard))
         ends = frozenset([client.link] if client.link else [])
         return Known(
+            id=client.id,
             ends=ends,
             busy=ends,
             looks=client.may_connect,
@@ -175,6 +177,7 @@ class Places:
         done = peer.in_touch and peer.history.logged == peer.committed == peer.history.durable
         done = done and member.work is None and not peer.entry_wanted
         return Known(
+            id=member.id,
             ends=frozenset(member.all_ends),
             busy=frozenset(links),
             looks=not isinstance(peer.role, Leading | Following),

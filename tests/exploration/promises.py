@@ -61,6 +61,8 @@ def kept(promises: Promises, members: Sequence[Facts], first: Roster) -> Promise
             _check_leader(one, members, max(leaders), committed, first)
         for heard in one.heard:
             _check_reply(heard, committed)
+        seen = [zxid for asked, _, zxid, _ in one.heard if asked != EXPIRED]
+        demand(seen == sorted(seen), "a client has seen the past after the present")
         demand(
             one.answer is None or one.answer >= promises.asked_at,
             "%d answers a client with the past",

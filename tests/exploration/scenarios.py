@@ -28,6 +28,8 @@ class Scenario:
     requests: tuple[str, ...] = ()
     """of a client of whole members; without them, there is only the agreement"""
     early_commits: bool = True
+    deserted: bool = False
+    """All followers have just given up their leader, which leads on until it hears of that."""
     upgrade: bool = False
     """The members were formed with the first rules, and have just got a version that knows the newest."""
 
@@ -41,6 +43,11 @@ def crash(member: Known) -> Iterator[Event]:
     """It comes back with what its disk had written by then."""
     for written in range(member.under_way + 1):
         yield "crash", written
+
+
+def start_from_snapshot(member: Known) -> Iterator[Event]:
+    """Whoever has less then gets the snapshot from it."""
+    yield ("start_from_snapshot",)
 
 
 def lose_link(member: Known) -> Iterator[Event]:
@@ -81,6 +88,23 @@ def remove(member: Known) -> Iterator[Event]:
             yield "propose", change_to(voters)
 
 
+def remove_or_give_up(member: Known) -> Iterator[Event]:
+    """Those who stay are always the same, which leaves fewer states."""
+    if member.may_propose:
+        yield "propose", change_to((2, 3))
+    yield from give_up(member)
+
+
+def wipe_or_crash(member: Known) -> Iterator[Event]:
+    """Only one member's disk may be wiped: two of three may lose what was committed."""
+    yield from wipe(member) if member.id == 1 else ()
+    yield from crash(member)
+
+
+def snapshot_or_lose_link(member: Known) -> Iterator[Event]:
+    yield from start_from_snapshot(member) if member.id == 3 else lose_link(member)
+
+
 def anything(member: Known) -> Iterator[Event]:
     """But for wiped disks: two of three may lose what was committed."""
     for trouble in (crash, lose_link, give_up, hang, hand_over):
@@ -95,9 +119,12 @@ SCENARIOS: Final = {
     "slow disk": Scenario(hang),
     "hand-over": Scenario(hand_over),
     "wiped disk": Scenario(wipe),
+    "snapshot": Scenario(start_from_snapshot, writes=1),
     "one leaves": Scenario(remove),
     "one joins": Scenario(add, observers=1),
     "read": Scenario(give_up, writes=1, reads=1),
+    "deserted leader": Scenario(give_up, writes=1, reads=1, troubles=0, deserted=True),
+    "deserted, with a client": Scenario(give_up, writes=0, troubles=0, requests=("/a", LIST), deserted=True),
     "client": Scenario(give_up, writes=0, requests=("/a", LIST)),
     "session": Scenario(crash, writes=0, requests=(END,)),
     "new rules": Scenario(give_up, writes=0, troubles=0, requests=("/a", LIST), upgrade=True),
@@ -107,6 +134,9 @@ SCENARIOS: Final = {
 
 LARGE: Final = {
     "two troubles": Scenario(anything, writes=1, troubles=2, elections=2),
+    "one leaves, and a time-out": Scenario(remove_or_give_up, writes=1, troubles=2, elections=2),
+    "wiped disk, and a crash": Scenario(wipe_or_crash, writes=1, troubles=2, elections=1),
+    "snapshot, and a lost link": Scenario(snapshot_or_lose_link, writes=1, troubles=2),
     "new rules, and a time-out": Scenario(give_up, writes=0, upgrade=True),
     "five members": Scenario(crash, writes=1, members=5),
 }

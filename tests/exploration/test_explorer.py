@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from coord.zab import leading
+from coord.zab.learner import Learner
 from tests.exploration.explorer import Explorer
 from tests.exploration.scenarios import SCENARIOS
 
@@ -32,3 +33,9 @@ def test_a_broken_promise_comes_with_the_shortest_way_to_it(monkeypatch: pytest.
     assert outcome.way == ["3 propose 1", "3 written"]
     with pytest.raises(AssertionError, match="only the disks of"):
         list(Explorer(scenario).replay(outcome.way))
+
+
+def test_members_that_follow_one_leader_need_no_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    explorer = Explorer(replace(SCENARIOS["lost link"], writes=1))
+    monkeypatch.setattr(Learner, "say_committed", lambda learner, peer: None)
+    assert explorer.explore().failure == "all follow one leader, and only a time-out helps"

@@ -1,34 +1,39 @@
 """Members broken on purpose, in one place after another: does the simulator see it, after how many seeds?
 
 Each mutant is one replacement in a copy of the sources, see ``mutants.txt``. Those of agreement are shown to
-bare peers, those of the server to whole members with clients. What no seed shows is rarer than chance: it is
-put to the explorer (`tests.exploration`), if it is in agreement, and then to `CASES`. `WATERPROOF` are those
-that change nothing that could be seen, with the reason; they are run, too, so that the reason stays true.
+bare peers, those of the server to whole members with clients. Where chance takes long or does not see it, the
+mutant names its judge: a scenario of the explorer (`tests.exploration`), or a test, with the reason why the
+explorer cannot see it.
 
 Synopsis::
 
     python -m tests.simulation.mutants
-    python -m tests.simulation.mutants --only "no Truncate" --seeds 1000
+    python -m tests.simulation.mutants --only "no Truncate" --seeds 50
 
-Exit status 1 if a mutant survives that should not, or is seen that should not.
+Exit status 1 if a mutant lives.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Final, NamedTuple
 
 ROOT: Final = Path(__file__).parents[2]
 OWN: Final = Path(__file__).with_suffix(".txt")
+EXPLORE_SECONDS: Final = 900
+"""for scenarios that are too large to see their end"""
 
 
 class Mutant(NamedTuple):
@@ -37,6 +42,12 @@ class Mutant(NamedTuple):
     """below coord/zab; with a slash, below coord; or a file below tests/simulation: what the shell owes"""
     old: str
     new: str
+    scenario: str = ""
+    """of the explorer, if that is to see it"""
+    test: str = ""
+    """if that is to see it"""
+    reason: str = ""
+    """why it takes a test"""
 
     @property
     def file(self) -> Path:
@@ -50,26 +61,6 @@ class Mutant(NamedTuple):
         return "members" if "/" in self.module else "peers"
 
 
-CASES: Final = {
-    "peers": ["tests/zab"],
-    "members": [
-        *("tests/state", "tests/client/test_session.py", "tests/replica/test_leaderless.py"),
-        *(
-            "tests/replica/test_connected_clients.py",
-            "tests/replica/test_moved_sessions.py",
-            "tests/replica/test_replica.py",
-        ),
-        *("tests/replica/test_restoring.py", "tests/replica/test_scenarios.py"),
-        *("tests/replica/test_submitted_requests.py", "tests/replica/test_turn.py"),
-        *("tests/replica/test_syncs.py", "tests/replica/test_session_tracker.py"),
-        *("tests/replica/test_session_reports.py", "tests/replica/test_silence.py"),
-    ],
-}
-"""What is asked of cases that are rarer than chance."""
-
-WATERPROOF: Final[dict[str, str]] = {}
-
-
 def mutants(file: Path = OWN) -> list[Mutant]:
     """Those of ``mutants.txt``, or of another such file."""
     found = []
@@ -80,48 +71,76 @@ def mutants(file: Path = OWN) -> list[Mutant]:
         name, _, module = heading.removesuffix("]").partition(" [")
         old = "\n".join(line[2:] for line in lines if line.startswith("- "))
         new = "\n".join(line[2:] for line in lines if line.startswith("+ "))
-        found.append(Mutant(name, module, old, new))
+        notes = dict(line.split(": ", 1) for line in lines if not line.startswith(("- ", "+ ")))
+        found.append(Mutant(name, module, old, new, **notes))
     return found
 
 
-def seeds_needed(mutant: Mutant, seeds: int) -> tuple[Mutant, int | None, str]:
-    """After how many seeds it was seen, if ever, and how; how it was seen otherwise, or nothing."""
+def verdict(mutant: Mutant, seeds: int) -> str:
+    """Who has seen it, and how; nothing if it lives."""
     with tempfile.TemporaryDirectory() as folder:
         copy = Path(folder)
         make_copy(mutant, copy)
-        command = [sys.executable, "-m", "tests.simulation", "--processes", "1", "--part", mutant.part]
-        command += ["--seeds", str(seeds)]
-        run = subprocess.run(command, cwd=copy, capture_output=True, text=True, check=False)
-        seen = re.search(r"seed (\d+) FAILED: (.*)", run.stdout)
-        if seen is not None:
-            return mutant, int(seen[1]) + 1, seen[2]
-        assert run.returncode == 0, run.stderr
-        explored = seen_by_explorer(copy) if mutant.part == "peers" else ""
-        return mutant, None, explored or seen_by_tests(copy, CASES[mutant.part])
+        if mutant.scenario:
+            return seen_by_explorer(copy, mutant.scenario)
+        if mutant.test:
+            failed = seen_by_tests(copy, [mutant.test])
+            return failed and f"{failed.rpartition('::')[2]}, since {mutant.reason}"
+        return seen_by_seeds(copy, mutant.part, seeds)
 
 
 def make_copy(mutant: Mutant, copy: Path) -> None:
     """Copy the sources to an empty folder, and break them."""
-    for folder in ("coord", "tests"):
-        shutil.copytree(ROOT / folder, copy / folder, ignore=shutil.ignore_patterns("__pycache__"))
+    copy_sources(copy)
     file, text = mutated(mutant, copy)
     file.write_text(text)
 
 
-def seen_by_explorer(copy: Path) -> str:
-    """The first promise that a scenario breaks; nothing if all are kept."""
-    command = [sys.executable, "-m", "tests.exploration", "--processes", "1"]
-    run = subprocess.run(command, cwd=copy, capture_output=True, text=True, check=False)
-    broken = re.search(r"^(.*): BROKEN after (.*)", run.stdout, re.MULTILINE)
-    return f"no seed, but the explorer ({broken[1]}) after {broken[2]}" if broken else ""
+def copy_sources(copy: Path) -> None:
+    """With their bytecode, which stays valid for all files but the changed one."""
+    left_out = shutil.ignore_patterns(".*", "*.edn", "*.egg-info", "_build")
+    shutil.copytree(ROOT, copy, ignore=left_out, dirs_exist_ok=True)
 
 
-def seen_by_tests(copy: Path, cases: Sequence[str]) -> str:
-    """The first case that fails; nothing if none does."""
-    command = [sys.executable, "-m", "pytest", "-xq", "-p", "no:cacheprovider", "--import-mode=importlib"]
-    run = subprocess.run([*command, *cases], cwd=copy, capture_output=True, text=True, check=False)
-    failed = re.search(r"^FAILED \S+::(\w+)", run.stdout, re.MULTILINE)
-    return f"no seed, but {failed[1]}" if failed else ""
+def _run(copy: Path, module: str, *arguments: str, seconds: float | None = None) -> CompletedProcess[str]:
+    """Processes that it starts import the copy, too, in whatever folder they run."""
+    return subprocess.run(
+        [sys.executable, "-m", module, *arguments],
+        cwd=copy,
+        env={**os.environ, "PYTHONPATH": str(copy)},
+        capture_output=True,
+        text=True,
+        timeout=seconds,
+        check=False,
+    )
+
+
+def _found(run: CompletedProcess[str], pattern: str) -> re.Match[str] | None:
+    """A judge that fails without saying what it has seen is broken itself."""
+    found = re.search(pattern, run.stdout, re.MULTILINE)
+    assert found or run.returncode == 0, run.stdout[-1000:] + run.stderr[-1000:]
+    return found
+
+
+def seen_by_seeds(copy: Path, part: str, seeds: int) -> str:
+    """The first seed that fails; nothing if none does."""
+    run = _run(copy, "tests.simulation", "--processes=1", f"--part={part}", f"--seeds={seeds}")
+    seen = _found(run, r"(seed \d+) FAILED: (.*)")
+    return f"{seen[1]}: {seen[2]}" if seen else ""
+
+
+def seen_by_explorer(copy: Path, scenario: str, seconds: float = EXPLORE_SECONDS) -> str:
+    """The first promise that the scenario breaks; nothing if all are kept."""
+    run = _run(copy, "tests.exploration", "--processes=1", f"--seconds={seconds}", scenario)
+    broken = _found(run, r": BROKEN (after .*)")
+    return f"the explorer, {scenario}, {broken[1]}" if broken else ""
+
+
+def seen_by_tests(copy: Path, cases: Sequence[str], seconds: float | None = None) -> str:
+    """The first case that fails, or whose fixture does; nothing if none does."""
+    run = _run(copy, "pytest", "-xq", "-p", "no:cacheprovider", *cases, seconds=seconds)
+    failed = _found(run, r"^(?:FAILED|ERROR) (\S+)|^ImportError while loading (conftest)")
+    return failed[1] or failed[2] if failed else ""
 
 
 def mutated(mutant: Mutant, root: Path) -> tuple[Path, str]:
@@ -136,24 +155,20 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.simulation.mutants", description=__doc__.split("\n")[0]
     )
-    parser.add_argument("--seeds", type=int, default=300, help="give up after so many (default 300)")
+    parser.add_argument("--seeds", type=int, default=1000, help="give up after so many (default 1000)")
     parser.add_argument("--only", help="only mutants with this in their name")
     parser.add_argument("--processes", type=int, default=2)
     arguments = parser.parse_args(argv)
     chosen = [mutant for mutant in mutants() if not arguments.only or arguments.only in mutant.name]
-    wrong = 0
+    judges: Counter[str] = Counter()
     with ThreadPoolExecutor(arguments.processes) as pool:
-        for mutant, needed, how in pool.map(partial(seeds_needed, seeds=arguments.seeds), chosen):
-            expected = (needed is None and not how) == (mutant.name in WATERPROOF)
-            wrong += not expected
-            reason = WATERPROOF.get(mutant.name, how) if needed is None else how
-            seen = "-" if needed is None else needed
-            print(
-                f"{seen:>5} {'' if expected else '!!'}  {mutant.module:18} {mutant.name}: {reason}",
-                flush=True,
-            )
-    print(f"{len(chosen)} mutants, {len(chosen) - wrong} as expected")
-    return 1 if wrong else 0
+        verdicts = pool.map(partial(verdict, seeds=arguments.seeds), chosen)
+        for mutant, how in zip(chosen, verdicts, strict=True):
+            judge = "the explorer" if mutant.scenario else "a test" if mutant.test else "seeds"
+            judges[judge if how else "nobody"] += 1
+            print(f"{'seen ' if how else 'LIVES'} {mutant.name}: {how or 'not by ' + judge}", flush=True)
+    print(f"{len(chosen)} mutants:", ", ".join(f"{count} seen by {one}" for one, count in judges.items()))
+    return int("nobody" in judges)
 
 
 if __name__ == "__main__":

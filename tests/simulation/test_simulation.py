@@ -9,11 +9,12 @@ import pytest
 from coord.wire.peer_messages import Ack, Proposal
 from coord.zab.links import Link
 from coord.zab.peer import Work
+from tests.exploration.scenarios import LARGE, SCENARIOS
 from tests.simulation.__main__ import outcomes, play
 from tests.simulation.chronicle import Violation
 from tests.simulation.cluster import Cluster
 from tests.simulation.disk import Disk, decode, encode
-from tests.simulation.mutants import ROOT, mutants, mutated
+from tests.simulation.mutants import ROOT, mutants, mutated, verdict
 
 SEEDS = 10
 """`make nightly` plays a thousand (`make sim`)"""
@@ -40,6 +41,20 @@ def test_every_mutant_has_its_place() -> None:
     for mutant in mutants():
         file, text = mutated(mutant, ROOT)
         compile(text, file, "exec")
+
+
+def test_every_mutant_has_a_judge_that_exists() -> None:
+    for mutant in mutants():
+        assert not mutant.scenario or mutant.scenario in SCENARIOS | LARGE, mutant.name
+        assert bool(mutant.test) == bool(mutant.reason), mutant.name
+        file, _, name = mutant.test.partition("::")
+        assert not file or f"def {name}(" in (ROOT / file).read_text(), mutant.name
+
+
+def test_a_mutant_lives_unless_its_judge_sees_it() -> None:
+    mutant = next(one for one in mutants() if one.name == "say Ack at once")
+    assert verdict(mutant, seeds=1).startswith("seed 0: Violation: ")
+    assert verdict(mutant._replace(new=mutant.old), seeds=1) == ""
 
 
 def test_the_checkers_look() -> None:

@@ -58,3 +58,20 @@ def test_a_leader_pings_followers_that_take_long() -> None:
     table.run_until(table.serves)
     assert table.peer(3).role is leading
     assert leading.epoch == 1
+
+
+def test_a_leader_whose_disk_hangs_in_the_middle_of_it_gives_up() -> None:
+    """Its follower would wait for ever."""
+    table = SlowTable([1, 2, 3], recent_bytes=2)
+    table.start(1, 2, 3)
+    table.run_until(table.serves)
+    table.crash(1)
+    table.propose(3, b"a", b"b", b"c", b"d")
+    table.quiet()
+    table.crash(2, 3)
+    table.comes = False
+    table.start(1, 3)
+    table.run_until(lambda: bool(table.seats[3].fetches))
+    leading = table.leading(3)
+    table.peer(3).watch_disk(answers=False)
+    table.run_until(lambda: table.peer(3).role is not leading, ticks=2 * table.peer(3).timing.join)

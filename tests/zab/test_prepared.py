@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from coord.wire.peer_messages import Hello, MemberRole, NewEpoch, Proposal, Vote
+from coord.wire.peer_messages import AckEpoch, Hello, MemberRole, NewEpoch, Proposal, Vote
 from coord.zab.election import Looking
 from coord.zab.following import Following
 from coord.zab.links import Link
@@ -116,6 +116,22 @@ def test_the_first_leader_has_its_epoch_on_disk_before_it_passes_on_what_it_has(
         table.run(ticks=1)
         table.read(1)  # it can read, and does not write
     assert table.seats[2].disk.saved.accepted == 8
+    assert table.log(2) == table.log(3) == [b"copy"]
+    table.seats[1].disk_waits = False
+    table.run_until(table.serves)
+
+
+def test_a_latecomer_waits_for_the_first_leaders_disk_too() -> None:
+    """A quorum has accepted the epoch, but the leader has not made it its current one yet."""
+    table = prepared_table()
+    table.held = lambda sender, to, message: isinstance(message, AckEpoch)
+    table.start(1, 2, 3)
+    table.run_until(lambda: all(seat.disk.saved.accepted == 8 for seat in table.seats.values()))
+    table.seats[1].disk_waits = True
+    table.held = lambda sender, to, message: False
+    table.quiet()
+    while table.read(1):  # it can read, and does not write
+        table.quiet()
     assert table.log(2) == table.log(3) == [b"copy"]
     table.seats[1].disk_waits = False
     table.run_until(table.serves)

@@ -50,6 +50,7 @@ def test_groups_vote_by_weight() -> None:
     heavy = Hierarchical({1: [1, 2, 3]}, {1: 3})
     assert heavy.reached([1])
     assert not heavy.reached([2, 3])
+    assert not Hierarchical({1: [1, 2, 3, 4]}, {}).reached([1, 2]), "the other half could be one, too"
 
 
 def test_members_and_groups_without_weight_do_not_count() -> None:

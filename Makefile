@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 # The tests start some thousand processes of coord: without bytecode on the disk, each would compile it again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo quick test nightly coverage lint format crash sim explore sim-mutants nemesis failover recipes-soak schedulers-soak systems suites bench bench-client bench-scale bench-recipes test-zookeeper docs screenshots clean
+.PHONY: help demo quick test nightly coverage lint format crash sim explore explore-recipes sim-mutants nemesis failover recipes-soak schedulers-soak systems suites bench bench-client bench-scale bench-recipes test-zookeeper docs screenshots clean
 .DEFAULT_GOAL := help
 
 help:  ## this list
@@ -50,7 +50,7 @@ nightly: lint  ## every test, with fifty times as many examples, then all the lo
 	$(BIN)/python -m tests.exploration --large --seconds 600
 	$(BIN)/python -m tests.recipes.exploration --contenders 3 --changes 3 --troubles 2 --seconds 600
 	$(BIN)/python -m tests.random_mutants
-	$(MAKE) sim explore sim-mutants crash nemesis recipes-soak schedulers-soak
+	$(MAKE) sim explore explore-recipes sim-mutants crash nemesis recipes-soak schedulers-soak
 	$(MAKE) nemesis TLS=1
 
 coverage: $(VENV)/.ready  ## what the tests reach, processes included: the lines that none does, and htmlcov/
@@ -63,11 +63,13 @@ SEEDS ?= 1000
 sim: $(VENV)/.ready  ## ensembles and their clients in virtual time, with every kind of trouble: 1,000 seeds (7 minutes)
 	$(BIN)/python -m tests.simulation --seeds $(SEEDS)
 
-explore: $(VENV)/.ready  ## every order of events of three members, and of contenders for locks and queues, with one trouble (10 minutes)
+explore: $(VENV)/.ready  ## every order of events of three members, with one trouble (7 minutes)
 	$(BIN)/python -m tests.exploration
+
+explore-recipes: $(VENV)/.ready  ## every order of requests of contenders for locks and queues, with one trouble (6 minutes)
 	$(BIN)/python -m tests.recipes.exploration
 
-sim-mutants: $(VENV)/.ready  ## break the agreement on purpose, in one place after another: the simulator must see it
+sim-mutants: $(VENV)/.ready  ## break the agreement on purpose, in one place after another: a seed, the explorer or a test must see it (5 minutes)
 	$(BIN)/python -m tests.simulation.mutants
 
 SECONDS ?= 600

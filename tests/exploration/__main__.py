@@ -12,6 +12,7 @@ Exit status 1 if a promise is broken; the shortest way to it is printed.
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -26,6 +27,7 @@ from tests.exploration.scenarios import LARGE, SCENARIOS, Scenario
 
 
 def explore(scenario: Scenario, seconds: float) -> tuple[Outcome, float]:
+    gc.set_threshold(100_000)  # else it looks at millions of states again and again
     began = time.monotonic()
     try:
         outcome = Explorer(scenario).explore(seconds)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +11,7 @@ from coord.zab import leading
 from coord.zab.learner import Learner
 from tests.exploration.explorer import Explorer
 from tests.exploration.scenarios import SCENARIOS
+from tests.simulation.__main__ import main as simulate
 
 
 def test_a_small_scenario_is_seen_to_its_end() -> None:
@@ -39,3 +41,9 @@ def test_members_that_follow_one_leader_need_no_time_out(monkeypatch: pytest.Mon
     explorer = Explorer(replace(SCENARIOS["lost link"], writes=1))
     monkeypatch.setattr(Learner, "say_committed", lambda learner, peer: None)
     assert explorer.explore().failure == "all follow one leader, and only a time-out helps"
+
+
+def test_the_simulator_replays_a_way(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "way.txt").write_text("3 propose 2\n3 written\n")
+    assert simulate(["--replay", "crash", str(tmp_path / "way.txt")]) == 0
+    assert "3 leading, epochs 1 1, 1:2 on disk, 1:1 committed" in capsys.readouterr().out

@@ -6,6 +6,7 @@ Synopsis::
 
     python -m tests.simulation --seeds 1000
     python -m tests.simulation --part members --seed 7 --trace
+    python -m tests.simulation --replay crash way.txt
 
 Exit status 1 if a seed fails; the first to fail is printed with the command that replays it.
 """
@@ -23,6 +24,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from typing import Final, NamedTuple
 
+from tests.exploration import __main__ as exploration
 from tests.simulation.cluster import Cluster
 from tests.simulation.whole.ensemble import Ensemble
 
@@ -84,7 +86,13 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--processes", type=int, help="how many (default: one for each core)")
     parser.add_argument("--trace", action="store_true", help="print what happens (with --seed)")
     parser.add_argument("--keep-going", action="store_true", help="do not end with the first failure")
+    parser.add_argument(
+        "--replay", nargs=2, metavar=("SCENARIO", "FILE"), help="a way that the explorer found"
+    )
     arguments = parser.parse_args(argv)
+    if arguments.replay is not None:
+        scenario, file = arguments.replay
+        return exploration.main([scenario, "--replay", file])
     parts = [arguments.part] if arguments.part else list(PARTS)
     if arguments.seed is not None:
         for part in parts:

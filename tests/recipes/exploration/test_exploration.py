@@ -1,4 +1,4 @@
-"""A few ways of each recipe, and proof that more are found; ``make explore`` plays thousands."""
+"""A few ways of each recipe, and proof that more are found; ``make explore-recipes`` plays thousands."""
 
 from __future__ import annotations
 

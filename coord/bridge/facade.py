@@ -32,7 +32,6 @@ from coord.bridge.entered import Entered
 from coord.bridge.iterators import Values, close_unused, iterate
 from coord.bridge.misuse import MISUSED
 from coord.bridge.portal import Portal
-from coord.errors import ForkedClient
 from coord.recipes.grants.fence import FencedTransaction
 
 INTERNAL: Final = frozenset(
@@ -139,10 +138,10 @@ class Facade:
     def __repr__(self) -> str:
         if inspect.getattr_static(self._real, "__repr__") is object.__repr__:
             return str(object.__repr__(self))
-        try:
-            return str(self._facades.in_trio(self._portal, repr, self._real))
-        except ForkedClient:
+        if self._portal.foreign:
             return f"<{type(self).__name__} of another process>"
+        # Not in the trio thread: log handlers call this under a lock, for which that thread may be waiting.
+        return repr(self._real)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Facade) and self._real is other._real

@@ -596,3 +596,14 @@ def test_two_threads_may_close_a_client_at_the_same_time(world: World, in_thread
         thread.join()
     with pytest.raises(coord.ClientClosed):
         zk.get("/")
+
+
+def test_a_log_line_shows_an_object_without_the_trio_thread(world: World, zk: Client, in_thread: Any) -> None:
+    """A handler formats it under its lock, for which the trio thread may be waiting."""
+    shown: list[str] = []
+    lock = Lock(zk, "/a")
+    with lock as grant:
+        things = lock, grant, zk.session, zk.session.state
+        with busy_trio_thread(world.portal):
+            in_thread(lambda: shown.extend(map(repr, things))).join(PATIENCE_SECONDS)
+            assert shown == [repr(one._real) for one in things]

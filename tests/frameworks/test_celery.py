@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -413,6 +414,7 @@ def test_beats_are_killed_and_stopped(coord_server: ServerHandle, tmp_path: Path
         "BROKER": str(queue),
         "COORD_SERVER": coord_server.connect_string,
         "PYTHONPATH": str(Path(__file__).parents[2]),
+        "PYTHONFAULTHANDLER": "1",
     }
     command = [
         sys.executable,
@@ -437,7 +439,7 @@ def test_beats_are_killed_and_stopped(coord_server: ServerHandle, tmp_path: Path
         for _ in range(3):
             process = subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL)
             stack.enter_context(process)
-            stack.callback(process.kill)
+            stack.push(partial(_end, process))
         began = time.time()
         for how in (signal.SIGSTOP, signal.SIGKILL, signal.SIGTERM):
             wait_until(leader)
@@ -455,6 +457,12 @@ def test_beats_are_killed_and_stopped(coord_server: ServerHandle, tmp_path: Path
     found = [due[one] for one in dict.fromkeys(ids)]
     assert found == sorted(found)
     assert len(ids) <= len(found) + 3  # each leader had just sent a message, and may not have recorded that
+
+
+def _end(process: subprocess.Popen[bytes], failure: object, *_: object) -> None:
+    """If the test has failed, it first prints where its threads are."""
+    process.send_signal(signal.SIGCONT)
+    process.send_signal(signal.SIGABRT if failure else signal.SIGKILL)
 
 
 def _written(file: Path) -> float:

@@ -104,7 +104,6 @@ def report(threads: list[Thread]) -> dict[str, Any]:
     kinds = Counter(dict.fromkeys(KINDS.values(), 0))
     for name, kind in KINDS.items():
         kinds[kind] += c[name]
-    gc.collect()
     return {
         "work": {
             **kinds,
@@ -137,9 +136,13 @@ def _bytes_sent(sock: socket.socket) -> int:
         return 0
 
 
-def _answer(listener: socket.socket, threads: list[Thread]) -> None:
+def _answer(listener: socket.socket, threads: list[Thread], pages: bool) -> None:
     while True:
         connection, _ = listener.accept()
+        if pages:  # counted while the server works, when a collection here can crash Python 3.11.2
+            gc.disable()
+        else:
+            gc.collect()
         with connection:
             connection.sendall(json.dumps(report(threads)).encode())
 
@@ -154,7 +157,7 @@ def main(config: str, *, pages: bool = False) -> None:
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(f"{config}.counts")
     listener.listen()
-    threading.Thread(target=_answer, args=(listener, threads), daemon=True).start()
+    threading.Thread(target=_answer, args=(listener, threads, pages), daemon=True).start()
 
     def begin(frame: FrameType, event: str, argument: Any) -> None:
         """Called at the first event of a thread, which gets its own counts from then on."""

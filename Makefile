@@ -66,7 +66,7 @@ sim: $(VENV)/.ready  ## ensembles and their clients in virtual time, with every 
 explore: $(VENV)/.ready  ## every order of events of three members, with one trouble (7 minutes)
 	$(BIN)/python -m tests.exploration
 
-explore-recipes: $(VENV)/.ready  ## every order of requests of contenders for locks and queues, with one trouble (6 minutes)
+explore-recipes: $(VENV)/.ready  ## every order of requests of contenders for locks and queues, with one trouble (7 minutes)
 	$(BIN)/python -m tests.recipes.exploration
 
 sim-mutants: $(VENV)/.ready  ## break the agreement on purpose, in one place after another: a seed, the explorer or a test must see it (5 minutes)

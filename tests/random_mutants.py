@@ -106,23 +106,30 @@ def applied(change: Change) -> str:
     return (before + change.instead.encode() + after).decode()
 
 
-def seen(change: Change | None) -> str | None:
-    """By which test. None if all pass, as they must without a change."""
+def seen(change: Change) -> str | None:
+    """By which test; None if all pass. A test counts only if it fails a second time, and passes without the
+    change."""
+    place = change.file.relative_to(ROOT).parts[1]
+    nearest = [one for one in TESTS if one == place]  # most mutants die there, in a fraction of the time
     with tempfile.TemporaryDirectory() as folder:
         copy = Path(folder, "coord")
         copy_sources(copy)
-        if change is not None:
-            (copy / change.file.relative_to(ROOT)).write_text(applied(change))
-        place = change.file.relative_to(ROOT).parts[1] if change else ""
-        nearest = [one for one in TESTS if one == place]  # most mutants die there, in a fraction of the time
+        (copy / change.file.relative_to(ROOT)).write_text(applied(change))
         for folders in filter(None, (nearest, [one for one in TESTS if one != place])):
-            cases = ["-n2", "--timeout=100", *(f"tests/{one}" for one in folders)]
-            try:
-                if by := seen_by_tests(copy, cases, PATIENCE_SECONDS):
+            cases = ["-n2", *(f"tests/{one}" for one in folders)]
+            while by := _fails(copy, cases):
+                if not by.startswith("tests/") or (_fails(copy, [by]) and not _fails(ROOT, [by])):
                     return by
-            except subprocess.TimeoutExpired:
-                return "a test that waits for ever"
+                print(f"left out, since it fails for another reason: {by}", flush=True)
+                cases.append(f"--deselect={by}")
     return None
+
+
+def _fails(sources: Path, cases: list[str]) -> str:
+    try:
+        return seen_by_tests(sources, ["--timeout=100", *cases], PATIENCE_SECONDS)
+    except subprocess.TimeoutExpired:
+        return "a test that waits for ever"
 
 
 def main() -> int:
@@ -137,9 +144,6 @@ def main() -> int:
     files = sorted(file for place in PLACES for file in (ROOT / "coord" / place).rglob("*.py"))
     every = [change for file in files for change in changes(file)]
     print(f"{arguments.count} of {len(every):,} mutants, --seed {arguments.seed}", flush=True)
-    if by := seen(None):
-        print(f"without any change, this fails: {by}")
-        return 1
     alive = 0
     for change in chance.sample(every, arguments.count):
         by = seen(change)

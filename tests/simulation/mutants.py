@@ -117,7 +117,7 @@ def _run(copy: Path, module: str, *arguments: str, seconds: float | None = None)
 
 def _found(run: CompletedProcess[str], pattern: str) -> re.Match[str] | None:
     """A judge that fails without saying what it has seen is broken itself."""
-    found = re.search(pattern, run.stdout, re.MULTILINE)
+    found = re.search(pattern, run.stdout + run.stderr, re.MULTILINE)
     assert found or run.returncode == 0, run.stdout[-1000:] + run.stderr[-1000:]
     return found
 
@@ -139,7 +139,7 @@ def seen_by_explorer(copy: Path, scenario: str, seconds: float = EXPLORE_SECONDS
 def seen_by_tests(copy: Path, cases: Sequence[str], seconds: float | None = None) -> str:
     """The first case that fails, or whose fixture does; nothing if none does."""
     run = _run(copy, "pytest", "-xq", "-p", "no:cacheprovider", *cases, seconds=seconds)
-    failed = _found(run, r"^(?:FAILED|ERROR) (\S+)|^ImportError while loading (conftest)")
+    failed = _found(run, r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$|^ImportError while loading (conftest)")
     return failed[1] or failed[2] if failed else ""
 
 

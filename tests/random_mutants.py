@@ -28,18 +28,7 @@ from typing import Final, NamedTuple
 from tests.simulation.mutants import ROOT, copy_sources, seen_by_tests
 
 PLACES: Final = ("bridge", "cli", "client", "config", "operating", "recipes", "server", "storage")
-TESTS: Final = (
-    "bridge",
-    "cli",
-    "client",
-    "config",
-    "local",
-    "operating",
-    "recipes",
-    "server",
-    "storage",
-    "web",
-)
+TESTS: Final = (*PLACES, "joining", "local", "takeover", "web")
 """the folders that are asked"""
 PATIENCE_SECONDS: Final = 900
 

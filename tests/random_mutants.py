@@ -99,12 +99,11 @@ def seen(change: Change) -> str | None:
     """By which test; None if all pass. A test counts only if it fails a second time, and passes without the
     change."""
     place = change.file.relative_to(ROOT).parts[1]
-    nearest = [one for one in TESTS if one == place]  # most mutants die there, in a fraction of the time
     with tempfile.TemporaryDirectory() as folder:
         copy = Path(folder, "coord")
         copy_sources(copy)
         (copy / change.file.relative_to(ROOT)).write_text(applied(change))
-        for folders in filter(None, (nearest, [one for one in TESTS if one != place])):
+        for folders in ([place], [one for one in TESTS if one != place]):  # most die in the first, and sooner
             cases = ["-n2", *(f"tests/{one}" for one in folders)]
             while by := _fails(copy, cases):
                 if not by.startswith("tests/") or (_fails(copy, [by]) and not _fails(ROOT, [by])):

@@ -59,7 +59,7 @@ class ThreadArrivals(Arrivals):
         left to the trio thread."""
         if self._end_loan is not None:
             self.epoll.poll(seconds, 2)
-            self._end(take=True)
+            self.receive()
 
     def stop_waiting(self) -> None:
         """End the `wait`, from any thread: the trio thread has taken the receiving back, and has the

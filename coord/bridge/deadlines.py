@@ -109,7 +109,7 @@ def move_on_after(seconds: float) -> Timeout:
 
 def is_bounded() -> bool:
     """Whether a deadline applies to this thread."""
-    return bool(_local.timeouts)
+    return bool(_timeouts())
 
 
 def strictest(portal: Portal) -> tuple[float, Timeout | None]:

@@ -1,7 +1,7 @@
 """How a task of asyncio waits for a single call.
 
 A task that is cancelled goes on only after the trio thread has given the call up. Nothing here keeps a task
-alive.
+alive. `loops.wait_until_done` does the same for an `Outcome`, whose lock and callbacks cost too much here.
 
 Synopsis::
 

@@ -31,8 +31,7 @@ class Mailbox:
         self._woken = False
         self.arrivals: Arrivals | None = None
         if sys.platform == "linux":
-            # Loops may lack add_reader, and processes free descriptors: the trio thread receives then.
-            with suppress(NotImplementedError, OSError):
+            with suppress(NotImplementedError, OSError):  # no add_reader, or no descriptor: trio receives
                 arrivals = Arrivals()
                 loop.add_reader(arrivals.epoll.fileno(), self._receive, arrivals)
                 self.arrivals = arrivals

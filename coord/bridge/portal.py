@@ -324,9 +324,9 @@ class Portal:
     def check_elsewhere(self, what: str) -> None:
         """Raise RuntimeError in the portal's own thread, which would wait for itself, and `ForkedClient` in
         another process."""
-        if self.pid != os.getpid():
+        if self.foreign:
             raise ForkedClient
-        if threading.get_ident() == self._ident:
+        if self.is_current_thread:
             raise RuntimeError(
                 f"{what} waits, and so cannot be called in a function that coord calls in the trio thread"
             )

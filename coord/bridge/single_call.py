@@ -15,6 +15,7 @@ Synopsis::
 from __future__ import annotations
 
 import inspect
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from concurrent.futures import CancelledError
 from contextvars import copy_context
@@ -56,7 +57,7 @@ def takes_keywords(make: Callable[..., Single] | None) -> Callable[[Iterable[str
     return frozenset(inspect.signature(make).parameters if make else ()).issuperset
 
 
-class SingleCall:
+class SingleCall(ABC):
     """A `Single` in progress. When this is done without an `error`, the single has its result."""
 
     __slots__ = ("_context", "_portal", "arrivals", "error", "is_done", "single")
@@ -69,9 +70,9 @@ class SingleCall:
         self.is_done = False
         self.error: BaseException | None = None
 
+    @abstractmethod
     def _wake(self) -> None:
         """Tell the caller that it is done."""
-        raise NotImplementedError
 
     def finish(self) -> None:
         """End the call, in any thread. At the exit of the process nobody is told, and waiting threads end

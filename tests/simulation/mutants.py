@@ -129,9 +129,9 @@ def seen_by_seeds(copy: Path, part: str, seeds: int) -> str:
     return f"{seen[1]}: {seen[2]}" if seen else ""
 
 
-def seen_by_explorer(copy: Path, scenario: str, seconds: float = EXPLORE_SECONDS) -> str:
+def seen_by_explorer(copy: Path, scenario: str) -> str:
     """The first promise that the scenario breaks; nothing if all are kept."""
-    run = _run(copy, "tests.exploration", "--processes=1", f"--seconds={seconds}", scenario)
+    run = _run(copy, "tests.exploration", "--processes=1", f"--seconds={EXPLORE_SECONDS}", scenario)
     broken = _found(run, r": BROKEN (after .*)")
     return f"the explorer, {scenario}, {broken[1]}" if broken else ""
 

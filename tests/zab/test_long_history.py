@@ -21,8 +21,8 @@ class SlowTable(Table):
         return (self.comes or member != 1 or not at_the_end) and super().write(member)
 
 
-def test_a_leader_waits_while_its_quorum_gets_much_history() -> None:
-    """Nobody else has its history: if it gave up, everything would start again."""
+def reading_for_a_follower() -> SlowTable:
+    """3 is to lead, and waits for its disk to read what 1 lacks."""
     table = SlowTable([1, 2, 3], recent_bytes=2)
     table.start(1, 2, 3)
     table.run_until(table.serves)
@@ -34,6 +34,12 @@ def test_a_leader_waits_while_its_quorum_gets_much_history() -> None:
     table.comes = False
     table.start(1, 3)
     table.run_until(lambda: bool(table.seats[3].fetches))
+    return table
+
+
+def test_a_leader_waits_while_its_quorum_gets_much_history() -> None:
+    """Nobody else has its history: if it gave up, everything would start again."""
+    table = reading_for_a_follower()
     leading, join = table.leading(3), table.peer(3).timing.join
     (wire,) = table.wires
     for _ in range(2 * join):
@@ -62,16 +68,7 @@ def test_a_leader_pings_followers_that_take_long() -> None:
 
 def test_a_leader_whose_disk_hangs_in_the_middle_of_it_gives_up() -> None:
     """Its follower would wait for ever."""
-    table = SlowTable([1, 2, 3], recent_bytes=2)
-    table.start(1, 2, 3)
-    table.run_until(table.serves)
-    table.crash(1)
-    table.propose(3, b"a", b"b", b"c", b"d")
-    table.quiet()
-    table.crash(2, 3)
-    table.comes = False
-    table.start(1, 3)
-    table.run_until(lambda: bool(table.seats[3].fetches))
+    table = reading_for_a_follower()
     leading = table.leading(3)
     table.peer(3).watch_disk(answers=False)
     table.run_until(lambda: table.peer(3).role is not leading, ticks=2 * table.peer(3).timing.join)

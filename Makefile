@@ -34,11 +34,11 @@ demo: $(VENV)/.runs  ## a broker cluster on three servers: registration, electio
 # Several tests at a time, and one more than there are processors: some do nothing but wait.
 WORKERS := $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 PYTEST := $(BIN)/python -m pytest --numprocesses $(WORKERS) --maxprocesses 8 --dist worksteal
-QUICK := tests/test_tidy.py tests/config tests/wire tests/state tests/storage tests/zab tests/replica tests/client tests/recipes
+QUICK := tests/repository/test_tidy.py tests/unit/config tests/unit/wire tests/unit/state tests/unit/storage tests/unit/zab tests/unit/replica tests/unit/client tests/unit/recipes
 
 quick: lint  ## after each change: lint, types, the pure parts, the usual ways through client and recipes (1 minute)
-	COORD_TEST_EXTENT=quick $(PYTEST) --quiet --ignore-glob '*_stateful.py' --ignore tests/recipes/soak \
-		--ignore tests/recipes/test_faults.py --ignore tests/recipes/test_wakeups.py $(QUICK)
+	COORD_TEST_EXTENT=quick $(PYTEST) --quiet --ignore-glob '*_stateful.py' --ignore tests/robustness/recipe_soak \
+		--ignore tests/unit/recipes/test_faults.py --ignore tests/unit/recipes/test_wakeups.py $(QUICK)
 
 test: lint  ## lint, types and every test (7 minutes)
 	$(PYTEST)
@@ -47,9 +47,9 @@ nightly: lint  ## every test, with fifty times as many examples, then all the lo
 	-$(BIN)/python -m pip install --quiet --editable '.[nightly]'
 	-$(BIN)/python -m pip install --quiet --editable '.[kerberos]'
 	COORD_TEST_EXTENT=nightly $(PYTEST) -m ""
-	$(BIN)/python -m tests.exploration --large --seconds 600
-	$(BIN)/python -m tests.recipes.exploration --contenders 3 --changes 3 --troubles 2 --seconds 600
-	$(BIN)/python -m tests.random_mutants
+	$(BIN)/python -m tests.robustness.exploration --large --seconds 600
+	$(BIN)/python -m tests.robustness.recipe_exploration --contenders 3 --changes 3 --troubles 2 --seconds 600
+	$(BIN)/python -m tests.robustness.random_mutants
 	$(MAKE) sim explore explore-recipes sim-mutants crash nemesis recipes-soak schedulers-soak
 	$(MAKE) nemesis TLS=1
 
@@ -57,42 +57,42 @@ coverage: $(VENV)/.ready  ## what the tests reach, processes included: the lines
 	$(PYTEST) --cov --cov-report=html --cov-report=term:skip-covered
 
 crash: $(VENV)/.ready  ## kill -9 the server 200 times under load; nothing acknowledged may be lost (4 minutes)
-	$(BIN)/python -m tests.crash.kill_loop --kills 200
+	$(BIN)/python -m tests.robustness.crash.kill_loop --kills 200
 
 SEEDS ?= 1000
 sim: $(VENV)/.ready  ## ensembles and their clients in virtual time, with every kind of trouble: 1,000 seeds (7 minutes)
-	$(BIN)/python -m tests.simulation --seeds $(SEEDS)
+	$(BIN)/python -m tests.robustness.simulation --seeds $(SEEDS)
 
 explore: $(VENV)/.ready  ## every order of events of three members, with one trouble (7 minutes)
-	$(BIN)/python -m tests.exploration
+	$(BIN)/python -m tests.robustness.exploration
 
 explore-recipes: $(VENV)/.ready  ## every order of requests of contenders for locks and queues, with one trouble (7 minutes)
-	$(BIN)/python -m tests.recipes.exploration
+	$(BIN)/python -m tests.robustness.recipe_exploration
 
 sim-mutants: $(VENV)/.ready  ## break the agreement on purpose, in one place after another: a seed, the explorer or a test must see it (5 minutes)
-	$(BIN)/python -m tests.simulation.mutants
+	$(BIN)/python -m tests.robustness.simulation.mutants
 
 SECONDS ?= 600
 SET ?=
 nemesis: $(VENV)/.ready  ## real members killed, stopped and cut off under load; clients' histories are checked, then an ensemble that grows and shrinks (15 minutes; ONLY=KIND for one kind of trouble, TLS=1 with encryption, SET="KEY=VALUE ..." for zoo.cfg)
-	$(BIN)/python -m tests.ensemble.nemesis --seconds $(SECONDS) --history histories/registers.edn $(if $(ONLY),--only "$(ONLY)") $(if $(TLS),--tls) $(addprefix --set ,$(SET))
-	$(if $(ONLY)$(TLS)$(SET),,$(BIN)/python -m tests.joining.scaling)
+	$(BIN)/python -m tests.robustness.nemesis --seconds $(SECONDS) --history histories/registers.edn $(if $(ONLY),--only "$(ONLY)") $(if $(TLS),--tls) $(addprefix --set ,$(SET))
+	$(if $(ONLY)$(TLS)$(SET),,$(BIN)/python -m tests.integration.joining.scaling)
 
 KILLS ?= 20
 failover: $(VENV)/.ready  ## kill the leader 20 times under load: how long the clients of the others wait (1 minute)
-	$(BIN)/python -m tests.ensemble.nemesis --kills $(KILLS)
+	$(BIN)/python -m tests.robustness.nemesis --kills $(KILLS)
 
 SOAK_SECONDS ?= 300
 ENSEMBLE ?= coord
 recipes-soak: $(VENV)/.ready  ## 20 processes of three libraries want the same locks, permits and items, and are killed (5 minutes; ENSEMBLE=zookeeper)
-	$(BIN)/python -m tests.recipes.soak --seconds $(SOAK_SECONDS) --ensemble $(ENSEMBLE) --history histories/locks.edn
+	$(BIN)/python -m tests.robustness.recipe_soak --seconds $(SOAK_SECONDS) --ensemble $(ENSEMBLE) --history histories/locks.edn
 
 schedulers-soak: $(VENV)/.ready  ## Celery beats, uvicorn workers, Django pods, crontabs and timetables, with a process killed every ten seconds (10 minutes)
 	$(BIN)/python -m pip install --quiet uvicorn
-	$(BIN)/python -m tests.frameworks.soak --seconds 600
+	$(BIN)/python -m tests.robustness.scheduler_soak --seconds 600
 
 systems: $(VENV)/.ready  ## Kafka, Solr, Flink, HDFS, ClickHouse and others on three members, whose leader is killed (20 minutes; SYSTEM=kafka for one)
-	$(BIN)/python -m tests.systems $(SYSTEM)
+	$(BIN)/python -m tests.interop.systems $(SYSTEM)
 
 suites: $(VENV)/.ready  ## the test suites of Apache ZooKeeper and Curator, on coord's servers (1 hour; needs Java and mvn)
 	$(BIN)/python -m tests.interop.suites
@@ -110,8 +110,8 @@ bench-recipes: $(VENV)/.ready  ## the recipes beside kazoo's, on one server: han
 	$(BIN)/python -m benchmarks.recipes
 
 test-zookeeper: $(VENV)/.ready  ## the tests that judge the server, run against Apache ZooKeeper (needs Java and its jar)
-	COORD_TEST_ZOOKEEPER=1 $(BIN)/python -m pytest tests/client tests/recipes \
-		tests/server/test_protocol.py tests/interop
+	COORD_TEST_ZOOKEEPER=1 $(BIN)/python -m pytest tests/unit/client tests/unit/recipes \
+		tests/integration/server/test_protocol.py tests/interop
 
 docs: $(VENV)/.ready  ## the documentation as a site in docs/_build/html; warnings and broken links are errors (10 s)
 	$(BIN)/python -m sphinx --fail-on-warning --nitpicky --keep-going --quiet -b html docs docs/_build/html

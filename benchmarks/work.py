@@ -1,8 +1,8 @@
 """``python -m benchmarks.work``: counts what the server does for 1,000 requests, instead of measuring time.
 
 Owns the loads, the table of expected counts (``work.txt`` next to this file), and the comparison with it,
-which ``tests/benchmarks/test_work.py`` makes. `benchmarks.counted` starts the servers: production code on
-real sockets and a real disk. With more than one member, the counts of all are added up.
+which ``tests/integration/benchmarks/test_work.py`` makes. `benchmarks.counted` starts the servers: production
+code on real sockets and a real disk. With more than one member, the counts of all are added up.
 
 - A load arrives as a whole: the servers are stopped, the requests of all connections are written to their
   sockets, and the servers continue. So the amount of work does not depend on the speed of the machine.

@@ -4,8 +4,8 @@ Each worker registers in a list, follows the settings in a znode, and knows the 
 session ends, kazoo's watches continue in the next one. But its entry is gone, and nothing creates it again:
 the worker goes on working, and the others do not see it. coord creates the entry again in each session.
 
-Both versions use the same paths, so their workers see each other. `tests/demos/test_kazoo_config.py` shows
-all of this.
+Both versions use the same paths, so their workers see each other.
+`tests/integration/demos/test_kazoo_config.py` shows all of this.
 
 Synopsis::
 

@@ -5,7 +5,7 @@ marks it. So the next host continues where the last one stopped. What if the ses
 being charged? Then the lock is gone, and another host has it. kazoo's job does not notice: it goes on, and
 the customer pays twice. coord's job is cancelled at once.
 
-`tests/demos/test_kazoo_job.py` shows both.
+`tests/integration/demos/test_kazoo_job.py` shows both.
 
 Synopsis::
 

@@ -5,7 +5,7 @@ down when their session is lost. But kazoo learns of that only from a server. So
 from all servers goes on working after another one is elected. coord knows how long its session is guaranteed
 to last, and steps down before another instance can be elected.
 
-`tests/demos/test_kazoo_service.py` shows both.
+`tests/integration/demos/test_kazoo_service.py` shows both.
 
 Synopsis::
 

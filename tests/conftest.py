@@ -1,18 +1,19 @@
-"""What holds for all tests, however they were started.
-
-Owns the signals that the processes of the tests begin with, and how hypothesis draws its examples.
-"""
+"""Settings for all tests: hypothesis's profile, the signals that processes inherit, and required tools."""
 
 from __future__ import annotations
 
+import os
 import signal
 
+import pytest
 from hypothesis import settings
 
-from tests.extent import NIGHTLY, extent
+from benchmarks.java import missing_zookeeper
+from tests.support.extent import NIGHTLY, extent
+from tests.support.tools import require
 
-# No deadlines: how long an example takes says something of the machine, not of the code. The same examples at
-# each run, so that a red test is red for everybody; by night new ones, and what was found is printed.
+# Examples have no deadline, because their duration depends on the machine. Every run draws the same examples,
+# so that a failure can be reproduced. Only the nightly run draws new ones, and it prints what it finds.
 settings.register_profile(
     "coord", deadline=None, derandomize=not NIGHTLY, max_examples=extent(100), print_blob=True
 )
@@ -20,8 +21,16 @@ settings.load_profile("coord")
 
 
 def pytest_configure() -> None:
-    """A background job of a script, or of `nohup`, is started with these ignored, and would hand that on to
-    its children."""
+    """Background jobs and `nohup` start with these signals ignored, which child processes would inherit."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGQUIT, signal.SIG_DFL)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Check the markers ``java`` and ``needs`` before any fixture starts."""
+    if item.get_closest_marker("java") and "ZOOKEEPER_CLASSPATH" not in os.environ:
+        require(missing_zookeeper())
+    for marker in item.iter_markers("needs"):
+        require(*marker.args)

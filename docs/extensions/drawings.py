@@ -54,7 +54,7 @@ class HouseDrawing(Drawing):
     final_argument_whitespace = True
 
     def picture(self, number: int) -> str:
-        from tests.test_tidy import MAY_IMPORT  # needs pytest: only where the drawing is wanted
+        from tests.repository.test_tidy import MAY_IMPORT  # needs pytest: only where the drawing is wanted
 
         return graph.draw(replace(house.house(MAY_IMPORT), title=self.arguments[0]), number)
 

@@ -1,4 +1,4 @@
-"""Who imports whom, as a graph: drawn from the table that `tests/test_tidy.py` checks.
+"""Who imports whom, as a graph: drawn from the table that `tests/repository/test_tidy.py` checks.
 
 Owns the order of the rows: each part stands right above what it imports. Pure, but for the table.
 """

@@ -1,6 +1,6 @@
 """The directive ``{not-run}``: a block of code that the tests do not run, which says why, to readers, too.
 
-Every other block runs (`tests/test_docs.py`), so there should be very few of these.
+Every other block runs (`tests/repository/docs/test_docs.py`), so there should be very few of these.
 
 Synopsis::
 

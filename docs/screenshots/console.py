@@ -23,7 +23,7 @@ from playwright.sync_api import Page, sync_playwright
 import coord
 from coord.testing import embedded_ensemble
 from recipes import Lock, Semaphore
-from tests.console.browser.console_thread import CHROMIUM, QUIET, console_in_thread
+from tests.integration.browser.console_thread import CHROMIUM, QUIET, console_in_thread
 
 IMAGES: Final = Path(__file__).parent.parent / "images"
 BYTES_MAX: Final = 200_000

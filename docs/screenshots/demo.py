@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 from docs.screenshots.picture import draw
-from tests.cli.terminal import Terminal
+from tests.integration.cli.terminal import Terminal
 
 PICTURE = Path(__file__).parent.parent / "images" / "demo.svg"
 TITLE = "proven by watching the znodes"

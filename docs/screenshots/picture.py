@@ -33,7 +33,7 @@ from rich.style import Style
 from rich.terminal_theme import TerminalTheme
 from rich.text import Text
 
-from tests.cli.terminal import Terminal
+from tests.integration.cli.terminal import Terminal
 
 THEME: Final = TerminalTheme(
     (27, 30, 40),

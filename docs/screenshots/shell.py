@@ -17,8 +17,8 @@ from typing import Final
 
 from coord import Client
 from docs.screenshots.picture import draw
-from tests.cli.running import Running
-from tests.cli.terminal import ENTER, TAB, Terminal
+from tests.integration.cli.terminal import ENTER, TAB, Terminal
+from tests.support.running import Running
 
 IMAGE: Final = Path(__file__).parent.parent / "images" / "shell.svg"
 MASKS: Final = {r"127\.0\.0\.1:\d+": "127.0.0.1:2181"}

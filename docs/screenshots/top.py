@@ -18,7 +18,7 @@ import trio
 import coord
 from coord.testing import LocalEnsemble, LocalServer, local_ensemble
 from docs.screenshots.picture import draw
-from tests.cli.terminal import Terminal
+from tests.integration.cli.terminal import Terminal
 
 PICTURE = Path(__file__).parent.parent / "images" / "top.svg"
 ZNODES = 40

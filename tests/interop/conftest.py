@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from kazoo.client import KazooClient
 
-from tests.kazoo_client import kazoo_client
-from tests.servers import ServerProcess, skip_without_its_server
+from tests.support.kazoo_client import kazoo_client
+from tests.support.servers import ServerProcess, skip_without_its_server
 
 
 @pytest.fixture(scope="module")

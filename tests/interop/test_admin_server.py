@@ -15,8 +15,8 @@ import pytest
 from kazoo.client import KazooClient
 
 from benchmarks.java import JAVA, missing_zookeeper
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import HOST, ZOOKEEPER, Flavour, ServerProcess, free_port, java_command
+from tests.support.servers import HOST, ZOOKEEPER, Flavour, ServerProcess, free_port, java_command
+from tests.support.waiting import WAIT_SECONDS
 
 JETTY = (
     *("jetty9-server", "jetty9-http", "jetty9-io", "jetty9-util", "jetty9-util-ajax", "jetty9-servlet"),
@@ -38,7 +38,7 @@ def missing() -> str:
 pytestmark = [
     pytest.mark.java,
     pytest.mark.nightly,
-    pytest.mark.skipif(bool(missing()), reason=missing() or "Apache ZooKeeper is here"),
+    pytest.mark.needs(missing()),
 ]
 
 
@@ -57,7 +57,7 @@ class AdminServer(ServerProcess):
 
     def get(self, path: str = "") -> str:
         """Wait until the port is open."""
-        ends = time.monotonic() + PATIENCE_SECONDS
+        ends = time.monotonic() + WAIT_SECONDS
         while True:
             try:
                 with urlopen(f"http://{HOST}:{self.admin_port}/commands{path}") as reply:
@@ -85,7 +85,7 @@ def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[Flavour, dict[str,
     for flavour in Flavour:
         with AdminServer(tmp_path_factory.mktemp(flavour.value), flavour) as server:
             zk = KazooClient(server.hosts)
-            zk.start(PATIENCE_SECONDS)
+            zk.start(WAIT_SECONDS)
             zk.create("/a", ephemeral=True)
             zk.get("/a", watch=cache(lambda event: None))
             names = re.findall(r'<a href="/commands/(\w+)">\1</a>', server.get())

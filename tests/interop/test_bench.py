@@ -10,14 +10,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from benchmarks.java import missing_zookeeper
 from coord.cli.bench.workload import OPERATIONS
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import Flavour, ServerProcess
+from tests.support.servers import Flavour, ServerProcess
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [
     pytest.mark.java,
-    pytest.mark.skipif(bool(missing_zookeeper()), reason=missing_zookeeper() or "Apache ZooKeeper is here"),
 ]
 
 
@@ -34,7 +32,7 @@ def begun(server: ServerProcess, line: str) -> subprocess.Popen[str]:
 
 def done(server: ServerProcess, line: str) -> str:
     with begun(server, line) as process:
-        out, err = process.communicate(timeout=PATIENCE_SECONDS)
+        out, err = process.communicate(timeout=WAIT_SECONDS)
     assert process.returncode == 0, err
     return out
 
@@ -52,7 +50,7 @@ def test_every_operation(zookeeper: ServerProcess) -> None:
 @pytest.mark.nightly
 def test_ctrl_c(zookeeper: ServerProcess) -> None:
     with begun(zookeeper, "bench -c 5 -t 60 --op create --op set -n 3000") as refused:
-        assert refused.wait(PATIENCE_SECONDS) == 2
+        assert refused.wait(WAIT_SECONDS) == 2
     while not interrupted_in_the_second(zookeeper):
         pass
     assert done(zookeeper, "ls /") == "[zookeeper]\n"
@@ -64,7 +62,7 @@ def interrupted_in_the_second(server: ServerProcess) -> bool:
         assert process.stdout is not None
         assert process.stdout.readline().startswith("get: 300 replies")
         process.send_signal(signal.SIGINT)
-        out, _ = process.communicate(timeout=PATIENCE_SECONDS)
+        out, _ = process.communicate(timeout=WAIT_SECONDS)
     if "create: 300 replies" in out and "(ended early)" not in out:
         return False
     assert process.returncode == 130

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.servers import ServerProcess, skip_without_its_server
+from tests.support.servers import ServerProcess, skip_without_its_server
 
 _DEBIAN = "/usr/lib/zookeeper/bin/cli_mt"
 CLI = shutil.which("cli_mt") or (_DEBIAN if Path(_DEBIAN).exists() else "")
 
-pytestmark = pytest.mark.skipif(not CLI, reason="cli_mt is not installed (apt-get install zookeeper-bin)")
+pytestmark = pytest.mark.needs("" if CLI else "cli_mt is not installed (apt-get install zookeeper-bin)")
 
 COMMANDS = """create /c
 create +e /c/eph

@@ -15,15 +15,13 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.java import missing_zookeeper
 from coord.__main__ import main
-from tests.cli.many import create_many
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import Flavour, ServerProcess, java_command
+from tests.integration.cli.many import create_many
+from tests.support.servers import Flavour, ServerProcess, java_command
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [
     pytest.mark.java,
-    pytest.mark.skipif(bool(missing_zookeeper()), reason=missing_zookeeper() or "Apache ZooKeeper is here"),
 ]
 
 PREPARED = [
@@ -98,7 +96,7 @@ def zkcli(server: ServerProcess, lines: list[str]) -> list[str]:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=PATIENCE_SECONDS,
+        timeout=WAIT_SECONDS,
         check=False,
     ).stdout
     return text.partition("JLine support is disabled\n")[2].split(MARK)[: len(lines)]

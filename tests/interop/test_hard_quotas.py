@@ -8,8 +8,8 @@ from pathlib import Path
 from coord.errors import ErrorCode
 from coord.wire.digest_ids import digest_id
 from coord.wire.records import AuthPacket, CreateRequest, Op, SetDataRequest, Xid
-from tests.rawclient import OPEN, RawClient
-from tests.servers import ServerProcess, skip_without_its_server
+from tests.support.rawclient import OPEN, RawClient
+from tests.support.servers import ServerProcess, skip_without_its_server
 
 PROPERTIES = {
     "enforceQuota": "true",

@@ -33,9 +33,9 @@ from kazoo.recipe.cache import TreeCache, TreeEvent
 from kazoo.recipe.partitioner import SetPartitioner
 from kazoo.security import CREATOR_ALL_ACL, OPEN_ACL_UNSAFE, make_digest_acl
 
-from tests.kazoo_client import kazoo_client
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import ServerProcess, skip_without_its_server
+from tests.support.kazoo_client import kazoo_client
+from tests.support.servers import ServerProcess, skip_without_its_server
+from tests.support.waiting import WAIT_SECONDS
 
 Connect = Callable[..., KazooClient]
 
@@ -57,7 +57,7 @@ def connect(server: ServerProcess) -> Iterator[Connect]:
     def make(chroot: str = "", **options: Any) -> KazooClient:
         client = KazooClient(hosts=server.hosts + chroot, timeout=options.pop("timeout", 30.0), **options)
         clients.append(client)
-        client.start(timeout=PATIENCE_SECONDS)
+        client.start(timeout=WAIT_SECONDS)
         return client
 
     yield make
@@ -92,7 +92,7 @@ class Seen:
 
     def wait(self, condition: Callable[[list[Any]], object]) -> list[Any]:
         with self._changed:
-            assert self._changed.wait_for(lambda: condition(self.items), PATIENCE_SECONDS), self.items
+            assert self._changed.wait_for(lambda: condition(self.items), WAIT_SECONDS), self.items
             return list(self.items)
 
 
@@ -108,14 +108,14 @@ def in_thread(function: Callable[[], object]) -> threading.Thread:
 
 def join(*threads: threading.Thread) -> None:
     for thread in threads:
-        thread.join(PATIENCE_SECONDS)
+        thread.join(WAIT_SECONDS)
         assert not thread.is_alive()
 
 
 def until_gone(zk: KazooClient, path: str) -> None:
     gone = threading.Event()
     if zk.exists(path, watch=lambda event: gone.set()) is not None:
-        assert gone.wait(PATIENCE_SECONDS), f"{path} is still there"
+        assert gone.wait(WAIT_SECONDS), f"{path} is still there"
 
 
 # -- znodes -------------------------------------------------------------------------------------------
@@ -189,8 +189,8 @@ def test_unicode_paths_and_large_data(zk: KazooClient, root: str) -> None:
 def test_hundreds_of_requests_in_flight(zk: KazooClient, root: str) -> None:
     results = [zk.create_async(f"{root}/{number}", str(number).encode()) for number in range(300)]
     reads = [zk.get_async(f"{root}/{number}") for number in range(300)]
-    assert [result.get(timeout=PATIENCE_SECONDS) for result in results] == [f"{root}/{n}" for n in range(300)]
-    assert [read.get(timeout=PATIENCE_SECONDS)[0] for read in reads] == [str(n).encode() for n in range(300)]
+    assert [result.get(timeout=WAIT_SECONDS) for result in results] == [f"{root}/{n}" for n in range(300)]
+    assert [read.get(timeout=WAIT_SECONDS)[0] for read in reads] == [str(n).encode() for n in range(300)]
 
 
 def test_acls(connect: Connect, zk: KazooClient, root: str) -> None:
@@ -339,7 +339,7 @@ def test_a_lock_has_one_holder_at_a_time(connect: Connect, root: str) -> None:
             order.append(name)
             inside.release()
 
-    assert contenders[0].acquire(timeout=PATIENCE_SECONDS)
+    assert contenders[0].acquire(timeout=WAIT_SECONDS)
     assert not contenders[1].acquire(blocking=False)
     threads = [in_thread(partial(contend, f"client {n}", contenders[n])) for n in (1, 2)]
     watcher = connect()
@@ -357,9 +357,9 @@ def test_read_and_write_locks(connect: Connect, root: str) -> None:
     clients = [connect() for _ in range(3)]
     readers = [client.ReadLock(f"{root}/lock", "reader") for client in clients[:2]]
     writer = clients[2].WriteLock(f"{root}/lock", "writer")
-    assert all(reader.acquire(timeout=PATIENCE_SECONDS) for reader in readers)
+    assert all(reader.acquire(timeout=WAIT_SECONDS) for reader in readers)
     assert not writer.acquire(blocking=False)
-    waiting = in_thread(lambda: writer.acquire(timeout=PATIENCE_SECONDS))
+    waiting = in_thread(lambda: writer.acquire(timeout=WAIT_SECONDS))
     for reader in readers:
         reader.release()
     join(waiting)
@@ -374,7 +374,7 @@ def test_an_election(connect: Connect, root: str) -> None:
 
     def lead(name: str) -> None:
         led(name)
-        assert resign.wait(PATIENCE_SECONDS)
+        assert resign.wait(WAIT_SECONDS)
 
     names = ("one", "two")
     elections = [connect().Election(f"{root}/election", name) for name in names]
@@ -407,7 +407,7 @@ def test_a_barrier(connect: Connect, zk: KazooClient, root: str) -> None:
     other = Barrier(connect(), f"{root}/barrier")
     assert other.wait(timeout=0.01) is False
     passed = Seen()
-    waiting = in_thread(lambda: passed(other.wait(PATIENCE_SECONDS)))
+    waiting = in_thread(lambda: passed(other.wait(WAIT_SECONDS)))
     barrier.remove()
     passed.wait(lambda items: items == [True])
     join(waiting)
@@ -443,15 +443,15 @@ def test_a_locking_queue(connect: Connect, zk: KazooClient, root: str) -> None:
     queue = zk.LockingQueue(f"{root}/queue")
     other = connect().LockingQueue(f"{root}/queue")
     queue.put_all([b"one", b"two"])
-    assert queue.get(timeout=PATIENCE_SECONDS) == b"one"
+    assert queue.get(timeout=WAIT_SECONDS) == b"one"
     assert queue.holds_lock()
-    assert other.get(timeout=PATIENCE_SECONDS) == b"two"
+    assert other.get(timeout=WAIT_SECONDS) == b"two"
     assert other.release()
     assert queue.consume()
-    assert queue.get(timeout=PATIENCE_SECONDS) == b"two"
+    assert queue.get(timeout=WAIT_SECONDS) == b"two"
     assert queue.consume()
     late = Seen()
-    waiting = in_thread(lambda: late(other.get(timeout=PATIENCE_SECONDS)))
+    waiting = in_thread(lambda: late(other.get(timeout=WAIT_SECONDS)))
     queue.put(b"three")
     late.wait(lambda items: items == [b"three"])
     join(waiting)
@@ -472,11 +472,11 @@ def test_a_counter(connect: Connect, zk: KazooClient, root: str) -> None:
 
 def test_a_semaphore(connect: Connect, root: str) -> None:
     leases = [connect().Semaphore(f"{root}/semaphore", f"client {n}", max_leases=2) for n in range(3)]
-    assert leases[0].acquire(timeout=PATIENCE_SECONDS)
-    assert leases[1].acquire(timeout=PATIENCE_SECONDS)
+    assert leases[0].acquire(timeout=WAIT_SECONDS)
+    assert leases[1].acquire(timeout=WAIT_SECONDS)
     assert not leases[2].acquire(blocking=False)
     assert sorted(leases[2].lease_holders()) == ["client 0", "client 1"]
-    waiting = in_thread(lambda: leases[2].acquire(timeout=PATIENCE_SECONDS))
+    waiting = in_thread(lambda: leases[2].acquire(timeout=WAIT_SECONDS))
     leases[0].release()
     join(waiting)
     assert leases[2].is_acquired
@@ -492,7 +492,7 @@ def test_a_set_partitioner(connect: Connect, root: str) -> None:
         partitioner = SetPartitioner(
             client, f"{root}/parts", set=tuple(range(6)), identifier=name, time_boundary=0.3
         )
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + WAIT_SECONDS
         while time.monotonic() < deadline:
             if partitioner.release:
                 partitioner.release_set()
@@ -503,7 +503,7 @@ def test_a_set_partitioner(connect: Connect, root: str) -> None:
                 break
             else:
                 partitioner.wait_for_acquire(0.05)
-        together.wait(PATIENCE_SECONDS)
+        together.wait(WAIT_SECONDS)
         partitioner.finish()
 
     join(*[in_thread(partial(share, name, connect())) for name in ("ann", "bob")])

@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 
 import coord
 from recipes import BrokerInfo, BrokerRegistry, Controller, TopicPartition, Topics
-from tests.recipes.cluster import until, until_gone, until_led
+from tests.unit.recipes.cluster import until, until_gone, until_led
 
 ORDERS = TopicPartition("orders", 0)
 

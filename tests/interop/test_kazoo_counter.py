@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 import coord
 from coord.recipes.counter import Codec
 from recipes import INT32, TEXT, Counter
-from tests.servers import ServerProcess
+from tests.support.servers import ServerProcess
 
 TIMES = 25
 

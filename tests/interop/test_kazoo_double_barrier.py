@@ -10,9 +10,9 @@ import trio
 import coord
 from coord import Client
 from recipes import Barrier, DoubleBarrier
-from tests.kazoo_client import kazoo_client
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import ServerProcess
+from tests.support.kazoo_client import kazoo_client
+from tests.support.servers import ServerProcess
+from tests.support.waiting import WAIT_SECONDS
 
 PATH = "/shared/phase"
 ROUNDS = 5
@@ -40,7 +40,7 @@ async def test_a_barrier_of_either_kind_holds_both(server: ServerProcess) -> Non
                 theirs = client.Barrier("/shared/gate")
                 assert not theirs.wait(0)
                 trio.from_thread.run(barrier.open, trio_token=token)
-                assert theirs.wait(PATIENCE_SECONDS)
+                assert theirs.wait(WAIT_SECONDS)
                 theirs.create()
                 trio.from_thread.run_sync(closed.set, trio_token=token)
                 assert theirs.remove()
@@ -95,7 +95,7 @@ async def test_kazoos_members_and_ours_start_and_finish_together(
             left[number].append("done")
 
     async with coord.connect(server.hosts, timeout=30) as zk:
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             async with trio.open_nursery() as nursery:
                 token = trio.lowlevel.current_trio_token()
                 for _ in range(theirs):
@@ -125,7 +125,7 @@ async def test_members_may_come_and_go_in_any_order(server: ServerProcess, we_le
 
     async with coord.connect(server.hosts, timeout=30) as zk:
         await zk.ensure_path(path)
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             async with trio.open_nursery() as nursery:
                 token = trio.lowlevel.current_trio_token()
                 nursery.start_soon(in_thread, their_member, token)
@@ -164,7 +164,7 @@ async def test_a_newcomer_does_not_block_kazoos_leaving_member(server: ServerPro
             pass
 
     async with coord.connect(server.hosts, timeout=30) as zk:
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             async with trio.open_nursery() as nursery:
                 token = trio.lowlevel.current_trio_token()
                 nursery.start_soon(in_thread, their_member, token)

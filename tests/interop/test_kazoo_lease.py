@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 
 import coord
 from recipes import Lease, MultiLease
-from tests.servers import ServerProcess
+from tests.support.servers import ServerProcess
 
 NOW = datetime(2030, 1, 1, 12, 0, 0, 300_000, tzinfo=UTC)
 

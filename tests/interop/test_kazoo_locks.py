@@ -18,10 +18,10 @@ from kazoo.exceptions import LockTimeout
 import coord
 from coord import Client
 from recipes import Election, Grant, Lock, ReadWriteLock, Semaphore, SemaphoreMismatch
-from tests.kazoo_client import kazoo_client
-from tests.patience import PATIENCE_SECONDS
-from tests.recipes.lines import until_waiting
-from tests.servers import ServerProcess
+from tests.support.kazoo_client import kazoo_client
+from tests.support.servers import ServerProcess
+from tests.support.waiting import WAIT_SECONDS
+from tests.unit.recipes.lines import until_waiting
 
 ROUNDS = 8
 
@@ -139,7 +139,7 @@ async def test_one_order_of_readers_and_writers(hosts: str, path: str, zk: Clien
         with kazoo_client(hosts) as client:
             with client.ReadLock(path, name) if read else client.WriteLock(path, name):
                 inside.enter(name, read=read)
-                release.wait(PATIENCE_SECONDS)
+                release.wait(WAIT_SECONDS)
                 inside.leave(read=read)
 
     async def ours(name: str, read: bool) -> None:
@@ -250,7 +250,7 @@ async def test_the_limit_of_a_semaphore_that_kazoo_made(hosts: str, path: str, z
         with kazoo_client(hosts) as client:
             with client.Semaphore(path, "kazoo's", max_leases=2):
                 held.set()
-                release.wait(PATIENCE_SECONDS)
+                release.wait(WAIT_SECONDS)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(trio.to_thread.run_sync, theirs)
@@ -277,7 +277,7 @@ async def test_a_limit_that_changes_while_kazoo_waits(hosts: str, path: str, zk:
         with kazoo_client(hosts) as client:
             with client.Semaphore(path, "kazoo's", max_leases=2):
                 entered.release()
-                release.wait(PATIENCE_SECONDS)
+                release.wait(WAIT_SECONDS)
 
     async with trio.open_nursery() as nursery:
         async with semaphore:
@@ -337,7 +337,7 @@ async def test_leaders_of_both_follow_each_other(hosts: str, path: str, zk: Clie
 
     def lead() -> None:
         led.append("kazoo's")
-        seen.wait(PATIENCE_SECONDS)
+        seen.wait(WAIT_SECONDS)
 
     def theirs() -> None:
         with kazoo_client(hosts) as client:

@@ -10,9 +10,9 @@ from kazoo.recipe.partitioner import SetPartitioner
 
 import coord
 from recipes import Partitioner
-from tests.kazoo_client import kazoo_client
-from tests.recipes.test_partitioner import ITEMS, Floor
-from tests.servers import ServerProcess
+from tests.support.kazoo_client import kazoo_client
+from tests.support.servers import ServerProcess
+from tests.unit.recipes.test_partitioner import ITEMS, Floor
 
 
 class Theirs:

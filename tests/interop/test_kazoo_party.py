@@ -9,9 +9,9 @@ import trio
 
 import coord
 from recipes import KAZOO, KAZOO_SHALLOW, Layout, Party
-from tests.kazoo_client import kazoo_client
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import ServerProcess
+from tests.support.kazoo_client import kazoo_client
+from tests.support.servers import ServerProcess
+from tests.support.waiting import WAIT_SECONDS
 
 PATH = "/shared/party"
 LAYOUTS = pytest.mark.parametrize("layout", [KAZOO, KAZOO_SHALLOW])
@@ -39,7 +39,7 @@ async def test_each_sees_the_other(server: ServerProcess, layout: Layout) -> Non
         async with coord.connect(server.hosts, timeout=30) as zk:
             party = Party(zk, path, layout=layout)
             async with party.watch() as changes:
-                with trio.fail_after(PATIENCE_SECONDS):
+                with trio.fail_after(WAIT_SECONDS):
                     assert len(await changes.receive()) == 0
                     await call(theirs.join)
                     view = await changes.receive()

@@ -10,9 +10,9 @@ import trio
 
 import coord
 from recipes import Queue
-from tests.kazoo_client import kazoo_client
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import ServerProcess
+from tests.support.kazoo_client import kazoo_client
+from tests.support.servers import ServerProcess
+from tests.support.waiting import WAIT_SECONDS
 
 ITEMS = 40
 
@@ -63,7 +63,7 @@ async def test_each_item_is_worked_on_by_one(server: ServerProcess, path: str) -
                 pass
 
     async with coord.connect(server.hosts) as zk:
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             async with trio.open_nursery() as nursery:
                 await Queue(zk, path).put_all([b"ours %d" % i for i in range(ITEMS // 2)])
                 for _ in range(2):
@@ -99,7 +99,7 @@ async def test_an_item_held_by_one_is_not_given_to_the_other(server: ServerProce
             with pytest.raises(trio.WouldBlock):
                 async with queue.take(wait=False):
                     pytest.fail("held twice")
-        async with queue.take(timeout=PATIENCE_SECONDS) as item:
+        async with queue.take(timeout=WAIT_SECONDS) as item:
             assert item.data == b"first"
         assert await queue.size() == 0
 
@@ -123,7 +123,7 @@ async def test_a_waiting_kazoo_gets_the_item_that_coord_gives_back(server: Serve
             theirs = client.LockingQueue(path)
 
             def wait() -> None:
-                got.append(theirs.get(timeout=PATIENCE_SECONDS))
+                got.append(theirs.get(timeout=WAIT_SECONDS))
                 theirs.consume()
 
             await queue.put(b"one")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.ensemble.test_changing_members import change
-from tests.kazoo_client import kazoo_client
-from tests.servers import HOST, ServerProcess, free_port, skip_without_its_server
+from tests.integration.ensemble.test_changing_members import change
+from tests.support.kazoo_client import kazoo_client
+from tests.support.servers import HOST, ServerProcess, free_port, skip_without_its_server
 
 
 def test_an_ensemble_grows_and_shrinks(tmp_path: Path) -> None:

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.servers import free_ports
+from tests.support.servers import free_ports
+from tests.support.tools import require_module
 
 AS_JAVA = Path(__file__).parent / "as_java"
 
@@ -20,7 +21,7 @@ AS_JAVA = Path(__file__).parent / "as_java"
 @pytest.mark.timeout(180)
 def test_kazoos_own_tests_of_tls_and_sasl(tmp_path: Path) -> None:
     for library in ("jks", "OpenSSL"):
-        pytest.importorskip(library, reason="kazoo's harness needs it: pip install -e '.[nightly]'")
+        require_module(library)
     (tmp_path / "zookeeper-3.8.0.jar").touch()  # what the harness looks for
     log = tmp_path / "coord.log"
     tests = ["kazoo.tests.test_sasl", "kazoo.tests.test_client"]

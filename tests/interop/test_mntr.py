@@ -7,13 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.java import missing_zookeeper
 from coord.operating.monitoring.four_letter_words import answer
 from coord.operating.monitoring.inspection import Inspection
 from coord.wire.server_status import read_mntr
-from tests.rawclient import four_letters
-from tests.replica.member import Member
-from tests.servers import Flavour, ServerProcess
+from tests.support.rawclient import four_letters
+from tests.support.servers import Flavour, ServerProcess
+from tests.unit.replica.member import Member
 
 OWN = {"zk_process_cpu_seconds", "zk_rules"}
 NEWER = {"zk_snapshot_error_count"}
@@ -28,8 +27,6 @@ def type_of(text: str) -> str:
 
 @pytest.mark.java
 def test_names_and_types_are_zookeepers(tmp_path: Path) -> None:
-    if reason := missing_zookeeper():
-        pytest.skip(reason)
     member = Member(four_letter_whitelist=frozenset("*"))
     ours = read_mntr(answer("mntr", Inspection(member.replica)))
     with ServerProcess(tmp_path, flavour=Flavour.ZOOKEEPER) as server:

@@ -17,8 +17,8 @@ from coord.cli.views.top import ServerWatcher
 from coord.client.hosts import parse_connect_string
 from coord.recipes import Lock
 from coord.testing import embedded_server, server_in_thread
-from tests.cli.recorder import Recorder
-from tests.client.test_outage import Resolver
+from tests.integration.cli.recorder import Recorder
+from tests.unit.client.test_outage import Resolver
 
 NAME = "_zookeeper._tcp.example.test."
 Records = dict[str, list[str]]

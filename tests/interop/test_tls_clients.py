@@ -16,13 +16,12 @@ from kazoo.exceptions import NoAuthError
 from kazoo.security import CREATOR_ALL_ACL
 
 import coord
-from benchmarks.java import missing_zookeeper
 from coord.security.tls_settings import TlsSettings
-from tests.certificates import Authority
 from tests.interop.curator.driver import Jvm, check_shared_lock, needs_curator
 from tests.interop.test_c_client import CLI
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import Flavour, ServerProcess, free_port, java_command
+from tests.support.certificates import Authority
+from tests.support.servers import Flavour, ServerProcess, free_port, java_command
+from tests.support.waiting import WAIT_SECONDS
 
 PASSWORD = "changeit"
 
@@ -63,7 +62,7 @@ def test_kazoo(secure: Secure) -> None:
 
     ann, bob = client(secure.client), client(secure.authority.issue(common_name="bob"))
     for one in (ann, bob):
-        one.start(timeout=PATIENCE_SECONDS)
+        one.start(timeout=WAIT_SECONDS)
     try:
         data = bytes(range(256)) * 2000
         ann.create("/kazoo", data, acl=CREATOR_ALL_ACL)
@@ -111,7 +110,6 @@ def properties(keys: Path, trusted: Path) -> list[str]:
 
 @pytest.mark.java
 @pytest.mark.nightly
-@pytest.mark.skipif(bool(missing_zookeeper()), reason=missing_zookeeper() or "Apache ZooKeeper is here")
 @pytest.mark.parametrize("kind", ["PEM", "JKS"])
 def test_zookeepers_command_line(secure: Secure, tmp_path: Path, kind: str) -> None:
     stores = as_jks(secure, tmp_path) if kind == "JKS" else (secure.client, secure.authority.file)
@@ -120,7 +118,7 @@ def test_zookeepers_command_line(secure: Secure, tmp_path: Path, kind: str) -> N
         [*command, "-server", secure.hosts, "whoami"],
         capture_output=True,
         text=True,
-        timeout=PATIENCE_SECONDS,
+        timeout=WAIT_SECONDS,
     )
     assert "x509: CN=ann," in ran.stdout, ran.stdout + ran.stderr
 
@@ -163,6 +161,6 @@ def test_the_c_client(secure: Secure) -> None:
         [CLI, "--host", secure.hosts, "--ssl", files, "--cmd", "create /c data"],
         capture_output=True,
         text=True,
-        timeout=PATIENCE_SECONDS,
+        timeout=WAIT_SECONDS,
     )
     assert "rc = 0" in ran.stdout + ran.stderr

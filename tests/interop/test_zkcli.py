@@ -13,13 +13,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from benchmarks.java import missing_zookeeper
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import ServerProcess, java_command
+from tests.support.servers import ServerProcess, java_command
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [
     pytest.mark.java,
-    pytest.mark.skipif(bool(missing_zookeeper()), reason=missing_zookeeper() or "Apache ZooKeeper is here"),
 ]
 
 STAT = """cZxid = #
@@ -136,7 +134,7 @@ def printed(server: ServerProcess) -> str:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=PATIENCE_SECONDS,
+        timeout=WAIT_SECONDS,
         check=False,
     ).stdout
 

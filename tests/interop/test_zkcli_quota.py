@@ -9,13 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.java import missing_zookeeper
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import ServerProcess, java_command
+from tests.support.servers import ServerProcess, java_command
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [
     pytest.mark.java,
-    pytest.mark.skipif(bool(missing_zookeeper()), reason=missing_zookeeper() or "Apache ZooKeeper is here"),
 ]
 WHERE = "absolute path is /zookeeper/quota/a/zookeeper_limits\n"
 WARNING = "[Warning]: the count quota you create is less than the existing count:2\n"
@@ -57,7 +55,7 @@ def test_quotas(tmp_path: Path) -> None:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=PATIENCE_SECONDS,
+            timeout=WAIT_SECONDS,
             check=False,
         ).stdout
     answers = _NOISE.sub("", printed.partition("JLine support is disabled\n")[2])

@@ -11,13 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.java import missing_zookeeper
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import HOST, ServerProcess, free_port, java_command
+from tests.support.servers import HOST, ServerProcess, free_port, java_command
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [
     pytest.mark.java,
-    pytest.mark.skipif(bool(missing_zookeeper()), reason=missing_zookeeper() or "Apache ZooKeeper is here"),
 ]
 
 SESSION = """config -w
@@ -40,7 +38,7 @@ def test_zkcli_changes_the_members(tmp_path: Path) -> None:
     with server:
         command = [*java_command(tmp_path, "org.apache.zookeeper.ZooKeeperMain"), "-server", server.hosts]
         done = subprocess.run(
-            command, input=SESSION, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
+            command, input=SESSION, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False
         )
     told = [line for line in done.stdout.splitlines() if line.startswith("server.")]
     assert told == [first, first, "server.2=127.0.0.1:1:2:observer;0.0.0.0:3", first], done

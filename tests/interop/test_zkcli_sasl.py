@@ -7,15 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.java import missing_zookeeper
-from tests.kerberos_realm import BOB, SERVER, kerberos_realm
-from tests.patience import PATIENCE_SECONDS
-from tests.servers import Flavour, ServerProcess, java_command
+from tests.support.kerberos_realm import BOB, SERVER, kerberos_realm
+from tests.support.servers import Flavour, ServerProcess, java_command
+from tests.support.tools import require_module
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [
     pytest.mark.java,
     pytest.mark.nightly,
-    pytest.mark.skipif(bool(missing_zookeeper()), reason=missing_zookeeper() or "Apache ZooKeeper is here"),
 ]
 
 DIGEST = "org.apache.zookeeper.server.auth.DigestLoginModule required"
@@ -35,7 +34,7 @@ def who_am_i(folder: Path, jaas: str, *properties: str) -> str:
             [*command, "-server", f"localhost:{server.port}", "whoami"],
             capture_output=True,
             text=True,
-            timeout=PATIENCE_SECONDS,
+            timeout=WAIT_SECONDS,
         )
     return ran.stdout
 
@@ -47,7 +46,7 @@ def test_by_password(tmp_path: Path) -> None:
 
 
 def test_by_kerberos(tmp_path: Path) -> None:
-    pytest.importorskip("gssapi", reason="Kerberos needs the package gssapi", exc_type=ImportError)
+    require_module("gssapi")
     with kerberos_realm(tmp_path):
         said = who_am_i(
             tmp_path,

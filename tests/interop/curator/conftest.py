@@ -13,7 +13,7 @@ import pytest
 
 import coord
 from tests.interop.curator.driver import Curator, CuratorClient, Jvm
-from tests.servers import ServerProcess
+from tests.support.servers import ServerProcess
 
 
 @pytest.fixture(scope="session")

@@ -42,9 +42,9 @@ import trio
 import coord
 from benchmarks.java import JAVA, missing_zookeeper
 from recipes import CURATOR, Lock
-from tests.patience import PATIENCE_SECONDS
-from tests.recipes import lines
-from tests.servers import java_command
+from tests.support.servers import java_command
+from tests.support.waiting import WAIT_SECONDS
+from tests.unit.recipes import lines
 
 SOURCE = Path(__file__).with_name("Driver.java")
 JARS = ("curator-recipes", "curator-framework", "curator-client", "guava")
@@ -63,7 +63,7 @@ def missing_curator() -> str:
 
 needs_curator = [
     pytest.mark.java,
-    pytest.mark.skipif(bool(missing_curator()), reason=missing_curator() or "Curator is here"),
+    pytest.mark.needs(missing_curator()),
 ]
 """for a module's `pytestmark`"""
 
@@ -74,7 +74,7 @@ class CuratorError(Exception):
 
 async def until_waiting(zk: coord.Client, path: str, count: int) -> None:
     """Wait until this many contenders are in line at `path`."""
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(WAIT_SECONDS):
         await lines.until_waiting(zk, path, count)
 
 
@@ -220,7 +220,7 @@ class Curator:
         try:
             yield CuratorClient(self, name, hosts, handle, states)
         finally:
-            with trio.move_on_after(PATIENCE_SECONDS, shield=True):
+            with trio.move_on_after(WAIT_SECONDS, shield=True):
                 try:
                     await self.ask("close", name)
                 except (trio.EndOfChannel, trio.BrokenResourceError):
@@ -246,7 +246,7 @@ class Recipe:
     async def ask(self, *words: object) -> list[str]:
         return await self._curator.ask("do", self._name, *words)
 
-    async def event(self, seconds: float = PATIENCE_SECONDS) -> list[str]:
+    async def event(self, seconds: float = WAIT_SECONDS) -> list[str]:
         """Return the next event."""
         with trio.fail_after(seconds):
             return await self._events.receive()
@@ -268,7 +268,7 @@ class Mutex(Recipe):
         super().__init__(curator, name)
         self._half = half
 
-    async def acquire(self, seconds: float = PATIENCE_SECONDS) -> Held | None:
+    async def acquire(self, seconds: float = WAIT_SECONDS) -> Held | None:
         """Return None if it was not acquired in this time."""
         acquired, *what = await self.ask(*self._half, "acquire", seconds)
         return Held(int(what[0]), what[1]) if acquired == "true" else None
@@ -286,7 +286,7 @@ class Mutex(Recipe):
 
 
 class SemaphoreMutex(Recipe):
-    async def acquire(self, seconds: float = PATIENCE_SECONDS) -> bool:
+    async def acquire(self, seconds: float = WAIT_SECONDS) -> bool:
         return await self.ask("acquire", seconds) == ["true"]
 
     async def release(self) -> None:
@@ -329,17 +329,17 @@ class Gate(Recipe):
     async def remove(self) -> None:
         await self.ask("remove")
 
-    async def wait(self, seconds: float = PATIENCE_SECONDS) -> bool:
+    async def wait(self, seconds: float = WAIT_SECONDS) -> bool:
         return await self.ask("wait", seconds) == ["true"]
 
 
 class Rendezvous(Recipe):
     """DistributedDoubleBarrier."""
 
-    async def enter(self, seconds: float = PATIENCE_SECONDS) -> bool:
+    async def enter(self, seconds: float = WAIT_SECONDS) -> bool:
         return await self.ask("enter", seconds) == ["true"]
 
-    async def leave(self, seconds: float = PATIENCE_SECONDS) -> bool:
+    async def leave(self, seconds: float = WAIT_SECONDS) -> bool:
         return await self.ask("leave", seconds) == ["true"]
 
 

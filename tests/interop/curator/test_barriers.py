@@ -11,7 +11,7 @@ import coord
 from coord import Client
 from recipes import Barrier, DoubleBarrier
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator
-from tests.patience import PATIENCE_SECONDS
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
@@ -19,7 +19,7 @@ PATH = "/shared/barrier"
 
 
 async def until_children(zk: Client, count: int) -> None:
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(WAIT_SECONDS):
         async with zk.watch_children(PATH) as states:
             async for names in states:
                 if len(names or ()) == count:
@@ -104,7 +104,7 @@ async def test_nobody_starts_or_goes_on_before_the_others(zk: Client, curator: C
                 assert finishing == (number + 1) * size
                 await end(number)
 
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(WAIT_SECONDS):
         async with trio.open_nursery() as nursery:
             for _ in range(2):
                 nursery.start_soon(we)
@@ -128,7 +128,7 @@ async def test_a_dead_member_is_not_waited_for(zk: Client, curator: Curator, hos
 
             nursery.start_soon(they)
             nursery.start_soon(they_die)
-            with trio.fail_after(PATIENCE_SECONDS):
+            with trio.fail_after(WAIT_SECONDS):
                 async with DoubleBarrier(zk, PATH, 3):
                     pass
         await until_children(zk, 0)
@@ -153,5 +153,5 @@ async def test_our_death_lets_them_go_on(zk: Client, java: CuratorClient, hosts:
                 async with coord.connect(hosts, session=mortal.session.handle):
                     pass
                 await trio.sleep_forever()
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             await left.wait()

@@ -9,7 +9,7 @@ import coord
 from coord import Client
 from recipes import CURATOR, MemberNameTaken, Party
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator
-from tests.patience import PATIENCE_SECONDS
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
@@ -21,7 +21,7 @@ def ours(zk: Client) -> Party:
 
 
 async def until_members(zk: Client, **expected: str) -> None:
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(WAIT_SECONDS):
         async with ours(zk).watch() as changes:
             async for view in changes:
                 if {one.name: one.data.decode() for one in view} == expected:
@@ -34,10 +34,10 @@ async def test_both_see_who_is_there(zk: Client, java: CuratorClient) -> None:
     await until_members(zk, theirs="host8")
     async with ours(zk).join(b"host7", name="ours"):
         await until_members(zk, theirs="host8", ours="host7")
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             while await theirs.members() != {"theirs": "host8", "ours": "host7"}:
                 await trio.sleep(0.01)
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(WAIT_SECONDS):
         while await theirs.members() != {"theirs": "host8"}:
             await trio.sleep(0.01)
     await theirs.close()
@@ -51,7 +51,7 @@ async def test_they_come_back_in_a_new_session(zk: Client, curator: Curator, hos
         await until_members(zk, theirs="host8")
         (before,) = await ours(zk).members()
         await java.expire()
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             async with ours(zk).watch() as changes:
                 async for view in changes:
                     if any(one.czxid > before.czxid for one in view):

@@ -14,7 +14,7 @@ import coord
 from coord import Client
 from recipes import CURATOR, ItemLost, Queue
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator
-from tests.patience import PATIENCE_SECONDS
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
@@ -26,7 +26,7 @@ def ours(zk: Client) -> Queue:
 
 
 async def until_empty(zk: Client) -> None:
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(WAIT_SECONDS):
         for path in (PATH, LOCKS):
             async with zk.watch_children(path) as states:
                 async for names in states:
@@ -71,7 +71,7 @@ async def test_each_item_goes_to_one_consumer_of_either(zk: Client, curator: Cur
         for number in range(size // 2):
             await producer.put(f"theirs {number}")
             await ours(zk).put(f"ours {number}".encode())
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             await all_there.wait()
         await until_empty(zk)
         nursery.cancel_scope.cancel()
@@ -115,7 +115,7 @@ async def test_what_curator_was_at_when_its_session_ended_comes_again(
                 raise AssertionError("Curator is at it")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(java.expire)
-            with trio.fail_after(PATIENCE_SECONDS):
+            with trio.fail_after(WAIT_SECONDS):
                 async with ours(zk).take() as item:
                     assert item.data == b"slow"
         await consumer.go()

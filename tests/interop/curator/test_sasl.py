@@ -8,7 +8,7 @@ import pytest
 
 import coord
 from tests.interop.curator.driver import Jvm, check_shared_lock, needs_curator
-from tests.servers import Flavour, ServerProcess
+from tests.support.servers import Flavour, ServerProcess
 
 pytestmark = [*needs_curator, pytest.mark.nightly, pytest.mark.trio]
 

@@ -15,7 +15,7 @@ import coord
 from coord import Client
 from recipes import CURATOR, PermitLost, Semaphore
 from tests.interop.curator.driver import Curator, CuratorClient, Mutex, needs_curator
-from tests.patience import PATIENCE_SECONDS
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
@@ -28,7 +28,7 @@ def ours(zk: Client, limit: int | None = 2, *, shared_count: str | None = None) 
 
 
 async def until_children(zk: Client, below: str, count: int) -> None:
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(WAIT_SECONDS):
         async with zk.watch_children(f"{PATH}/{below}") as states:
             async for names in states:
                 if len(names or ()) == count:
@@ -96,14 +96,14 @@ async def test_each_waits_for_the_others_permits_and_sees_them(zk: Client, java:
             nursery.start_soon(they)
             await until_children(zk, "locks", 1)
             assert not got.is_set()
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             await got.wait()
     with pytest.raises(trio.TooSlowError):
         async with ours(zk).acquire(timeout=0.1):
             raise AssertionError("both are Curator's")
     await semaphore.release()
     await waiting.release()
-    async with ours(zk).acquire(permits=2, timeout=PATIENCE_SECONDS):
+    async with ours(zk).acquire(permits=2, timeout=WAIT_SECONDS):
         assert await semaphore.acquire(seconds=0.1) is None
 
 
@@ -124,7 +124,7 @@ async def test_a_session_that_ends_gives_its_permit_back(curator: Curator, hosts
                 async with coord.connect(hosts, session=mortal.session.handle):
                     pass
                 await trio.sleep_forever()
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             async with ours(zk, 1):
                 pass
         assert await again.acquire() is not None
@@ -143,7 +143,7 @@ async def test_the_limit_in_a_shared_count(zk: Client, java: CuratorClient) -> N
             await count.set(2)
 
         nursery.start_soon(raise_limit)
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(WAIT_SECONDS):
             async with ours(zk, None, shared_count=COUNT):
                 assert await semaphore.acquire(seconds=0.1) is None
                 await ours(zk, None, shared_count=COUNT).set_limit(3)

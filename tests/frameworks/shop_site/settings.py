@@ -1,9 +1,0 @@
-"""Its database is in the folder that the command runs in."""
-
-from __future__ import annotations
-
-INSTALLED_APPS = ["coord.contrib.django", "tests.frameworks.shop_site"]
-DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.sqlite"}}
-DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
-COORD_OPTIONS = {"timeout": 1}
-SECRET_KEY = "for tests"

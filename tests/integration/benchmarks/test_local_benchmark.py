@@ -1,0 +1,51 @@
+"""The benchmark of a lock by `local:` runs, with each of its peers. Speed is not tested."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from benchmarks import local
+from benchmarks.local_locks import KINDS, Holder
+from tests.support.tools import require
+
+
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=() if name == "filelock" else pytest.mark.nightly) for name in KINDS]
+)
+def test_every_lock_is_measured(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    peer = KINDS[name].peer
+    if reason := local.missing().get(peer):
+        require(f"{peer}: {reason}")
+    # The lock of a killed client of coord is free when its session has run out.
+    sizes = replace(local.TINY, kills=0 if peer == "coord" else 1)
+    table = local.measure([name], sizes, rounds=1)
+    assert all(figure.value > 0 for figure in table[name])
+    local.show(table)
+    shown = capsys.readouterr().out
+    assert "hand-over, median" in shown
+    assert ("program, without a server" in shown) is (peer == "coord")
+    assert ("free after kill -9  " in shown) is (peer != "coord")
+
+
+def test_peers_that_are_not_installed_are_named(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for package in ("filelock", "psycopg"):
+        monkeypatch.setitem(sys.modules, package, None)  # as if it were not there
+    assert local.installed() == ["coord.blocking", "coord"]
+    local.show({})
+    shown = capsys.readouterr().out
+    assert "filelock is missing: the package is not installed (pip install filelock)" in shown
+    assert "Postgres is missing: its client is not installed (pip install 'psycopg[binary]')" in shown
+
+
+def test_a_process_that_fails_is_named(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    with Holder("filelock", str(tmp_path / "file/lock")) as holder:
+        holder.ask()
+        with pytest.raises(OSError, match="a lock of filelock has failed"):
+            holder.has_it()

@@ -1,0 +1,75 @@
+"""The `scale` benchmarks run, at a very small size. Only with coord: see `--only`."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from benchmarks import scale
+from benchmarks.figures import Figure, print_table
+from benchmarks.probe import Timed, p99, worst
+
+TINY = [
+    *("--only", "coord", "--znodes", "1200", "--sessions", "20", "--watches", "20", "--waiters", "5"),
+    *("--copied", "100", "--members", "3", "--seconds", "0.3"),
+    *("--children", "2000", "--ephemerals", "300", "--locks", "20", "--values", "2"),
+]
+DEAR = ("znodes", "children", "ephemerals", "locks", "values", "readers", "regions", "members")
+"""Even so small they take seconds, so they run only at night."""
+FIGURES = {
+    "znodes": {"load, multis of 100", "memory after the load", "read, p99, while one is made"},
+    "sessions": {"CPU of the server, timeout 6 s", "memory"},
+    "watches": {"write until the last event"},
+    "line": {"the whole line passes", "CPU of the server"},
+    "children": {"created, the last tenth", "longest read of another client, all names in pages"},
+    "ephemerals": {"longest read of another client, the session ends", "changes of the leader"},
+    "locks": {"20 locks taken", "20 locks: memory"},
+    "values": {"written", "read", "all values replaced"},
+    "readers": {"0 readers: the server", "3 readers: each reader", "3 readers: memory of each reader"},
+    "regions": {"write, client of the leader", "read, client of the observer"},
+    "members": {"1: reads", "3: writes", "3: CPU of all members"},
+}
+
+
+@pytest.mark.parametrize(
+    "part", [pytest.param(part, marks=[pytest.mark.nightly] * (part in DEAR)) for part in scale.PARTS]
+)
+def test_each_part_has_its_figures(part: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert scale.main([part, *TINY]) == 0
+    captured = capsys.readouterr()
+    assert captured.err == ""
+    lines = captured.out.splitlines()
+    assert lines[0] == " ".join(["command:  python -m benchmarks.scale", part, *TINY])
+    for name in FIGURES[part]:
+        found = [line for line in lines if line.startswith(name)]
+        assert found, captured.out
+        assert all(re.search(r"\d$", line) for line in found), captured.out
+
+
+@pytest.mark.nightly
+@pytest.mark.java
+def test_the_snapshots_of_zookeeper_are_noticed(capsys: pytest.CaptureFixture[str]) -> None:
+    assert scale.main(["znodes", "--only", "zookeeper", "--znodes", "1200", "--seconds", "0.3"]) == 0
+    captured = capsys.readouterr()
+    assert captured.err == ""
+    assert "snapshots one after the other" in captured.out
+
+
+def test_an_unknown_part_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        scale.main(["everything"])
+    assert "everything" in capsys.readouterr().err
+
+
+def test_figures_are_printed_side_by_side_by_name_and_unit(capsys: pytest.CaptureFixture[str]) -> None:
+    ours = [Figure("CPU", "us/read", 1.0), Figure("CPU", "us/write", 2.0)]
+    print_table("many", {"coord": ours, "zookeeper": [Figure("CPU", "us/write", 300.0)]})
+    lines = [line.split() for line in capsys.readouterr().out.splitlines()]
+    assert lines[1:3] == [["CPU", "us/read", "1.00"], ["CPU", "us/write", "2.00", "300"]]
+
+
+def test_percentiles() -> None:
+    timed = [Timed(0.0, number / 100) for number in range(101)]
+    assert round(p99(timed), 6) == 0.99
+    assert worst(timed) == 1.0

@@ -1,0 +1,712 @@
+"""The bridge in real processes: Ctrl-C, forks, and the exit of the interpreter."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord import blocking
+from coord.blocking import Client, connect
+from coord.bridge.portal import Portal
+from coord.bridge.process import as_default
+from coord.bridge.threads import hold
+from coord.testing import EmbeddedServer, embedded_server
+from tests.repository.docs.documents import blocks
+from tests.support.tools import require_module
+from tests.support.waiting import WAIT_SECONDS
+
+ROOT = Path(__file__).parents[3]
+
+BEGIN = """
+import os, sys, threading, time
+import coord.bridge.portal
+from coord import blocking
+coord.bridge.portal.CLOSE_SECONDS = 3600  # at the end, who is slow may finish, and who waits in vain hangs
+from coord.blocking import Lock, connect
+HOSTS = sys.argv[1]
+def say(*words):
+    print(*words, flush=True)
+"""
+
+INTERRUPTS = """
+import random, signal, traceback
+random.seed(1)
+signal.signal(signal.SIGALRM, signal.default_int_handler)
+def report(ignored):  # Python itself drops, and reports, an interrupt that comes in a destructor
+    if ignored.exc_type is not KeyboardInterrupt:
+        sys.__unraisablehook__(ignored)
+sys.unraisablehook = report
+"""
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[EmbeddedServer]:
+    """A server in real time, for other processes. None of its threads stays for later tests."""
+    with Portal() as portal, as_default(portal), hold(portal, embedded_server) as server:
+        yield server
+
+
+@pytest.fixture
+def zk(server: EmbeddedServer) -> Iterator[Client]:
+    with connect(server.connect_string, timeout=60) as zk:
+        yield zk
+        for name in zk.children("/"):
+            if name != "zookeeper":
+                zk.delete_recursive(f"/{name}")
+
+
+class Script:
+    """A Python program in a process of its own, and its output."""
+
+    def __init__(self, text: str, hosts: str) -> None:
+        self._process = subprocess.Popen(
+            [sys.executable, "-W", "error", "-c", BEGIN + text, hosts],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            cwd=ROOT,
+        )
+
+    def says(self, line: str) -> None:
+        assert self._process.stdout is not None
+        assert self._process.stdout.readline() == line + "\n"
+
+    def interrupt(self, by: signal.Signals = signal.SIGINT) -> None:
+        self._process.send_signal(by)
+
+    def ends(self) -> tuple[int, str, str]:
+        """Exit status, output, errors."""
+        try:
+            out, errors = self._process.communicate(timeout=WAIT_SECONDS)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            out, errors = self._process.communicate()
+            pytest.fail(f"it hangs: {out}{errors}")
+        return self._process.returncode, out, errors
+
+
+def until_waiting(zk: Client, path: str, count: int) -> None:
+    with zk.watch_children(path) as states, blocking.fail_after(WAIT_SECONDS):
+        for names in states:
+            if names is not None and len(names) == count:
+                return
+
+
+# -- Ctrl-C -------------------------------------------------------------------------------------------
+
+
+def test_ctrl_c_while_waiting_for_a_lock(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+with connect(HOSTS, timeout=60) as zk:
+    try:
+        with Lock(zk, "/lock"):
+            say("never")
+    except KeyboardInterrupt:
+        zk.janitor.idle()
+        say("interrupted", len(zk.children("/lock")))
+"""
+    with blocking.Lock(zk, "/lock"):
+        script = Script(text, server.connect_string)
+        until_waiting(zk, "/lock", 2)
+        script.interrupt()
+        assert script.ends() == (0, "interrupted 1\n", "")
+
+
+def test_ctrl_c_that_does_not_wake_the_waiting_thread(server: EmbeddedServer) -> None:
+    """So it is if the signal comes right before the thread waits. Here another thread receives it."""
+    text = """
+import signal
+with connect(HOSTS, timeout=60) as zk:
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+    try:
+        for names in zk.watch_children("/"):
+            say("iterating")
+    except KeyboardInterrupt:
+        say("interrupted")
+"""
+    script = Script(text, server.connect_string)
+    script.says("iterating")
+    script.interrupt()
+    assert script.ends() == (0, "interrupted\n", "")
+
+
+def test_ctrl_c_while_iterating_over_a_watch(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+with connect(HOSTS, timeout=60) as zk:
+    try:
+        for names in zk.watch_children("/"):
+            say("iterating")
+    except KeyboardInterrupt:
+        say("interrupted", zk.get("/")[0])
+"""
+    script = Script(text, server.connect_string)
+    script.says("iterating")
+    script.interrupt()
+    assert script.ends() == (0, "interrupted b''\n", "")
+
+
+def test_ctrl_c_ends_the_wait_of_an_elected_function(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+with connect(HOSTS, timeout=60) as zk:
+    def lead(term):
+        while not term.lost:
+            for names in zk.watch_children("/"):
+                say("leading")
+    try:
+        blocking.Election(zk, "/lead").run(lead)
+    except KeyboardInterrupt:
+        say("interrupted", zk.children("/lead"))
+"""
+    script = Script(text, server.connect_string)
+    script.says("leading")
+    script.interrupt()
+    assert script.ends() == (0, "interrupted []\n", "")
+
+
+def interrupted_twice(text: str, server: EmbeddedServer) -> tuple[int, str, str]:
+    """How a program ends whose leader has noticed the first Ctrl-C, and goes on."""
+    begin = """
+def notice(term):
+    say("leading")
+    term.wait_lost()
+    say("told")
+"""
+    script = Script(begin + text, server.connect_string)
+    for line in ("leading", "told"):
+        script.says(line)
+        script.interrupt()
+    return script.ends()
+
+
+def test_a_second_ctrl_c_interrupts_a_function_that_does_not_stop(server: EmbeddedServer) -> None:
+    """It leads until its `finally` has ended, so nobody leads beside it."""
+    text = """
+import coord.bridge.awaited_function
+coord.bridge.awaited_function.INTERRUPTED_SECONDS = coord.bridge.calls.INTERRUPTED_SECONDS = 3600
+with connect(HOSTS, timeout=60) as zk:
+    def lead(term):
+        try:
+            notice(term)
+            while True:
+                time.sleep(0.001)
+        finally:
+            say("still leading", len(zk.children("/lead")))
+    try:
+        blocking.Election(zk, "/lead").run(lead)
+    except KeyboardInterrupt:
+        say("interrupted", zk.children("/lead"))
+"""
+    assert interrupted_twice(text, server) == (0, "still leading 1\ninterrupted []\n", "")
+
+
+def test_what_a_function_raises_while_the_program_ends_is_logged(server: EmbeddedServer) -> None:
+    """The exit status tells nothing of it."""
+    text = """
+import signal
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+def lead(term):
+    say("leading")
+    term.wait_lost()
+    raise OSError("the disk is full")
+with connect(HOSTS, timeout=60) as zk:
+    blocking.Election(zk, "/lead").run(lead)
+"""
+    script = Script(text, server.connect_string)
+    script.says("leading")
+    script.interrupt(signal.SIGTERM)
+    status, _, errors = script.ends()
+    assert status == 0
+    assert "a function has failed after it had to stop: OSError('the disk is full')\n" in errors
+    assert errors.endswith("OSError: the disk is full\n")
+
+
+def test_a_second_ctrl_c_leaves_a_function_that_cannot_be_interrupted(
+    server: EmbeddedServer, zk: Client
+) -> None:
+    text = """
+def lead(term):
+    never = threading.Lock()
+    never.acquire()
+    try:
+        notice(term)
+        never.acquire()
+    except KeyboardInterrupt:  # it came before the thread was inside the call
+        never.acquire()
+    say("goes on")
+with connect(HOSTS, timeout=60) as zk:
+    blocking.Election(zk, "/lead").run(lead)
+"""
+    status, out, errors = interrupted_twice(text, server)
+    assert (status, out) == (-signal.SIGINT, ""), errors
+    assert "lead was interrupted, has not ended, and is no longer waited for\n" in errors
+    assert zk.children("/lead") == []
+
+
+def test_a_second_ctrl_c_ends_the_wait_for_a_function_in_trios_thread(server: EmbeddedServer) -> None:
+    text = """
+import logging, logging.config
+logging.config.dictConfig({"version": 1})  # which switches off the loggers that are there
+logging.basicConfig(stream=sys.stdout, format="%(message)s")
+coord.bridge.calls.BUSY_SECONDS = 0.001
+def change(old):
+    say("changing")
+    threading.Event().wait()
+with connect(HOSTS, timeout=60) as zk:
+    blocking.Counter(zk, "/number").update(change)
+"""
+    script = Script(text, server.connect_string)
+    script.says("changing")
+    script.interrupt()
+    script.says("change holds up coord's own thread, and is waited for: it must not wait")
+    script.interrupt()
+    status, _, errors = script.ends()
+    assert status == -signal.SIGINT
+    assert errors.endswith("KeyboardInterrupt\n")
+
+
+def test_ctrl_c_inside_a_block_releases_it(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+with connect(HOSTS, timeout=60) as zk, Lock(zk, "/lock"):
+    say("inside")
+    while True:
+        time.sleep(1)
+"""
+    script = Script(text, server.connect_string)
+    script.says("inside")
+    script.interrupt()
+    status, _, errors = script.ends()
+    assert status == -signal.SIGINT
+    assert errors.endswith("KeyboardInterrupt\n")
+    assert zk.children("/lock") == []
+
+
+def test_repeated_ctrl_c_never_leaves_a_lock_held(server: EmbeddedServer, zk: Client) -> None:
+    """It comes before, while and after the lock is acquired. The only exception is the moment before the
+    first step of `__exit__`, at which Python leaves no `with` block."""
+    text = """
+def interrupted(lock):
+    try:
+        signal.setitimer(signal.ITIMER_REAL, random.uniform(0.0001, 0.004))
+        with lock:
+            time.sleep(0.001)
+        signal.setitimer(signal.ITIMER_REAL, 0)
+    except KeyboardInterrupt as error:
+        frame, line = list(traceback.walk_tb(error.__traceback__))[-1]
+        if frame.f_code.co_name == "leave_newest" and line == frame.f_code.co_firstlineno:
+            lock.__exit__(None, None, None)
+        return True
+    return False
+with connect(HOSTS, timeout=60) as zk:
+    lock = Lock(zk, "/lock")
+    times = sum(interrupted(lock) for _ in range(150))
+    zk.janitor.idle()
+    say(times > 10, zk.children("/lock"), lock._blocks)
+"""
+    script = Script(INTERRUPTS + text, server.connect_string)
+    assert script.ends() == (0, "True [] []\n", "")
+
+
+def test_after_repeated_ctrl_c_everything_can_be_released(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+def interrupted(lock):
+    try:
+        signal.setitimer(signal.ITIMER_REAL, random.uniform(0.0001, 0.004))
+        lock.acquire()
+        time.sleep(0.001)
+        signal.setitimer(signal.ITIMER_REAL, 0)
+    except KeyboardInterrupt:
+        return True
+    finally:
+        try:
+            lock.release()
+        except RuntimeError:  # it came before
+            pass
+    return False
+with connect(HOSTS, timeout=60) as zk:
+    lock = Lock(zk, "/lock")
+    times = sum(interrupted(lock) for _ in range(150))
+    zk.janitor.idle()
+    say(times > 10, zk.children("/lock"))
+"""
+    script = Script(INTERRUPTS + text, server.connect_string)
+    assert script.ends() == (0, "True []\n", "")
+
+
+# -- leaders --------------------------------------------------------------------------------------------
+
+LEADERS = {
+    block.caption: block.text
+    for block in blocks((ROOT / "docs" / "howto" / "elections.md").read_text(encoding="utf-8"))
+    if block.caption.endswith(".py") and "/service/main" in block.text
+}
+"""the programs of the documentation"""
+
+
+@pytest.mark.parametrize("program", LEADERS.values(), ids=LEADERS)
+@pytest.mark.parametrize("by_itself", [False, True], ids=["SIGTERM", "sys.exit"])
+def test_a_leader_gives_up_in_good_order(
+    server: EmbeddedServer, zk: Client, program: str, by_itself: bool
+) -> None:
+    text = program.replace('"127.0.0.1:2181"', "HOSTS")
+    if by_itself:
+        text = re.sub(r"^( +).*# the work.*", r"\1sys.exit(0)", text, flags=re.MULTILINE)
+        expected = "leading\n" + ("tidying up\n" if "finally" in text else "")
+        assert Script(text, server.connect_string).ends() == (0, expected, "")
+    else:
+        script = Script(text, server.connect_string)
+        script.says("leading")
+        script.interrupt(signal.SIGTERM)
+        assert script.ends() == (0, "tidying up\n", "")
+    assert zk.children("/service/main") == []
+
+
+# -- exit of the process --------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("end", "status"),
+    [("pass", 0), ("sys.exit(3)", 3), ("1 / 0", 1), ("raise KeyboardInterrupt", -signal.SIGINT)],
+)
+@pytest.mark.parametrize("busy", [False, True])
+def test_clients_that_are_still_open_are_closed(
+    server: EmbeddedServer, zk: Client, end: str, status: int, busy: bool
+) -> None:
+    text = """
+zk = connect(HOSTS, timeout=60).start()
+zk.create("/me", b"", ephemeral=True)
+inside = threading.Event()
+def wait():
+    with Lock(zk, "/lock"):
+        inside.set()
+        for _ in zk.watch_data("/me"):
+            pass
+if BUSY:
+    for _ in range(3):
+        threading.Thread(target=wait, daemon=True).start()
+    inside.wait()
+END
+"""
+    script = Script(text.replace("BUSY", str(busy)).replace("END", end), server.connect_string)
+    got, _, errors = script.ends()
+    assert got == status, errors
+    assert errors.count("Traceback") == (status in (1, -signal.SIGINT))
+    assert "coord" not in errors
+    assert zk.exists("/me") is None
+    assert not busy or zk.children("/lock") == []
+
+
+def test_unreleased_grants_end_with_the_process(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+zk = connect(HOSTS, timeout=60).start()
+lock, other = Lock(zk, "/lock"), Lock(zk, "/other")
+zk.ensure_path("/other")
+lock.acquire()
+def acquire_and_stay():  # a thread that ends with a lock is warned of
+    other.acquire()
+    threading.Event().wait()
+for _ in range(2):
+    threading.Thread(target=acquire_and_stay, daemon=True).start()
+while len(zk.children("/other")) < 2:
+    pass
+"""
+    assert Script(text, server.connect_string).ends() == (0, "", "")
+    assert zk.children("/lock") == zk.children("/other") == []
+
+
+def test_the_exit_does_not_wait_for_functions_or_generators(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+zk = connect(HOSTS, timeout=60).start()
+led = threading.Event()
+def lead(term):
+    led.set()
+    list(zk.watch_data("/"))
+def generator():
+    with Lock(zk, "/lock"):
+        yield
+threading.Thread(target=blocking.Election(zk, "/lead").run, args=(lead,), daemon=True).start()
+led.wait()
+unfinished = generator()
+next(unfinished)
+"""
+    assert Script(text, server.connect_string).ends() == (0, "", "")
+    assert zk.children("/lock") == zk.children("/lead") == []
+
+
+def test_the_exit_does_not_wait_for_functions_that_did_not_stop(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+import asyncio
+from coord import aio
+told = threading.Semaphore(0)
+def lead(term):
+    term.wait_lost()
+    told.release()
+    while True:
+        time.sleep(0.001)
+def run():
+    zk, seconds = connect(HOSTS, timeout=60).start(), 0.1
+    while True:
+        try:
+            blocking.Election(zk, "/lead").run(lead, timeout=seconds)
+        except TimeoutError:  # it came before the function was called
+            seconds *= 2
+async def main():
+    async def lead(term):
+        leading.set()
+        while True:
+            try:
+                await asyncio.sleep(0.001)
+            except asyncio.CancelledError:
+                told.release()
+    leading = asyncio.Event()
+    async with aio.connect(HOSTS, timeout=60) as zk:
+        running = asyncio.create_task(aio.Election(zk, "/loop").run(lead))
+        await leading.wait()
+        running.cancel()
+        await running
+threading.Thread(target=run, daemon=True).start()
+threading.Thread(target=asyncio.run, args=[main()], daemon=True).start()
+told.acquire()
+told.acquire()
+"""
+    assert Script(text, server.connect_string).ends() == (0, "", "")
+    assert zk.children("/lead") == zk.children("/loop") == []
+
+
+def test_the_exit_waits_for_non_daemon_threads(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+zk = connect(HOSTS, timeout=60).start()
+def work():
+    for node in zk.watch_data("/go"):
+        if node is not None:
+            return say("done", zk.get("/go")[0])
+        say("waiting")
+threading.Thread(target=work).start()
+"""
+    script = Script(text, server.connect_string)
+    script.says("waiting")
+    zk.create("/go", b"1")
+    assert script.ends() == (0, "done b'1'\n", "")
+
+
+def test_a_program_that_uses_only_trio_starts_no_thread() -> None:
+    text = "import coord, recipes\nassert not [one for one in sys.modules if 'coord.bridge.portal' in one]\n"
+    text = f"import sys\n{text}import coord.blocking, threading\nassert threading.active_count() == 1"
+    subprocess.run([sys.executable, "-c", text], check=True, cwd=ROOT, timeout=WAIT_SECONDS)
+
+
+# -- forks ----------------------------------------------------------------------------------------------
+
+
+def test_after_a_fork_the_child_can_connect(server: EmbeddedServer, zk: Client) -> None:
+    """gunicorn and Celery work like this: the parent is connected, and so is each child."""
+    text = """
+with connect(HOSTS, timeout=60) as zk:
+    watch = zk.watch()
+    zk.exists("/parent", watch=watch)
+    zk.create("/parent", b"", ephemeral=True)
+    uses = zk.get, lambda _: zk.session.id, lambda _: Lock(zk, "/lock").__enter__(), lambda _: watch.wait()
+    uses += lambda _: zk.watch(), lambda _: zk.transaction(), lambda _: watch.__enter__()
+    children = []
+    for number in range(3):
+        child = os.fork()
+        if child == 0:
+            for use in uses:
+                try:
+                    use("/")
+                except blocking.ForkedClient as error:
+                    assert "connect anew" in str(error)
+                else:
+                    raise AssertionError
+            mine = connect(HOSTS, timeout=60).start()
+            with Lock(mine, "/lock"):
+                mine.create(f"/child{number}", b"", ephemeral=True)
+                mine.create(f"/done{number}")
+            sys.exit(5)
+        children.append(child)
+    say([os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) for child in children])
+    say(sorted(set(zk.children("/")) - {"lock"}))  # the server deletes it some time after its last user
+"""
+    script = Script(text, server.connect_string)
+    status, out, errors = script.ends()
+    assert (status, errors) == (0, "")
+    assert out.splitlines() == ["[5, 5, 5]", str(["done0", "done1", "done2", "parent", "zookeeper"])]
+
+
+def test_children_of_multiprocessing_can_connect(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+import multiprocessing
+def work(number):
+    zk = connect(HOSTS, timeout=60).start()
+    zk.create(f"/child{number}", b"", ephemeral=True)
+    return zk.session.id
+if __name__ == "__main__":
+    with connect(HOSTS, timeout=60) as zk:
+        context = multiprocessing.get_context("fork")
+        processes = [context.Process(target=work, args=(number,)) for number in range(2)]
+        for one in processes:
+            one.start()
+        for one in processes:
+            one.join()
+        say([one.exitcode for one in processes], zk.children("/"))
+"""
+    assert Script(text, server.connect_string).ends() == (0, "[0, 0] ['zookeeper']\n", "")
+
+
+def test_a_thread_keeps_its_lock_when_the_main_function_of_its_process_returns(
+    server: EmbeddedServer, zk: Client
+) -> None:
+    text = """
+import multiprocessing.util
+def work():
+    def job():
+        with lock as grant:
+            holds.set()
+            with zk.watch_exists("/go") as states:
+                next(state for state in states if state)
+            grant.ensure()
+            say("worked")
+    holds, zk = threading.Event(), connect(HOSTS, timeout=60).start()
+    lock = Lock(zk, "/lock")
+    for _ in range(2):  # one holds the lock, and the other one waits for it
+        threading.Thread(target=job).start()
+    holds.wait()
+    multiprocessing.util.Finalize(None, say, args=("returned",), exitpriority=-1)  # after coord's
+process = multiprocessing.get_context("fork").Process(target=work)
+process.start()
+process.join()
+"""
+    script = Script(text, server.connect_string)
+    script.says("returned")
+    assert len(zk.children("/lock")) > 0
+    zk.create("/go")
+    assert script.ends() == (0, "worked\nworked\n", "")
+    assert zk.children("/lock") == []
+
+
+def test_clients_are_closed_when_a_billiard_process_exits(server: EmbeddedServer, zk: Client) -> None:
+    """Celery uses billiard. Its processes skip atexit, and are not multiprocessing's."""
+    require_module("billiard")
+    text = """
+import billiard
+def work():
+    global lock
+    lock = Lock(connect(HOSTS, timeout=60).start(), "/lock")
+    lock.acquire()
+process = billiard.get_context("fork").Process(target=work)
+process.start()
+process.join()
+"""
+    status, _, errors = Script(text, server.connect_string).ends()
+    assert (status, errors) == (0, "")
+    assert zk.children("/lock") == []
+
+
+def test_clients_are_closed_when_a_celery_worker_exits(server: EmbeddedServer, zk: Client) -> None:
+    """Workers leave by `os._exit`, right after sending one of Celery's signals (here replaced by an object
+    with the same interface)."""
+    text = """
+import types
+class Signal:
+    def connect(self, receiver, weak=True):
+        assert not weak
+        self.send = receiver
+shutdown = Signal()
+sys.modules["celery.signals"] = types.SimpleNamespace(worker_process_shutdown=shutdown)
+lock = Lock(connect(HOSTS, timeout=60).start(), "/lock")
+lock.acquire()
+shutdown.send(signal=shutdown, sender=None, pid=os.getpid(), exitcode=0)
+os._exit(0)
+"""
+    assert Script(text, server.connect_string).ends() == (0, "", "")
+    assert zk.children("/lock") == []
+
+
+def test_greenlets_instead_of_threads_are_refused(server: EmbeddedServer) -> None:
+    require_module("gevent")
+    text = """
+from gevent import monkey
+monkey.patch_all()
+import sys
+from coord.blocking import connect
+connect(sys.argv[1])
+"""
+    command = [sys.executable, "-c", text, server.connect_string]
+    ended = subprocess.run(
+        command, capture_output=True, text=True, cwd=ROOT, timeout=WAIT_SECONDS, check=False
+    )
+    assert ended.returncode == 1
+    assert "RuntimeError: gevent has patched" in ended.stderr.splitlines()[-1]
+
+
+def test_a_deadline_applies_in_a_forked_child(server: EmbeddedServer) -> None:
+    text = """
+zk = connect(HOSTS, timeout=60).start()
+seconds, status = 0.25, 1
+while status == 1:  # it came before the child had its answer
+    seconds, child, data = 2 * seconds, None, None
+    with blocking.move_on_after(seconds) as scope:
+        zk.get("/")
+        child = os.fork()
+        if child == 0:
+            with connect(HOSTS, timeout=60) as mine:
+                data, _ = mine.get("/")
+                list(mine.watch_data("/"))
+    if child == 0:
+        os._exit(1 if data is None else 5 if scope.cancelled_caught else 2)
+    if child is not None:
+        status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+say(status)
+"""
+    assert Script(text, server.connect_string).ends() == (0, "5\n", "")
+
+
+def test_a_fork_under_asyncio(server: EmbeddedServer, zk: Client) -> None:
+    text = """
+import asyncio
+from coord import aio
+async def main():
+    async with aio.connect(HOSTS, timeout=60) as zk:
+        assert await zk.exists("/") is not None
+async def parent():
+    async with aio.connect(HOSTS, timeout=60) as zk:
+        child = os.fork()
+        if child == 0:
+            try:
+                await zk.get("/")
+            except aio.ForkedClient:
+                os._exit(7)
+        say(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+asyncio.run(parent())
+child = os.fork()
+asyncio.run(main())
+if child:
+    say(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+"""
+    assert Script(text, server.connect_string).ends() == (0, "7\n0\n", "")
+
+
+# -- descriptors --------------------------------------------------------------------------------------
+
+
+def test_no_file_descriptor_is_left_open(server: EmbeddedServer) -> None:
+    def use() -> None:
+        with Portal() as portal, hold(portal, lambda: coord.connect(server.connect_string)):
+            pass
+
+    def count() -> int:
+        return len(os.listdir("/proc/self/fd"))
+
+    before, pause = count(), threading.Event()
+    for _ in range(10):
+        use()
+    while count() > before:  # the server closes its ends when it notices
+        pause.wait(0.001)

@@ -1,0 +1,40 @@
+"""The console in a real browser: who may do what with a znode."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.integration.browser.conftest import Questions
+from tests.integration.browser.console_thread import expect
+
+
+def test_it_asks_before_it_locks_its_user_out(
+    page: Any, address: str, zk: Any, root: str, questions: Questions
+) -> None:
+    page.goto(f"{address}#/tree{root}")
+    page.get_by_role("button", name="Change").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Who", exact=True).select_option("User")
+    dialog.get_by_role("button", name="Save").click()
+    expect(dialog).to_contain_text("User needs a name.")
+    dialog.get_by_role("textbox", name="Name").fill("ann")
+    dialog.get_by_label("Password", exact=True).fill("secret")
+    questions.answer = False
+    dialog.get_by_role("button", name="Save").click()
+    expect(dialog).to_contain_text("You could no longer read it or change who has access.")
+    assert zk.exists(root).aversion == 0
+    questions.answer = True
+    dialog.get_by_role("button", name="Save").click()
+    expect(page.locator(".znode")).to_contain_text("You may not read this znode.")
+    assert len(questions.asked) == 2
+
+
+def test_access_to_everything_below(page: Any, address: str, zk: Any, root: str) -> None:
+    zk.create(f"{root}/a/b", make_parents=True)
+    page.goto(f"{address}#/tree{root}")
+    page.get_by_role("button", name="Change").click()
+    page.get_by_label("create children").uncheck()
+    page.get_by_label("The same for everything below it").check()
+    page.get_by_role("dialog").get_by_role("button", name="Save").click()
+    expect(page.locator(".access")).to_contain_text("may read, write, delete children and change access")
+    assert zk.get_acl(f"{root}/a/b")[0] == zk.get_acl(root)[0]

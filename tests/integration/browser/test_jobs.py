@@ -1,0 +1,43 @@
+"""The console in a real browser: the jobs of a timetable."""
+
+from __future__ import annotations
+
+import threading
+from typing import Any
+
+from coord import blocking
+from tests.integration.browser.console_thread import expect
+
+
+def test_a_job_is_started_and_paused(page: Any, address: str, hosts: str, zk: Any, root: str) -> None:
+    ended = threading.Event()
+
+    def work(run: blocking.Run) -> None:
+        ended.set()
+
+    with blocking.connect(hosts) as client:
+        timetable = blocking.Timetable(client, root, identifier="host7")
+        timetable.add("report", work, every=10**9)
+        worker = threading.Thread(target=_run, args=(timetable,))
+        worker.start()
+        while not timetable.jobs():
+            pass
+        page.goto(f"{address}#/jobs")
+        row = page.locator(".timetable", has_text=root).get_by_role("row", name="report")
+        expect(row).to_contain_text("none yet")
+        row.get_by_role("button", name="Start now").click()
+        assert ended.wait(60)
+        expect(row).to_contain_text("done by host7")
+        row.get_by_role("button", name="Pause").click()
+        expect(row).to_contain_text("paused by")
+        expect(row.get_by_role("button", name="Resume")).to_be_focused()
+        page.keyboard.press("Enter")
+        expect(row.get_by_role("button", name="Pause")).to_be_visible()
+    worker.join()
+
+
+def _run(timetable: Any) -> None:
+    try:
+        timetable.run()
+    except blocking.CoordError:
+        pass  # the client is closed

@@ -1,0 +1,58 @@
+"""The console in a real browser: locks, and who is connected."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+from coord import blocking
+from tests.integration.browser.console_thread import expect
+from tests.integration.browser.test_editor import hold
+
+GUID = "0" * 32
+WATCHING = "**/api/live"
+
+
+def test_a_stuck_lock_is_released_after_a_question(
+    page: Any, address: str, hosts: str, zk: Any, root: str
+) -> None:
+    with blocking.connect(hosts) as other:
+        held = blocking.Lock(zk, f"{root}/lock", data=b"stuck").acquire()
+        page.goto(f"{address}#/locks")
+        card = page.locator(".lock", has_text=root)
+        expect(card.locator(".holder")).to_contain_text("stuck")
+        card.get_by_role("button", name="Release").click()
+        expect(page.get_by_role("dialog")).to_contain_text("first make sure that its program has ended")
+        page.get_by_role("button", name="Cancel").click()
+        assert zk.children(f"{root}/lock") != []
+        card.get_by_role("button", name="Release").click()
+        page.get_by_role("button", name="Release it").click()
+        expect(page.get_by_text(f"Released {root}/lock")).to_be_visible()
+        with blocking.Lock(other, f"{root}/lock", data=b"next"):
+            expect(card.locator(".holder")).to_contain_text("next")
+        with suppress(blocking.LockLost):
+            held.release()
+
+
+def test_the_connected_clients(page: Any, address: str, zk: Any) -> None:
+    session = hex(zk.session.id)
+    page.goto(f"{address}#/members")
+    page.get_by_role("button", name="List").click()
+    expect(page.get_by_role("cell", name=session, exact=True)).to_be_visible()
+    rows = page.locator(".clients tbody tr")
+    page.get_by_label("Filter the clients").fill(session)
+    expect(rows).to_have_count(1)
+    page.get_by_label("Filter the clients").fill("nobody")
+    expect(page.locator(".clients")).to_contain_text("No client has this in its address or session.")
+
+
+def test_a_lock_that_changes_before_it_is_watched(page: Any, address: str, zk: Any, root: str) -> None:
+    first = zk.create(f"{root}/lock/{GUID}__lock__0000000001", b"first", ephemeral=True, make_parents=True)
+    zk.create(f"{root}/lock/{GUID}__lock__0000000002", b"second", ephemeral=True)
+    page.route(WATCHING, hold)
+    page.goto(f"{address}#/locks")
+    holder = page.locator(".lock", has_text=root).locator(".holder")
+    expect(holder).to_contain_text("first")
+    zk.delete(first)
+    page.unroute(WATCHING)
+    expect(holder).to_contain_text("second")

@@ -1,0 +1,40 @@
+"""The console in a real browser: what znodes were earlier, with the files of a real server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from coord import blocking
+from tests.integration.browser.console_thread import console_in_thread, expect
+from tests.support.servers import Flavour, ServerProcess
+
+
+def test_an_earlier_version_comes_back(page: Any, tmp_path: Path) -> None:
+    with (
+        ServerProcess(tmp_path, flavour=Flavour.COORD) as server,
+        console_in_thread(server.hosts, writable=True, kept=[tmp_path / "data"]) as address,
+        blocking.connect(server.hosts) as zk,
+    ):
+        for text in (b"a\nfirst", b"a\nsecond", b"a\nthird"):
+            zk.set("/a", text) if zk.exists("/a") else zk.create("/a", text)
+        zk.create("/gone", b"it was here")
+        zk.delete("/gone")
+
+        page.goto(f"{address}#/tree/a")
+        page.get_by_role("button", name="More").click()
+        page.get_by_role("menuitem", name="Earlier versions").click()
+        page.get_by_role("option", name="version 2").press("ArrowDown")
+        page.keyboard.press("ArrowDown")
+        expect(page.locator(".sides .differs")).to_have_text(["first", "third"])
+        page.get_by_role("button", name="Edit this text").click()
+        page.keyboard.press("Control+s")
+        expect(page.locator(".text")).to_have_text("a\nfirst")
+        assert zk.get("/a")[0] == b"a\nfirst"
+
+        page.goto(f"{address}#/tree/gone")
+        page.get_by_role("button", name="Earlier versions").click()
+        page.get_by_role("option", name="version 0").click()
+        page.get_by_role("button", name="Edit this text").click()
+        page.get_by_role("button", name="Create it again with mine").click()
+        expect(page.locator(".text")).to_have_text("it was here")

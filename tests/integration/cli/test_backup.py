@@ -1,0 +1,51 @@
+"""`coord backup` leaves a complete file, or none."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from coord.storage.backup_file import load
+from coord.testing import server_in_thread
+from tests.integration.cli.conftest import Coord, Ran, Refused
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[str]:
+    """One without the private znodes of other tests: a client that may not read them gets no backup."""
+    with server_in_thread() as server:
+        yield server.connect_string
+
+
+def test_a_file_is_replaced_only_by_force(ok: Coord, refused: Refused, tmp_path: Path) -> None:
+    file = tmp_path / "state"
+    said = ok(f"backup {file}")
+    assert re.fullmatch(
+        rf"{file}: \d+ znodes as of [-0-9]+ [:0-9]+\S+, zxid 0x[0-9a-f]+, [0-9.]+ K?i?B\n", said
+    )
+    zxid, _, *_ = load(file)[0]
+    assert refused(f"backup {file}") == (2, f"{file} exists already (--force replaces it)")
+    ok(f"backup --force {file}")
+    assert load(file)[0].zxid > zxid
+    assert file.stat().st_mode & 0o77 == 0
+    assert list(tmp_path.iterdir()) == [file]
+
+
+def test_its_output_in_json_is_one_object(ok: Coord, tmp_path: Path) -> None:
+    assert isinstance(json.loads(ok(f"--json backup {tmp_path}/state")), dict)
+
+
+def test_a_client_that_may_not_read_everything_gets_none(run: Callable[[str], Ran], tmp_path: Path) -> None:
+    run("--auth digest:ann:secret create /private x auth::cdrwa")
+    try:
+        ran = run(f"backup {tmp_path}/state")
+        assert (ran.code, ran.out) == (4, "")
+        assert "READ for every znode" in ran.err
+        assert list(tmp_path.iterdir()) == []
+        assert run(f"--auth digest:ann:secret backup {tmp_path}/state").code == 0
+    finally:
+        run("--auth digest:ann:secret delete /private")

@@ -1,0 +1,448 @@
+"""The command line with a server of the test: output and exit codes."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import socket
+import subprocess
+import sys
+from collections.abc import Callable
+from errno import ECONNREFUSED
+from pathlib import Path
+
+import click
+import pytest
+
+from coord.__main__ import main
+from coord.cli.command_line import cli
+from coord.cli.foreign_words import OURS
+from coord.cli.shell.line_options import BLOCK, COMMANDS, parse
+from coord.errors import how_to_install
+from coord.testing import server_in_thread
+from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.terminal import CTRL_C, Terminal
+from tests.support.waiting import WAIT_SECONDS
+
+
+def test_the_first_steps_of_everybody(ok: Coord) -> None:
+    assert ok('create /znode_test "this is the data of the znode_test"') == "/znode_test\n"
+    assert ok("get /znode_test") == "this is the data of the znode_test\n"
+    assert ok('create /znode_test/child_1 "this is the data of chid_1"') == "/znode_test/child_1\n"
+    assert ok("ls /znode_test") == "[child_1]\n"
+    assert ok("delete /znode_test/child_1") == ""
+    assert ok("getAcl /znode_test") == "'world,'anyone\n: cdrwa\n"
+
+
+def test_what_a_newcomer_types(
+    ok: Coord, run: Callable[[str], Ran], server: str, closed_address: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert ok("create -p /new/a/b x") == "/new/a/b\n"
+    assert "new" in ok("ls")
+    assert ok("ls /new --json") == ok("--json ls /new") == '{"path": "/new", "children": ["a"]}\n'
+    line = f"--server {closed_address} get /new/a/b --server {server} --timeout 9 --auth digest:a:b"
+    assert (main(line.split()), capsys.readouterr().out) == (0, "x\n")
+    assert (main(["help", "ls"]), capsys.readouterr().out) == (0, ok("ls --help"))
+    assert run("multi 'set /new x --json'").code == 2
+
+
+def test_forms_of_zkcli_before_3_5(run: Callable[[str], Ran], ok: Coord) -> None:
+    ok("create /older x")
+    ran = run("set /older new 0")
+    assert (ran.code, ran.err) == (0, "coord: an older form; the newer one is: set -v VERSION PATH DATA\n")
+    assert run("set /older newer 0").code == run("delete /older 0").code == 1  # it has another version
+    assert run("delete /older 1").code == 0
+
+
+@pytest.mark.parametrize(
+    ("typed", "answer"),
+    [
+        ("status", "status: there is no such command; did you mean members?"),
+        ("put /a b", "put: there is no such command; did you mean create or set?"),
+        ("rm /a", "rm: there is no such command; did you mean delete?"),
+        ("GETACL /a", "GETACL: there is no such command; did you mean getAcl?"),
+        ("lss /a", "lss: there is no such command; did you mean ls?"),
+        ("stop", "stop: a server stops on Ctrl-C, or on SIGTERM"),
+        ("quit", "quit: only `coord shell` has this command"),
+        ("--endpoints a:1 ls /", "--endpoints: there is no such option; did you mean --server?"),
+        ("-timeout 5000 ls /", "-timeout: there is no such option; did you mean --timeout, in seconds?"),
+        ("--time 5 ls /", "--time: there is no such option; did you mean --timeout?"),
+        ("ls -recursive /", "ls: -recursive: there is no such option (see coord ls --help)"),
+    ],
+)
+def test_words_of_other_programs_are_answered_with_ours(refused: Refused, typed: str, answer: str) -> None:
+    code, text = refused(typed)
+    assert code == 2
+    assert text.startswith(answer)
+
+
+def test_every_answer_is_a_command() -> None:
+    meant = {word for ours in OURS.values() for word in ours.partition(" -")[0].split(" or ")}
+    assert meant - set(cli.all_commands()) == set()
+    assert OURS.keys() & {name.lower() for name in cli.all_commands()} == set()
+
+
+def test_the_servers_may_be_named_as_for_zkcli(server: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["-server", server, "sync", "/"]) == main(["sync", "/", "-server", server]) == 0
+    assert capsys.readouterr().out == 2 * "Sync is OK\n"
+
+
+def test_explanations_are_not_cut_off(capsys: pytest.CaptureFixture[str]) -> None:
+    """Neither in the lists of commands, nor where a shell completes them."""
+    for group in (cli, COMMANDS, BLOCK):
+        group.list_commands(click.Context(group))
+        assert [name for name, one in group.commands.items() if "..." in one.get_short_help_str()] == []
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"), [("rmr", "deleteall"), ("ls2", "ls -s"), ("GETACL", "getAcl"), ("Create", "create")]
+)
+def test_the_shell_knows_what_was_meant(typed: str, meant: str) -> None:
+    with pytest.raises(click.UsageError, match=f"did you mean {meant}\\?"):
+        parse([typed, "/a"], COMMANDS)
+
+
+def test_create_has_zkclis_flags(ok: Coord) -> None:
+    ok("create /flags")
+    assert ok("create -s /flags/n- x") == "/flags/n-0000000000\n"
+    assert ok("create -e /flags/gone") == "/flags/gone\n"
+    assert ok("create -s -e /flags/n-") == "/flags/n-0000000002\n"
+    assert ok("create -c /flags/container") == "/flags/container\n"
+    assert ok("create -t 600000 /flags/ttl data world:anyone:r") == "/flags/ttl\n"
+    assert ok("getAcl /flags/ttl") == "'world,'anyone\n: r\n"
+    assert ok("ls /flags") == "[container, n-0000000000, ttl]\n"
+    assert ok("create /flags/address ip:127.0.0.1:2181") == "/flags/address\n"  # no ACL
+
+
+def test_stat_goes_with_most_commands(ok: Coord) -> None:
+    ok("create /stat abc")
+    stat = ok("stat /stat")
+    assert stat.count("\n") == 11
+    assert "dataVersion = 0\naclVersion = 0\nephemeralOwner = 0x0\ndataLength = 3\n" in stat
+    assert ok("get -s /stat") == "abc\n" + stat
+    assert ok("ls -s /stat") == "[]\n" + stat
+    assert ok("getAcl -s /stat") == "'world,'anyone\n: cdrwa\n" + stat
+    assert "dataVersion = 1\n" in ok("set -s -v 0 /stat abcd")
+    assert "aclVersion = 1\n" in ok("setAcl -s -v 0 /stat world:anyone:rw")
+    assert ok("set -v -1 /stat ''") == ""
+
+
+def test_recursion(ok: Coord) -> None:
+    for path in ("/tree", "/tree/b", "/tree/a", "/tree/a/x"):
+        ok(f"create {path}")
+    assert ok("ls -R /tree") == "/tree\n/tree/a\n/tree/b\n/tree/a/x\n"
+    assert ok("getAllChildrenNumber /tree") == "3\n"
+    ok("setAcl -R /tree world:anyone:cdr")
+    assert ok("getAcl /tree/a/x") == "'world,'anyone\n: cdr\n"
+    assert ok("deleteall /tree") == ""
+    assert "tree" not in ok("ls /")
+
+
+def test_a_script_may_close_everything(capsys: pytest.CaptureFixture[str]) -> None:
+    """On a terminal it is refused, since the ACLs of others are lost."""
+    with server_in_thread(super_digest="super:lK75jTNcA+U9vtVEw5vB51mj/w4=") as server:
+        me = ["--server", server.connect_string, "--auth", "digest:super:secret"]
+        for line in ("create /app mine world:anyone:cra", "setAcl -R / world:anyone:r", "getAcl /app"):
+            assert main([*me, *line.split()]) == 0
+    assert capsys.readouterr().out == "/app\n'world,'anyone\n: r\n"
+
+
+def test_quotas(ok: Coord, run: Callable[[str], Ran]) -> None:
+    ok("create -p /quota/app/a 12345")
+    assert ok("setquota -n 5 -B 100 /quota/app") == ""
+    assert ok("listquota /quota/app") == "limits: znodes 5, hard size 100\nused: znodes 2, size 5\n"
+    ok("setquota -b 50 /quota/app")
+    ok("delquota -n /quota/app")
+    assert json.loads(ok("--json listquota /quota/app")) == {
+        "path": "/quota/app",
+        "limits": {"size": 50, "hard_size": 100},
+        "used": {"znodes": 2, "size": 5},
+    }
+    assert "/quota/app, which is above it, has a quota" in run("setquota -n 1 /quota/app/a").err
+    assert "/quota/app, which is below it, has a quota" in run("setquota -n 1 /quota").err
+    assert "at least one limit is needed" in run("setquota /quota").err
+    ok("create /others")
+    ok("create /zookeeper/quota/others '' digest:ann:x:cdrwa,world:anyone:r")
+    assert "only the super user may do this, and whom the ACL" in run("setquota -n 1 /others").err
+    ok("delquota /quota/app")
+    assert "it has no quota" in run("listquota /quota/app").err
+    assert "quota" not in ok("ls /zookeeper/quota")
+    ok("deleteall /quota")
+
+
+def test_bytes_that_are_no_text_come_out_as_they_are(server: str) -> None:
+    command = [sys.executable, "-m", "coord", "--server", server]
+    subprocess.run([*command, "create", "/bytes", b"\xff\xfe"], check=True, stdout=subprocess.DEVNULL)
+    assert (
+        subprocess.run([*command, "get", "/bytes"], check=True, capture_output=True).stdout == b"\xff\xfe\n"
+    )
+
+
+def test_the_rest(ok: Coord, server: str) -> None:
+    assert ok("sync /") == "Sync is OK\n"
+    who = ok("--auth digest:ann:secret whoami").splitlines()
+    assert who[:2] == ["Auth scheme: User", "ip: 127.0.0.1"]
+    assert who[2].startswith("digest: ann")
+    assert re.fullmatch(r"coord \d+\.\d+\.\d+\S*\n", ok("--version"))
+    assert re.fullmatch(
+        re.escape(ok("--version")) + rf"{server}: 3\.8\.0-coord\d+\.\d+\.\d+\S*, built on [\d-]+\n",
+        ok("version"),
+    )
+    assert ok("getEphemerals") == "[]\n"
+    assert ok("addauth digest ann:secret") == ""
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "message"),
+    [
+        ("get /missing", 1, "get /missing: there is no such znode"),
+        ("stat /missing", 1, "stat /missing: there is no such znode"),
+        ("ls /missing", 1, "ls /missing: there is no such znode"),
+        ("getAcl /missing", 1, "getAcl /missing: there is no such znode"),
+        ("setAcl /missing world:anyone:r", 1, "setAcl /missing: there is no such znode"),
+        ("getAllChildrenNumber /missing", 1, "getAllChildrenNumber /missing: there is no such znode"),
+        ("watch no/slash", 2, "watch no/slash: not a path"),
+        ("shell -c 'getEphemerals no/slash'", 2, "getEphemerals no/slash: not a path"),
+        ("create /zookeeper/quota", 1, "create /zookeeper/quota: the znode exists already"),
+        ("delete -v 7 /refused", 1, "delete /refused: the znode has another version"),
+        ("deleteall /missing", 1, "there is no such znode"),
+        (
+            "create /missing/a/b",
+            1,
+            "its parent /missing/a does not exist; -p creates it",
+        ),
+        ("lock no/slash true", 125, "lock no/slash: not a path"),
+        ("elect no/slash true", 125, "elect no/slash: not a path"),
+        ("get", 2, "get: Missing argument 'PATH'. (see coord get --help)"),
+        ("get /a /b", 2, "Got unexpected extra argument (/b) (see coord get --help)"),
+        ("frobnicate", 2, "frobnicate: there is no such command; `coord help` lists all"),
+        ("get no/slash", 2, "it must begin with a slash"),
+        ("create -c -e /a", 2, "-c cannot be combined with -s or -e"),
+        ("create -t 5 -e /a", 2, "-t cannot be combined with -e or -c"),
+        ("create /a auth::cdrwa", 2, "the ACL needs DATA before it, which may be ''"),
+        ("multi 'create /a world:anyone:r,ip:127.0.0.1:cdrwa'", 2, "the ACL needs DATA before it"),
+        ("console --address ''", 2, "Invalid value for '--address': it is empty"),
+        ("--tls-ca '' get /a", 2, "Invalid value for '--tls-ca': it is empty"),
+        ("get /a --tls-cert=", 2, "Invalid value for '--tls-cert': it is empty"),
+        ("setAcl /a world:r", 2, "expected scheme:id:perms"),
+        ("set -v 2147483648 /a x", 2, "Invalid value for '-v'"),
+        ("setAcl -v -2147483649 /a world:anyone:r", 2, "Invalid value for '-v'"),
+        ("multi 'check -v 9999999999 /a'", 2, "Invalid value for '-v'"),
+        ("--timeout 0 get /a", 2, "--timeout"),
+        ("--server a:b get /a", 2, "not host:port"),
+        ("--auth hunter2 get /a", 2, "expected scheme:credentials"),
+        ("--auth digest:ann: get /a", 2, "digest:ann has no password"),
+        ("get /a --auth sasl:ann:$(PASSWORD)", 2, "sasl:ann has a placeholder for a password"),
+        ("--auth nope:x get /", 4, "the server refused the credentials"),
+        ("get /locked", 4, "get /locked: the znode's ACL does not allow it"),
+    ],
+)
+def test_errors_are_one_line_and_an_exit_code(
+    ok: Coord, refused: Refused, line: str, code: int, message: str
+) -> None:
+    if "/locked" in line:
+        ok("create /locked x ip:192.0.2.1:cdrwa")
+    if "/refused" in line:
+        ok("create /refused")
+    got, text = refused(line)
+    assert got == code
+    assert message in text
+    assert "hunter2" not in text
+
+
+def test_nobody_answers(jumping_clock: None, closed_address: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--server", closed_address, "--timeout", "20", "get", "/"]) == 3
+    assert capsys.readouterr().err == (
+        f"coord: no answer from {closed_address} within 20 s: "
+        f"no connection to {closed_address}: {OSError(ECONNREFUSED, os.strerror(ECONNREFUSED))}\n"
+    )
+
+
+@pytest.mark.parametrize("words", [["get", "/"], ["config"]])
+def test_a_person_is_told_at_once_that_nobody_listens(closed_address: str, words: list[str]) -> None:
+    command = [sys.executable, "-m", "coord", "--server", closed_address, "--timeout", "7200", *words]
+    with Terminal(command, columns=120, lines=10) as terminal:
+        terminal.wait_for(f"coord: no connection to {closed_address}: ")
+        terminal.wait_for("Connection refused; trying for 7200 s")
+        terminal.type(CTRL_C)
+        assert terminal.wait_end() == 130
+
+
+def test_a_slow_reader_costs_no_session_and_may_have_enough(server: str, ok: Coord, tmp_path: Path) -> None:
+    (tmp_path / "long").write_text("x" * 120_000)
+    ok(f"create -f {tmp_path}/long /long")
+    command = [sys.executable, "-m", "coord", "--server", server, "get", "/long"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as paged:
+        assert paged.stdout is not None
+        assert paged.stderr is not None
+        os.read(paged.stdout.fileno(), 1)  # it prints, more than the pipe takes
+        assert four_letter_word(server, b"dump").count("sessionId:") == 1  # our own connection's
+        paged.stdout.close()
+        assert (paged.wait(WAIT_SECONDS), paged.stderr.read()) == (0, b"")
+
+
+def four_letter_word(server: str, word: bytes) -> str:
+    host, port = server.split(":")
+    with socket.create_connection((host, int(port)), timeout=WAIT_SECONDS) as connection:
+        connection.sendall(word)
+        return b"".join(iter(lambda: connection.recv(65536), b"")).decode()
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs Linux' /dev/full")
+@pytest.mark.parametrize("words", [["ls", "/"], ["--help"], ["get", "--help"], ["--version"]])
+def test_output_that_cannot_be_written_is_no_lost_connection(server: str, words: list[str]) -> None:
+    command = [sys.executable, "-m", "coord", "--server", server, *words]
+    with open("/dev/full", "w") as full:
+        ran = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
+    assert ran.returncode == 1
+    assert ran.stderr == "coord: the output cannot be written: No space left on device\n"
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "error"),
+    [
+        ("get / >&-", 1, "coord: the output cannot be written: Bad file descriptor\n"),
+        ("ls -R /zookeeper >&-", 1, "the output cannot be written: Bad file descriptor"),
+        ("--help >&-", 1, "coord: the output cannot be written: Bad file descriptor\n"),
+        ("get /missing 2>&-", 1, ""),
+        ("get /missing <&- >&- 2>&-", 1, ""),
+        ("set / -f - <&-", 2, "coord: -: Bad file descriptor\n"),
+        ("import - <&-", 2, "coord: -: Bad file descriptor\n"),
+        ("shell <&-", 2, "coord: standard input: Bad file descriptor\n"),
+        ("shell -c 'get /' <&-", 0, ""),
+    ],
+)
+def test_standard_streams_may_be_closed(command: list[str], line: str, code: int, error: str) -> None:
+    """Python sets closed streams to None, and the next connection gets their file descriptors."""
+    ran = subprocess.run(f"{shlex.join(command)} {line}", shell=True, capture_output=True, text=True)
+    assert ran.returncode == code
+    assert error in ran.stderr
+    assert "Traceback" not in ran.stderr
+
+
+@pytest.mark.parametrize(
+    ("words", "where", "why"),
+    [
+        ("--help", ">&-", "Bad file descriptor"),
+        ("get --help", ">&-", "Bad file descriptor"),
+        ("--help", ">/dev/full", "No space left on device"),
+    ],
+)
+def test_a_help_text_that_cannot_be_written(words: str, where: str, why: str) -> None:
+    line = f"{shlex.join([sys.executable, '-m', 'coord'])} {words} {where}"
+    ran = subprocess.run(line, shell=True, capture_output=True, text=True)
+    assert (ran.returncode, ran.stderr) == (1, f"coord: the output cannot be written: {why}\n")
+
+
+def test_a_program_needs_no_standard_streams() -> None:
+    line = f"{shlex.join([sys.executable, '-m', 'coord', 'demo', '--list'])} <&- >&-"
+    ran = subprocess.run(line, shell=True, capture_output=True, text=True)
+    assert (ran.returncode, ran.stderr) == (0, "")
+
+
+def test_the_servers_may_come_from_the_environment(
+    server: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("COORD_SERVER", server)
+    assert main(["sync", "/"]) == 0
+    assert capsys.readouterr().out == "Sync is OK\n"
+
+
+def test_help_teaches(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--help"]) == 0
+    text = capsys.readouterr().out
+    for word in (
+        "serve",
+        "demo",
+        "create",
+        "getAcl",
+        "Examples:",
+        "coord serve zoo.cfg",
+        "Exit codes:",
+        "zkCli",
+    ):
+        assert word in text
+    assert main([]) == 2
+    assert capsys.readouterr() == (text, "")
+    assert main(["create", "--help"]) == 0
+    assert "deleted when its session ends" in " ".join(capsys.readouterr().out.split())
+
+
+def test_as_a_process_it_ends_without_a_traceback(server: str) -> None:
+    command = [sys.executable, "-m", "coord", "--server", server, "get", "/missing"]
+    ran = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (ran.returncode, ran.stdout) == (1, "")
+    assert ran.stderr == "coord: get /missing: there is no such znode\n"
+
+
+@pytest.mark.parametrize("module", ["coord.cli.main", "click", "coord.operating.commands.serve"])
+def test_ctrl_c_while_it_starts_is_no_traceback(module: str) -> None:
+    code = (
+        "import os, signal, sys\n"
+        "class Interrupting:\n"
+        "    def find_spec(self, name, path=None, target=None):\n"
+        f"        if name == {module!r}: os.kill(os.getpid(), signal.SIGINT)\n"
+        "from coord.__main__ import main\n"
+        "sys.meta_path.insert(0, Interrupting())\n"
+        f"sys.exit(main(['serve' if 'serve' in {module!r} else 'ls', '/']))"
+    )
+    ran = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert (ran.returncode, ran.stderr) == (130, "")
+
+
+# -- without click ------------------------------------------------------------------------------------
+
+
+def test_without_click_it_says_what_to_install(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setitem(sys.modules, "click", None)
+    assert main(["get", "/a"]) == 2
+    assert how_to_install("cli") in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("program", ["serve", "ensemble"])
+def test_serve_and_demo_need_no_extra(program: str) -> None:
+    code = (
+        "import sys; sys.modules['click'] = sys.modules['rich'] = None\n"
+        f"from coord.__main__ import main; sys.exit(main(['{program}', '--help']))"
+    )
+    ran = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert ran.returncode == 0, ran.stderr
+    assert f"coord {program}" in ran.stdout
+
+
+def test_a_closed_pipe_causes_no_traceback() -> None:
+    command = [sys.executable, "-m", "coord", "demo", "--list"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        assert process.stderr is not None
+        process.stdout.close()
+        assert process.stderr.read() == ""
+    assert process.returncode == 1
+
+
+@pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
+def test_a_lock_needs_no_standard_streams(server: str, closed: str, tmp_path: Path) -> None:
+    lock = f"{sys.executable} -m coord --server {server} lock /closed -- touch {tmp_path}/done"
+    ran = subprocess.run(["sh", "-c", f"{lock} {closed}"], stderr=subprocess.PIPE, check=True)
+    assert ran.stderr == b""
+    assert (tmp_path / "done").exists()
+
+
+def test_members_without_an_ensemble(run: Callable[[str], Ran], server: str) -> None:
+    ran = run("members")
+    assert ran.code == 0
+    assert ran.out.startswith(f"{server}  standalone  zxid 0x")
+    ran = run("yield")
+    assert (ran.code, ran.err) == (1, f"coord: none of {server} leads an ensemble\n")
+
+
+def test_a_server_that_demands_credentials(capsys: pytest.CaptureFixture[str]) -> None:
+    with server_in_thread(enforced_schemes=frozenset({"digest"})) as demanding:
+        place = ["--server", demanding.connect_string]
+        assert main([*place, "ls"]) == 4
+        assert main([*place, "--auth", "digest:ann:secret", "ls"]) == 0
+    assert "[zookeeper]" in capsys.readouterr().out

@@ -1,0 +1,118 @@
+"""The commands about members, with a real ensemble."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord.cli.servers.members import NotDone, client_addresses, config, look, members, yield_leadership
+from coord.config import Config
+from coord.security.tls_settings import ClientAuth
+from coord.server.server import Server
+from tests.integration.cli.recorder import Recorder
+from tests.support.certificates import Authority
+from tests.support.ensemble.processes import EnsembleProcesses
+from tests.support.servers import HOST, free_port
+from tests.support.waiting import WAIT_SECONDS
+
+
+@pytest.mark.trio
+async def test_the_leadership_is_handed_over_while_clients_write(tmp_path: Path) -> None:
+    """No client gets an error, and all of them continue."""
+    with trio.fail_after(WAIT_SECONDS):
+        async with EnsembleProcesses(tmp_path) as ensemble, trio.open_nursery() as nursery:
+            done: list[int] = []
+
+            async def write(one: int) -> None:
+                async with coord.connect(ensemble.hosts(one)) as zk:
+                    await zk.create(f"/{one}")
+                    while True:
+                        await zk.set(f"/{one}", b"x")
+                        done.append(one)
+
+            async def all_write() -> None:
+                before = len(done)
+                await ensemble.until(lambda: set(done[before:]) == set(ensemble.ids))
+
+            for one in ensemble.ids:
+                nursery.start_soon(write, one)
+            for _ in range(3):
+                await all_write()
+                old = await ensemble.leader()
+                said = Recorder()
+                await yield_leadership(ensemble.hosts(), said)
+                new = await ensemble.until_all_serve()
+                assert new != old
+                assert said.lines == [f"{ensemble.hosts(new)} leads; it was {ensemble.hosts(old)}"]
+            await all_write()
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_silent_servers_are_listed(tmp_path: Path) -> None:
+    with trio.fail_after(WAIT_SECONDS):
+        async with EnsembleProcesses(tmp_path, config={"4lw.commands.whitelist": "srvr"}) as ensemble:
+            leader = await ensemble.leader()
+            with pytest.raises(NotDone, match="does not hand over: ydld is not executed because"):
+                await yield_leadership(ensemble.hosts(), Recorder())
+            ensemble.kill(leader)
+            await ensemble.leader(ensemble.running)
+            listed = Recorder()
+            await members(ensemble.hosts(), listed)
+            assert str(listed.lines[leader - 1]).endswith("clients -  Connection refused")
+            modes = [str(line).split()[1] for line in listed.lines]
+            assert modes[leader - 1] == "silent"
+            assert sorted(modes) == ["follower", "leader", "silent"]
+            assert [server.name for server in await look(ensemble.hosts())] == ensemble.hosts().split(",")
+            ensemble.kill(*ensemble.running)
+            with pytest.raises(NotDone, match=r"none of .* leads"):
+                await yield_leadership(ensemble.hosts(), Recorder())
+
+
+@pytest.mark.trio
+async def test_why_a_server_is_silent(tmp_path: Path) -> None:
+    tls = Authority(tmp_path).server_settings(client_auth=ClientAuth.NONE)
+
+    async def hang_up(stream: trio.SocketStream) -> None:
+        await stream.receive_some()
+
+    async with trio.open_nursery() as nursery:
+        config = Config(client_port=-1, secure_client_port=0, secure_client_port_address=HOST, tls=tls)
+        server = await nursery.start(Server(config).run)
+        (listener,) = await nursery.start(partial(trio.serve_tcp, hang_up, 0, host=HOST))
+        other = listener.socket.getsockname()[1]
+        found = await look(f"{HOST}:{server.secure_port},{HOST}:{other},{HOST}:{free_port()}")
+        nursery.cancel_scope.cancel()
+    reasons = ["it needs TLS", "it closed the connection", "Connection refused"]
+    assert [one.status.reason for one in found] == reasons
+
+
+@pytest.mark.trio
+async def test_the_members_of_the_ensemble_are_those_of_its_configuration(tmp_path: Path) -> None:
+    with trio.fail_after(WAIT_SECONDS):
+        async with EnsembleProcesses(tmp_path) as ensemble:
+            await ensemble.until_all_serve()
+            said = Recorder()
+            await config(f"{ensemble.hosts()}/chroot", said, with_stat=True)
+            lines = said.lines[0]
+            assert isinstance(lines, bytes)
+            assert [line.partition(b"=")[0] for line in lines.splitlines()[:4]] == [
+                b"server.1",
+                b"server.2",
+                b"server.3",
+                b"version",
+            ]
+            assert b"cZxid = " in lines
+            with pytest.raises(NotDone, match="no addresses for clients"):
+                await config(ensemble.hosts(), said, for_clients=True)
+
+
+def test_addresses_for_clients_are_those_after_the_semicolon() -> None:
+    lines = (
+        "server.1=a:2888:3888:participant;0.0.0.0:2181\nserver.2=b:2888:3888:participant;b:2182\nversion=1f"
+    )
+    assert client_addresses(lines) == "1f 0.0.0.0:2181,b:2182"

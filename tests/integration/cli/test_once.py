@@ -1,0 +1,205 @@
+"""`coord once` and `coord jobs` as real processes: the same line in the crontabs of many machines."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from coord.__main__ import main
+from coord.cli.timetables import local_zone as zones
+from coord.recipes.timetables.schedules import schedule_from
+from coord.recipes.znode_layouts.timetable import CLAIM, STATE
+from recipes import RunRecord, Timetable
+from tests.integration.cli.conftest import Refused
+from tests.support.running import Running
+from tests.support.waiting import WAIT_SECONDS
+
+JOB = "/jobs/report"
+YEARLY = ["--cron", "0 0 1 1 *", "--zone", "UTC"]
+"""a due time that stays the same while a test runs"""
+
+
+@pytest.fixture
+def own() -> Iterator[Running]:
+    """A server for one test."""
+    with Running() as server:
+        yield server
+
+
+def begin(server: Running, *arguments: str, when: list[str] = YEARLY) -> subprocess.Popen[str]:
+    command = [sys.executable, "-m", "coord", "--server", server.address, "once", JOB, *when, *arguments]
+    return subprocess.Popen(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+
+
+def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
+    try:
+        out, err = process.communicate(timeout=WAIT_SECONDS)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.communicate()
+        raise
+    return process.returncode, out, err
+
+
+def history(server: Running) -> list[RunRecord]:
+    return server.do(lambda zk: Timetable(zk, "/jobs").history("report"))
+
+
+def until(holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + WAIT_SECONDS
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
+
+def test_ten_machines_run_it_once_however_short_it_is(own: Running) -> None:
+    machines = [begin(own, "--data", f"host{number}", "--", "echo", "made") for number in range(10)]
+    results = [ended(one) for one in machines]
+    assert [code for code, _, _ in results] == [0] * 10
+    assert [out for _, out, _ in results].count("made\n") == 1
+    (number,) = [number for number, (_, out, _) in enumerate(results) if out]
+    for _, out, err in results:
+        if not out:
+            assert re.fullmatch(rf"coord: {JOB}: host{number} did it at \d\d:\d\d:\d\d\n", err)
+    assert ended(begin(own, "--quiet", "--", "echo", "made")) == (0, "", "")
+
+
+def test_another_line_for_the_same_moment(own: Running) -> None:
+    """Two machines may write the same time zone differently."""
+    assert ended(begin(own, "--", "echo", "one"))[:2] == (0, "one\n")
+    same = ["--cron", "0 0 1 1 *", "--zone", "Etc/UTC"]
+    status, out, err = ended(begin(own, "--", "echo", "two", when=same))
+    assert (status, out) == (0, "")
+    assert "did it at" in err
+
+
+def test_a_command_that_fails_is_run_once_and_its_status_is_its_own(own: Running) -> None:
+    assert ended(begin(own, "--data", "host1", "--", "sh", "-c", "echo no disk >&2; exit 3")) == (
+        *(3, ""),
+        "no disk\n",
+    )
+    code, out, err = ended(begin(own, "--", "echo", "made"))
+    assert (code, out) == (0, "")
+    assert err.endswith(", with exit status 3\n")
+
+
+def test_if_the_machine_dies_another_one_takes_over(own: Running, tmp_path: Path) -> None:
+    began = tmp_path / "began"
+    script = f"touch {began}; exec sleep 600"
+    doomed = begin(own, "--data", "doomed", "--session-timeout", "1", "--", "sh", "-c", script)
+    until(began.exists)
+    heir = begin(own, "--data", "heir", "--", "echo", "made")
+    doomed.kill()
+    doomed.communicate()
+    assert ended(heir) == (0, "made\n", "")
+    assert [(one.worker, one.outcome) for one in history(own)] == [
+        ("heir", "done"),
+        ("doomed", "interrupted"),
+    ]
+
+
+def test_a_machine_that_was_suspended_runs_it_again(own: Running, tmp_path: Path) -> None:
+    """Its session is over, and nobody else was there."""
+    began = tmp_path / "began"
+    command = ["sh", "-c", f"echo began >> {began}; sleep 0.1"]
+    stopped = begin(own, "--session-timeout", "1", "--", *command)
+    until(began.exists)
+    stopped.send_signal(signal.SIGSTOP)
+    until(lambda: own.do(lambda zk: zk.exists(f"{JOB}/{STATE}/{CLAIM}")) is None)
+    stopped.send_signal(signal.SIGCONT)
+    assert ended(stopped)[0] == 0
+    assert began.read_text() == "began\nbegan\n"
+    assert [one.outcome for one in history(own)] == ["done", "interrupted"]
+
+
+def test_a_signal_leaves_it_to_the_next_machine(own: Running, tmp_path: Path) -> None:
+    began = tmp_path / "began"
+    stopped = begin(own, "--", "sh", "-c", f"touch {began}; exec sleep 600")
+    until(began.exists)
+    stopped.send_signal(signal.SIGTERM)
+    assert ended(stopped)[0] == 128 + signal.SIGTERM
+    assert ended(begin(own, "--", "echo", "made")) == (0, "made\n", "")
+
+
+def test_a_paused_job_is_not_waited_for(own: Running, run_jobs: Callable[..., list[str]]) -> None:
+    ended(begin(own, "--", "true"))
+    run_jobs(own, "--pause", JOB)
+    code, out, err = ended(begin(own, "--", "echo", "made", when=["--every", "1s"]))
+    assert (code, out) == (0, "")
+    assert f"{JOB}: paused by " in err
+    run_jobs(own, "--resume", JOB)
+
+
+def test_a_machine_with_a_wrong_clock_does_not_run_it(
+    own: Running, capfd: pytest.CaptureFixture[str]
+) -> None:
+    own.put_clock_forward(-600)
+    code, out, err = ended(begin(own, "--", "echo", "made"))
+    assert (code, out) == (125, "")
+    assert re.fullmatch(
+        rf"coord: {JOB} is not started: this worker's clock is \d+ s ahead of the server's\n", err
+    )
+
+
+@pytest.fixture
+def run_jobs(capsys: pytest.CaptureFixture[str]) -> Callable[..., list[str]]:
+    def run(server: Running, *arguments: str, code: int = 0) -> list[str]:
+        assert main(["--server", server.address, "jobs", *arguments]) == code
+        return capsys.readouterr().out.splitlines()
+
+    return run
+
+
+def test_jobs_lists_jobs_and_runs(own: Running, run_jobs: Callable[..., list[str]]) -> None:
+    assert run_jobs(own, "/jobs", code=1) == []
+    ended(begin(own, "--data", "host1", "--", "false"))
+    (line,) = run_jobs(own, "/jobs")
+    assert line.startswith("report  cron 0 0 1 1 * UTC  next: ")
+    assert re.search(r"  last: failed by host1 in \d+\.\d s, exit status 1$", line)
+    (run,) = run_jobs(own, JOB)
+    assert run.endswith(", exit status 1")
+    (text,) = run_jobs(own, "--json", "/jobs")
+    assert json.loads(text)["last"]["worker"] == "host1"
+    run_jobs(own, "--start", JOB)
+    run_jobs(own, "--pause", JOB)
+    assert "paused by" in run_jobs(own, "/jobs")[0]
+    run_jobs(own, "--remove", JOB)
+    assert run_jobs(own, "/jobs", code=1) == []
+
+
+def test_bad_arguments(refused: Refused) -> None:
+    for line, message in (
+        ("once /jobs/x -- true", "--every or --cron is needed"),
+        ("once /jobs/x --every 5m --cron '* * * * *' -- true", "--every and --cron exclude each other"),
+        ("once /jobs/x --every 5 -- true", "expected e.g. 5m, 30s or 1h, not 5"),
+        ("once /jobs/x --every 5x -- true", "expected e.g. 5m, 30s or 1h, not 5x"),
+        ("once /jobs/x --every 1d -- true", "an interval is up to 1h"),
+        ("once /jobs/x --cron '61 * * * *' -- true", "'61 * * * *' is not a cron line"),
+        ("once /jobs/x --cron '* * * * *' --zone Atlantis -- true", "there is no time zone 'Atlantis'"),
+    ):
+        code, err = refused(line)
+        assert code == 2
+        assert message in err
+
+
+def test_the_zone_of_the_machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    linked = tmp_path / "localtime"
+    linked.symlink_to("/usr/share/zoneinfo/Europe/Berlin")
+    monkeypatch.setattr(zones, "LOCALTIME", linked)
+    monkeypatch.delenv("TZ", raising=False)
+    schedule_from(at="02:30", zone=zones.local_zone())
+    assert zones.local_zone() in ("Europe/Berlin", "UTC")
+    for text, name in ((":Asia/Kathmandu", "Asia/Kathmandu"), ("America/Havana", "America/Havana")):
+        monkeypatch.setenv("TZ", text)
+        assert zones.local_zone() == name
+    monkeypatch.setenv("TZ", "CET-1CEST")
+    monkeypatch.setattr(zones, "LOCALTIME", tmp_path / "nothing")
+    assert zones.local_zone() == "UTC"

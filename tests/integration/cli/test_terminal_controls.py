@@ -1,0 +1,47 @@
+"""What others have written into znodes does not act on the terminal of whoever looks at them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from coord.cli.failures import one_line
+from coord.cli.results import for_terminal
+from tests.integration.cli.conftest import Ran
+from tests.integration.cli.terminal import Terminal
+
+TITLE = "\x1b]0;owned\x07"
+"""names the window"""
+
+
+def test_a_terminal_shows_escape_sequences_and_a_pipe_gets_them(
+    run: Callable[[str], Ran], command: list[str]
+) -> None:
+    assert run(f"create /titled 'a{TITLE}b' 'world:anyone:cdrwa,digest:{TITLE}:x:r'").code == 0
+    assert run("get /titled").out == f"a{TITLE}b\n"
+    assert TITLE in run("getAcl /titled").out
+    with Terminal([*command, "shell", "-c", "get /titled", "-c", "getAcl /titled"]) as terminal:
+        assert terminal.wait_end() == 0
+        assert r"a\u001b]0;owned\u0007b" in terminal.text
+        assert r"'digest,'\u001b]0;owned\u0007:x" in terminal.text
+
+
+@pytest.mark.parametrize(
+    ("found", "shown"),
+    [
+        ("a\tä\r\nb\n", "a\tä\r\nb\n"),
+        ("secret\rharmless", r"secret\u000dharmless"),
+        ("\x9b2J\x7f\x00", r"\u009b2J\u007f\u0000"),
+    ],
+)
+def test_all_that_a_terminal_obeys_is_spelled_out(found: str, shown: str) -> None:
+    assert for_terminal(found.encode()).decode() == shown
+
+
+def test_bytes_that_are_no_text_cannot_hide_a_control() -> None:
+    assert for_terminal(b"\x9b2J\xc2").decode() == "\ufffd2J\ufffd"
+
+
+def test_errors_are_spelled_out_too() -> None:
+    assert one_line(ValueError(f"no {TITLE}")) == r"no \u001b]0;owned\u0007"

@@ -1,0 +1,83 @@
+"""Runs a demo as a user does: a process, its output, its exit status, and no processes left behind.
+
+Each process of a demo has a mark in its environment, because other tests may run the same demo at the same
+time.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from uuid import uuid4
+
+from demos.__main__ import title
+from tests.support.waiting import WAIT_SECONDS
+
+ROOT = Path(__file__).parents[3]
+MARK = "COORD_TESTED_DEMO"
+COLUMNS = 80
+
+
+@contextmanager
+def started(name: str) -> Iterator[tuple[subprocess.Popen[str], str]]:
+    """Run `coord demo NAME`; yields the process and its mark. No process may be left afterwards."""
+    mark = uuid4().hex
+    process = subprocess.Popen(
+        [sys.executable, "-m", "coord", "demo", name],
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        env={**os.environ, MARK: mark, "COLUMNS": "200"},
+    )
+    try:
+        yield process, mark
+        process.communicate()
+        wait_until_gone(mark)
+    finally:
+        process.kill()
+        process.communicate()
+
+
+def play(name: str) -> list[str]:
+    """The output lines of a demo that succeeded."""
+    with started(name) as (process, _):
+        output, errors = process.communicate()  # the demo has its own time limit
+    assert (process.returncode, errors) == (0, ""), output + errors
+    lines = output.splitlines()
+    assert lines[0] == title(name)
+    assert [line for line in lines if len(line) > COLUMNS] == []
+    assert [line for line in lines if line.startswith("✗")] == []
+    assert str(Path.home()) not in output
+    return lines
+
+
+def proven(lines: list[str]) -> str:
+    """The claims that the demo has confirmed, one on each line."""
+    claims: list[str] = []
+    for before, line in zip(["", *lines], lines, strict=False):
+        if line.startswith("✓ "):
+            claims.append(line[2:])
+        elif line.startswith("  ") and claims and before.startswith(("✓", "  ")) and line[2] != " ":
+            claims[-1] += line[1:]
+    return "\n".join(claims)
+
+
+def wait_until_gone(mark: str) -> None:
+    deadline = time.monotonic() + WAIT_SECONDS
+    while left := list(marked(mark)):
+        assert time.monotonic() < deadline, left
+        time.sleep(0.01)
+
+
+def marked(mark: str) -> Iterator[int]:
+    """The processes with this mark, however they were started."""
+    for entry in Path("/proc").iterdir():
+        with suppress(OSError, ValueError):
+            if f"{MARK}={mark}".encode() in (entry / "environ").read_bytes():
+                yield int(entry.name)

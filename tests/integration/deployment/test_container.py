@@ -1,0 +1,294 @@
+"""The image in contrib/container and the compose file, without an engine: commands, checks and variables."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+import subprocess
+import sys
+import venv
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import trio
+import yaml
+from hatchling.builders.wheel import WheelBuilder
+
+from coord.config import Config
+from coord.errors import ConfigError
+from coord.operating.commands.container import HEADER, share_with_group, write_configuration
+from coord.operating.instruments import equipped
+from coord.security.tls_settings import ClientAuth
+from tests.support.certificates import Authority
+from tests.support.servers import Flavour, ServerProcess, free_port
+
+CONTRIB = Path(__file__).parents[3] / "contrib"
+CONTAINERFILE = CONTRIB / "container" / "Containerfile"
+COMPOSE = yaml.safe_load((CONTRIB / "compose" / "compose.yaml").read_text())["services"]
+SERVERS = "server.1=zoo1:2888:3888;2181 server.2=zoo2:2888:3888;2181 server.3=zoo3:2888:3888;2181"
+
+
+def instructions(name: str) -> list[str]:
+    lines = re.sub(r"\\\n\s*", "", CONTAINERFILE.read_text()).splitlines()
+    return [line.removeprefix(name) for line in lines if line.startswith(f"{name} ")]
+
+
+def command(name: str) -> list[str]:
+    """The words of a command that the Containerfile gives in the form of a JSON list."""
+    (found,) = instructions(name)
+    return list(json.loads(found[found.index("[") :]))
+
+
+@pytest.fixture
+def folders(tmp_path: Path) -> dict[str, str]:
+    return {"ZOO_CONF_DIR": str(tmp_path / "conf"), "ZOO_DATA_DIR": str(tmp_path / "data")}
+
+
+class Container(ServerProcess):
+    def _command(self) -> list[str]:
+        program, *arguments = command("CMD")
+        return [sys.executable, "-m", program, *arguments]
+
+
+def is_healthy() -> bool:
+    program, *arguments = command("HEALTHCHECK")
+    assert program == "python"
+    return subprocess.run([sys.executable, *arguments], check=False, capture_output=True).returncode == 0
+
+
+def test_the_image_starts_is_healthy_and_stops(
+    tmp_path: Path, folders: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    container = Container(tmp_path, flavour=Flavour.COORD)
+    ports = f"{free_port()}:{free_port()};{container.port}"
+    more = {"ZOO_SERVERS": f"server.1=127.0.0.1:{ports}", "ZOO_ADMINSERVER_ENABLED": "false"}
+    for name, value in {**folders, **more}.items():
+        monkeypatch.setenv(name, value)
+    assert not is_healthy()
+    with container:
+        assert is_healthy()
+        check = [
+            word.replace("/2181", f"/{container.port}") for word in COMPOSE["zk1"]["healthcheck"]["test"]
+        ]
+        subprocess.run(check[1:], check=True)
+        assert container.stop() == 0
+    assert not is_healthy()
+    # The next container may run as another user of the same group.
+    for path in (tmp_path / "data" / "coord").rglob("*"):
+        assert path.stat().st_mode & 0o067 == 0o060
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("client_auth", ClientAuth)
+async def test_a_server_that_speaks_only_tls_is_healthy(
+    tmp_path: Path, folders: dict[str, str], monkeypatch: pytest.MonkeyPatch, client_auth: ClientAuth
+) -> None:
+    authority = Authority(tmp_path)
+    file = tmp_path / "conf" / "zoo.cfg"
+    file.parent.mkdir()
+    port = free_port()
+    file.write_text(
+        f"dataDir={tmp_path}/data\nsecureClientPort={port}\nssl.clientAuth={client_auth.value}\n"
+        f"ssl.keyStore.location={authority.issue()}\nssl.trustStore.location={authority.file}\n"
+    )
+    monkeypatch.setenv("ZOO_CONF_DIR", folders["ZOO_CONF_DIR"])
+    async with trio.open_nursery() as nursery:
+        await nursery.start(equipped(Config.from_file(file)).run)
+        assert await trio.to_thread.run_sync(is_healthy)
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("before", "after"), [(0o022, 0o007), (0o027, 0o007), (0o077, 0o077)])
+def test_new_files_are_for_the_group_unless_it_has_no_rights(before: int, after: int) -> None:
+    own = os.umask(before)
+    try:
+        share_with_group()
+    finally:
+        assert os.umask(own) == after
+
+
+def test_where_only_the_data_can_be_written(folders: dict[str, str]) -> None:
+    """As with a read-only root. Not even root can make a folder in /proc."""
+    environment = {**folders, "ZOO_CONF_DIR": "/proc/conf", "ZOO_TICK_TIME": "3000"}
+    for _ in range(2):
+        file = write_configuration(environment, "host")
+        assert file == Path(folders["ZOO_DATA_DIR"]) / "conf" / "zoo.cfg"
+        assert Config.from_file(file).tick_time_ms == 3000
+
+
+def test_a_number_that_a_power_cut_has_emptied_is_written_again(
+    tmp_path: Path, folders: dict[str, str]
+) -> None:
+    environment = {**folders, "ZOO_SERVERS": SERVERS, "ZOO_MY_ID": "2"}
+    write_configuration(environment, "host")
+    my_id = tmp_path / "data" / "myid"
+    my_id.write_text("")
+    write_configuration(environment, "host")
+    assert my_id.read_text() == "2\n"
+
+
+def test_an_empty_file_of_the_user_is_not_replaced_by_defaults(
+    tmp_path: Path, folders: dict[str, str]
+) -> None:
+    file = tmp_path / "conf" / "zoo.cfg"
+    file.parent.mkdir()
+    file.touch()
+    with pytest.raises(ConfigError, match="dataDir is missing"):
+        Config.from_file(write_configuration(folders, "host"))
+    assert not file.read_bytes()
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda text: f"{text}clientPortAddress=127.0.0.1\n",
+        lambda text: text.replace(HEADER, f"{HEADER}clientPortAddress=127.0.0.1\n"),
+        lambda text: text.replace("tickTime=2000", "tickTime=3000"),
+    ],
+)
+def test_changes_by_hand_are_not_undone(folders: dict[str, str], change: Callable[[str], str]) -> None:
+    file = write_configuration(folders, "host")
+    written = file.read_text()
+    assert write_configuration({**folders, "ZOO_TICK_TIME": "4000"}, "host").read_text() != written
+    write_configuration(folders, "host")
+    file.write_text(change(written))
+    with pytest.raises(ConfigError, match="delete its first line to keep them, or the file to drop them"):
+        write_configuration(folders, "host")
+    assert file.read_text() == change(written)
+    file.write_text(change(written).removeprefix(HEADER))
+    assert write_configuration(folders, "host").read_text() == change(written).removeprefix(HEADER)
+    file.unlink()
+    assert write_configuration(folders, "host").read_text() == written
+
+
+def test_a_file_of_an_earlier_version_is_written_again(folders: dict[str, str]) -> None:
+    file = write_configuration(folders, "host")
+    written = file.read_text()
+    file.write_text(f"{HEADER}tickTime=2000\n")
+    assert write_configuration(folders, "host").read_text() == written
+
+
+@pytest.mark.nightly
+def test_the_image_installs_all_that_its_command_needs(tmp_path: Path) -> None:
+    """In an environment instead of a container. Takes packages from the internet."""
+    list(WheelBuilder(str(CONTRIB.parent)).build(directory=str(tmp_path), versions=["standard"]))
+    venv.create(tmp_path / "image", with_pip=True)
+    path = f"{tmp_path / 'image' / 'bin'}:/usr/bin:/bin"
+    (install,) = [line for line in instructions("RUN") if "pip install" in line]
+    use = "python -c 'import coord.operating.admin.app, coord.cli.main'"
+    for line in (install.replace("/tmp/", f"{tmp_path}/"), use):
+        subprocess.run(["sh", "-ec", line], env={"PATH": path}, cwd=tmp_path, check=True)
+
+
+def test_a_compose_file_for_zookeepers_image_configures_coord(folders: dict[str, str]) -> None:
+    file = write_configuration({**folders, "ZOO_MY_ID": "2", "ZOO_SERVERS": SERVERS}, "3f2a9c")
+    assert file.stat().st_mode & 0o007 == 0, "ZOO_CFG_EXTRA may have passwords"
+    config = Config.from_file(file)
+    assert (config.my_id, config.client_port, config.tick_time_ms) == (2, 2181, 2000)
+    assert [member.host for member in config.members.values()] == ["zoo1", "zoo2", "zoo3"]
+    more = {"ZOO_TICK_TIME": "3000", "ZOO_CFG_EXTRA": "snapCount=5000 readonlymode.enabled=true"}
+    config = Config.from_file(write_configuration({**folders, **more}, "3f2a9c"))
+    assert (config.tick_time_ms, config.snap_count, config.read_only_mode_enabled) == (3000, 5000, True)
+    assert not config.members
+
+
+def test_the_compose_file_is_one_ensemble(tmp_path: Path) -> None:
+    for number, (name, service) in enumerate(COMPOSE.items(), start=1):
+        folders = {"ZOO_CONF_DIR": str(tmp_path / name), "ZOO_DATA_DIR": str(tmp_path / name)}
+        environment = {name: str(value) for name, value in service["environment"].items()}
+        config = Config.from_file(write_configuration({**environment, **folders}, "3f2a9c"))
+        assert config.my_id == number
+        assert [member.host for member in config.members.values()] == list(COMPOSE)
+
+
+def test_a_pod_has_its_number_from_its_name(folders: dict[str, str]) -> None:
+    environment = {**folders, "ZOO_SERVERS": SERVERS}
+    assert Config.from_file(write_configuration(environment, "zk-2.zk.default.svc")).my_id == 3
+    assert Config.from_file(write_configuration(environment, "zk-0")).my_id == 3  # the volume knows better
+
+
+def test_a_volume_with_another_number_is_named(
+    folders: dict[str, str], caplog: pytest.LogCaptureFixture
+) -> None:
+    """As from a chart whose pods are numbered in another way."""
+    environment = {**folders, "ZOO_SERVERS": SERVERS}
+    write_configuration({**environment, "ZOO_MY_ID": "1"}, "host")
+    assert caplog.messages == []
+    assert Config.from_file(write_configuration({**environment, "ZOO_MY_ID": "2"}, "host")).my_id == 1
+    assert [message.partition(":")[0] for message in caplog.messages] == [
+        f"ZOO_MY_ID is 2, but {folders['ZOO_DATA_DIR']}/myid says 1, and counts"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("variables", "port", "messages"),
+    [
+        ({"ZOO_PORT": "12181"}, 12181, []),
+        ({"ZOO_PORT": "12181", "ZOO_CFG_EXTRA": "clientPort=12182"}, 12182, []),
+        ({"ZOO_PORT": "tcp://10.0.0.1:12181"}, 2181, []),  # of a Service of Kubernetes
+        (
+            {"ZOO_PORT": "12181", "ZOO_SERVERS": "server.1=zoo1:2888:3888;2182"},
+            2182,
+            ["ZOO_PORT has no effect; ZOO_SERVERS has the ports for clients"],
+        ),
+        ({"ZOO_PORT_NUMBER": "12181"}, 2181, ["ZOO_PORT_NUMBER has no effect; write ZOO_PORT instead"]),
+    ],
+)
+def test_the_clients_port(
+    folders: dict[str, str],
+    variables: dict[str, str],
+    port: int,
+    messages: list[str],
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    assert Config.from_file(write_configuration({**folders, **variables}, "host")).client_port == port
+    assert caplog.messages == messages
+
+
+def test_a_file_of_the_user_stays_as_it_is(folders: dict[str, str]) -> None:
+    file = write_configuration(folders, "zk-1")
+    text = file.read_text().removeprefix(HEADER) + SERVERS.replace(" ", "\n")
+    file.write_text(text)
+    write_configuration({**folders, "ZOO_TICK_TIME": "3000"}, "zk-1")
+    assert file.read_text() == text
+    assert Config.from_file(file).my_id == 2
+
+
+@pytest.mark.parametrize(
+    ("variables", "message"),
+    [
+        ({"ZOO_PORT": "2181a"}, "ZOO_PORT: expected a port"),
+        ({"ZOO_TICK_TIME": "2s"}, "ZOO_TICK_TIME: expected milliseconds"),
+        ({"ZOO_SERVERS": "zoo1:2888:3888"}, "ZOO_SERVERS: expected entries like server.1="),
+        ({"ZOO_SERVERS": "server.1=zoo1"}, "ZOO_SERVERS: server.1: expected "),
+        ({"ZOO_CFG_EXTRA": "snapCont=5"}, "ZOO_CFG_EXTRA: snapCont: not a key of zoo.cfg"),
+        ({"ZOO_SERVERS": SERVERS}, "ZOO_MY_ID is missing: the number of this server, one of 1, 2, 3"),
+        ({"ZOO_SERVERS": SERVERS, "ZOO_MY_ID": "4"}, "ZOO_MY_ID is '4': expected "),
+        ({"ZOO_SERVERS": SERVERS, "ZOO_MY_ID": "one"}, "ZOO_MY_ID is 'one': expected "),
+        ({"ZOO_DATA_DIR": "/dev/null", "ZOO_SERVERS": "server.1=a:1:2"}, "/dev/null/myid: cannot be written"),
+        ({"ZOO_SECURE_CLIENT_PORT": "2281"}, "write ZOO_CFG_EXTRA with secureClientPort=2281 instead"),
+        ({"ZOOKEEPER_SSL_QUORUM": "true"}, "write ZOO_CFG_EXTRA with sslQuorum=true instead"),
+        ({"ZOO_ENFORCE_AUTH_ENABLED": "true"}, "write ZOO_CFG_EXTRA with enforce.auth.enabled=true instead"),
+    ],
+)
+def test_errors_name_the_variable(folders: dict[str, str], variables: dict[str, str], message: str) -> None:
+    with pytest.raises(ConfigError, match=re.escape(message)):
+        write_configuration({**folders, **variables}, "zoo")
+
+
+def test_a_pod_that_is_not_listed_is_named(folders: dict[str, str]) -> None:
+    with pytest.raises(ConfigError, match=r"the host's name 'zk-3' stands for 4: expected .* 1, 2, 3"):
+        write_configuration({**folders, "ZOO_SERVERS": SERVERS}, "zk-3")
+
+
+def test_a_variable_without_effect_is_logged(
+    folders: dict[str, str], caplog: pytest.LogCaptureFixture
+) -> None:
+    with caplog.at_level(logging.WARNING):
+        write_configuration(
+            {**folders, "ZOO_TICKTIME": "1", "ZOO_SECURE_CLIENT_PORT": "tcp://10.0.0.1:2181"}, "a"
+        )
+    assert caplog.messages == ["ZOO_TICKTIME has no effect; did you mean ZOO_TICK_TIME?"]

@@ -1,0 +1,96 @@
+"""The manifests in contrib/kubernetes: they fit Kubernetes' schemas and each other, and coord reads them."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError, URLError
+from urllib.request import urlopen
+
+import pytest
+import yaml
+
+from coord.config import Config
+from coord.operating.commands.container import write_configuration
+from tests.support.servers import Flavour, ServerProcess, free_port
+from tests.support.tools import require_module
+from tests.support.waiting import WAIT_SECONDS
+
+FOLDER = Path(__file__).parents[3] / "contrib" / "kubernetes"
+MANIFESTS = list(yaml.safe_load_all((FOLDER / "coord.yaml").read_text()))
+
+
+def manifest(kind: str, name: str = "coord") -> Any:
+    (found,) = [one for one in MANIFESTS if (one["kind"], one["metadata"]["name"]) == (kind, name)]
+    return found
+
+
+def container() -> Any:
+    (found,) = manifest("StatefulSet")["spec"]["template"]["spec"]["containers"]
+    return found
+
+
+@pytest.mark.parametrize("version", ["1.28", "1.37"])
+def test_kubernetes_accepts_them(version: str) -> None:
+    kubernetes_validate = require_module("kubernetes_validate")
+    for file in FOLDER.glob("*.yaml"):
+        for one in yaml.safe_load_all(file.read_text()):
+            kubernetes_validate.validate(one, version, strict=True)
+
+
+def test_the_pods_are_the_members(tmp_path: Path) -> None:
+    pods = manifest("StatefulSet")["spec"]
+    service = manifest("Service", pods["serviceName"])
+    names = [f"coord-{ordinal}" for ordinal in range(pods["replicas"])]
+    for number, name in enumerate(names, start=1):
+        home = tmp_path / name
+        home.mkdir()
+        text = manifest("ConfigMap")["data"]["zoo.cfg"].replace("dataDir=/data", f"dataDir={home}")
+        (home / "zoo.cfg").write_text(text)
+        config = Config.from_file(write_configuration({"ZOO_CONF_DIR": str(home)}, name))
+        assert config.my_id == number
+    assert [one.host for one in config.members.values()] == [f"{name}.coord-members" for name in names]
+    ports = {port["name"]: port["containerPort"] for port in container()["ports"]}
+    assert {port["port"] for port in service["spec"]["ports"]} == {ports["follower"], ports["election"]}
+    assert {one[1:3] for one in config.members.values()} == {(ports["follower"], ports["election"])}
+    assert config.client_port == ports["client"] == manifest("Service")["spec"]["ports"][0]["port"]
+    mounted = {one["mountPath"] for one in container()["volumeMounts"]}
+    assert mounted == {"/data", "/conf"}
+
+
+class Pod(ServerProcess):
+    """Runs the container's command."""
+
+    def _command(self) -> list[str]:
+        program, *arguments = container()["command"]
+        return [sys.executable, "-m", program, *arguments]
+
+
+def test_a_pod_becomes_ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    pod, admin = Pod(tmp_path, flavour=Flavour.COORD), free_port()
+    text = manifest("ConfigMap")["data"]["zoo.cfg"]
+    for one, other in {"/data": tmp_path, "=2181": f"={pod.port}", "=8080": f"={admin}"}.items():
+        text = text.replace(one, str(other))
+    alone = [line for line in text.splitlines() if not line.startswith("server.")]
+    (tmp_path / "zoo.cfg").write_text("\n".join(alone))
+    monkeypatch.setenv("ZOO_CONF_DIR", str(tmp_path))
+    with pod:
+        for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
+            path = container()[probe]["httpGet"]["path"]
+            # The admin port is opened beside the one for clients, and may be later.
+            while (status := answer(f"http://127.0.0.1:{admin}{path}")) == 0:
+                assert not pod.has_ended
+            assert status == 200
+        assert pod.stop() == 0
+
+
+def answer(url: str) -> int:
+    """Return the status, or 0 if the port is closed."""
+    try:
+        with urlopen(url, timeout=WAIT_SECONDS) as reply:
+            return int(reply.status)
+    except HTTPError as error:
+        return error.code
+    except URLError:
+        return 0

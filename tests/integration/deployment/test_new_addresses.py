@@ -1,0 +1,44 @@
+"""Members in containers keep their names, and get new addresses whenever they start."""
+
+from __future__ import annotations
+
+import socket
+from dataclasses import replace
+from typing import Any
+
+import pytest
+import trio
+
+from tests.unit.server.members import an_ensemble, configs_of
+
+
+class Names(trio.abc.HostnameResolver):
+    """The names ``zk-1`` to ``zk-3``, all of them at 127.0.0.1 at first."""
+
+    def __init__(self) -> None:
+        self.addresses = {f"zk-{one}": "127.0.0.1" for one in (1, 2, 3)}
+        trio.socket.set_custom_hostname_resolver(self)
+
+    async def getaddrinfo(self, host: Any, port: Any, *_: object) -> Any:
+        name = host.decode() if isinstance(host, bytes) else host
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (self.addresses[name], int(port)))]
+
+    async def getnameinfo(self, *_: object) -> Any:
+        raise NotImplementedError
+
+
+@pytest.mark.trio
+async def test_members_find_one_that_has_a_new_address() -> None:
+    names, configs = Names(), configs_of(3)
+    members = {one: member._replace(host=f"zk-{one}") for one, member in configs[1].members.items()}
+    async with an_ensemble({one: replace(config, members=members) for one, config in configs.items()}) as zk:
+        await zk.leader()
+        await zk.stop(3)
+        names.addresses["zk-3"] = "127.0.0.3"
+        leader = await zk.leader()
+        zxid = leader.propose(b"while zk-3 is away")
+        await zk.start(3)
+        await zk.until(lambda: zk.all_committed(zxid))
+        await zk.stop(2)
+        # Both have the same history: 3 is elected, and 1 has to connect to its new address.
+        assert (await zk.leader()).my_id == 3

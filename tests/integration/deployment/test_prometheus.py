@@ -1,0 +1,209 @@
+"""The Grafana board and the alert rules, with a real Prometheus that scrapes three members.
+
+Needs Debian's package prometheus.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from math import isfinite
+from pathlib import Path
+from typing import Any
+from urllib.error import URLError
+from urllib.parse import urlencode
+from urllib.request import urlopen
+
+import pytest
+import trio
+import yaml
+
+import coord
+from coord.config import Config, Member
+from coord.config.admin import AdminSettings
+from coord.operating.admin.ports import run_admin_ports
+from coord.security.tls_settings import ClientAuth, TlsSettings
+from coord.server.server import Server
+from tests.support.certificates import Authority, pem
+from tests.support.servers import HOST, free_port
+from tests.support.tools import missing_program
+from tests.support.waiting import WAIT_SECONDS
+
+CONTRIB = Path(__file__).parents[3] / "contrib"
+ALERTS = CONTRIB / "prometheus" / "alerts.yml"
+NAMES = {"$job": "coord", "$instance": ".*", "$__rate_interval": "10s"}
+POLL_SECONDS = 0.1
+
+needs_prometheus = pytest.mark.needs(missing_program("prometheus"))
+
+
+def queries() -> Iterator[str]:
+    """Those of the board, with its variables filled in."""
+    board = json.loads((CONTRIB / "grafana" / "coord.json").read_text())
+    for panel in board["panels"]:
+        for target in panel.get("targets", ()):
+            query = target["expr"]
+            for name, value in NAMES.items():
+                query = query.replace(name, value)
+            yield query
+
+
+class Prometheus:
+    def __init__(self, folder: Path, members: list[int], rules: Mapping[str, Any]) -> None:
+        """`members` are the ports to scrape."""
+        self._port = free_port()
+        (folder / "rules.yml").write_text(yaml.safe_dump(rules))
+        targets = [{"targets": [f"{HOST}:{port}" for port in members]}]
+        settings = {
+            "global": {"scrape_interval": "200ms", "scrape_timeout": "200ms", "evaluation_interval": "200ms"},
+            "rule_files": ["rules.yml"],
+            "scrape_configs": [{"job_name": "coord", "static_configs": targets}],
+        }
+        (folder / "prometheus.yml").write_text(yaml.safe_dump(settings))
+        self._command = [
+            *("prometheus", f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/data"),
+            f"--web.listen-address={HOST}:{self._port}",
+        ]
+        self._log = folder / "prometheus.log"
+
+    async def run(self) -> None:
+        with self._log.open("w") as log:
+            await trio.run_process(self._command, stdout=log, stderr=log)
+
+    async def series(self, query: str) -> list[dict[str, str]]:
+        """The labels of each series that has a number now."""
+        url = f"http://{HOST}:{self._port}/api/v1/query?{urlencode({'query': query})}"
+        try:
+            answer = json.loads(await trio.to_thread.run_sync(lambda: urlopen(url).read()))
+        except URLError:  # it is starting
+            return []
+        return [one["metric"] for one in answer["data"]["result"] if isfinite(float(one["value"][1]))]
+
+    async def until(self, query: str) -> list[dict[str, str]]:
+        """Wait until the query finds something."""
+        with trio.move_on_after(WAIT_SECONDS):
+            while True:
+                if found := await self.series(query):
+                    return found
+                await trio.sleep(POLL_SECONDS)
+        raise AssertionError(f"no data for {query}\n{self._log.read_text()[-2000:]}")
+
+    async def alerts(self, *names: str) -> None:
+        """Wait until these fire."""
+        for name in names:
+            await self.until(f'ALERTS{{alertname="{name}",alertstate="firing"}}')
+
+
+class Ensemble:
+    """Three members with disks, in this process."""
+
+    def __init__(self, folder: Path) -> None:
+        ports = [free_port() for _ in range(9)]
+        soon = datetime.now(UTC) + timedelta(days=20)
+        certificate = pem(Authority(folder).issue(until=soon))
+        tls = TlsSettings(key_store=certificate, client_auth=ClientAuth.NONE)
+        self.admin = ports[6:]
+        members = {one: Member(HOST, ports[one - 1], ports[one + 2]) for one in (1, 2, 3)}
+        self._configs = {
+            one: Config(
+                client_port=0,
+                client_port_address=HOST,
+                data_dir=folder / str(one),
+                members=members,
+                my_id=one,
+                admin_enable_server=True,
+                admin=AdminSettings(port=self.admin[one - 1], tls=tls),
+            )
+            for one in members
+        }
+        self._scopes: dict[int, trio.CancelScope] = {}
+        self.servers: dict[int, Server] = {}
+
+    async def run(self, one: int, task_status: trio.TaskStatus[None]) -> None:
+        with trio.CancelScope() as self._scopes[one]:
+            async with trio.open_nursery() as nursery:
+                server = self.servers[one] = Server(self._configs[one])
+                nursery.start_soon(run_admin_ports, self._configs[one], lambda: server.view)
+                await nursery.start(server.run)
+                task_status.started()
+
+    def kill_leader(self) -> str:
+        """Return its admin port, as Prometheus knows it."""
+        one = next(one for one, server in self.servers.items() if server.replica.peer.leading)
+        self._scopes.pop(one).cancel()
+        del self.servers[one]
+        return f"{HOST}:{self.admin[one - 1]}"
+
+
+async def use(hosts: str, task_status: trio.TaskStatus[None]) -> None:
+    """Read and write without end, with a quota and a watch."""
+    async with coord.connect(hosts) as zk:
+        await zk.create("/app")
+        await zk.create("/zookeeper/quota/app/zookeeper_limits", b"count=10,bytes=1000", make_parents=True)
+        await zk.create("/zookeeper/quota/app/zookeeper_stats", b"count=0,bytes=0")
+        task_status.started()
+        while True:
+            with suppress(coord.ConnectionLost):  # its server may be the leader that ends
+                await zk.set("/app", b"x")
+            await zk.get("/app")
+            await trio.sleep(0.01)
+
+
+@asynccontextmanager
+async def scraped(folder: Path, rules: Mapping[str, Any]) -> AsyncIterator[tuple[Ensemble, Prometheus]]:
+    ensemble = Ensemble(folder)
+    prometheus = Prometheus(folder, ensemble.admin, rules)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(prometheus.run)
+        async with trio.open_nursery() as starting:
+            for one in (1, 2, 3):
+                starting.start_soon(nursery.start, ensemble.run, one)
+        hosts = ",".join(f"{HOST}:{server.port}" for server in ensemble.servers.values())
+        await nursery.start(use, hosts)
+        yield ensemble, prometheus
+        nursery.cancel_scope.cancel()
+
+
+def rules_for_a_test() -> dict[str, Any]:
+    """The rules as they are, but without patience, and each again with a limit that is always passed."""
+    rules = yaml.safe_load(ALERTS.read_text())
+    published = [rule for group in rules["groups"] for rule in group["rules"]]
+    for rule in published:
+        rule["for"] = "0s"
+    easy = [
+        {**rule, "alert": f"easy: {rule['alert']}", "expr": re.sub(r"> .*", ">= 0", rule["expr"])}
+        for rule in published
+        if "==" not in rule["expr"]
+    ]
+    return {"groups": [*rules["groups"], {"name": "easy", "rules": easy}]}
+
+
+@needs_prometheus
+@pytest.mark.trio
+async def test_board_and_alerts_before_and_after_a_leaders_death(tmp_path: Path) -> None:
+    rules = rules_for_a_test()
+    async with scraped(tmp_path, rules) as (ensemble, prometheus):
+        for query in queries():
+            await prometheus.until(query)
+        await prometheus.alerts(*(rule["alert"] for rule in rules["groups"][-1]["rules"]))
+        for name in ("ZooKeeper server is down", "the ensemble has no leader", "a member has no leader"):
+            await prometheus.until(f'absent(ALERTS{{alertname="{name}"}})')
+        await prometheus.alerts("a certificate expires soon")
+
+        former = ensemble.kill_leader()
+        await prometheus.until(f'leader_uptime{{instance!="{former}"}}')
+        await prometheus.alerts("ZooKeeper server is down", "a leader election happens")
+        await prometheus.alerts("no further voter may fail")
+        for query in queries():
+            await prometheus.until(query)
+        ensemble.kill_leader()
+        await prometheus.alerts("the ensemble has no leader", "a member has no leader")
+
+
+@needs_prometheus
+def test_the_rules_are_valid() -> None:
+    subprocess.run(["promtool", "check", "config", CONTRIB / "prometheus" / "prometheus.yml"], check=True)

@@ -1,0 +1,65 @@
+"""The unit in contrib/systemd: systemd finds no fault in it, and its zoo.cfg serves."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+import uuid
+from configparser import ConfigParser
+from pathlib import Path
+
+import pytest
+
+from tests.support.servers import Flavour, ServerProcess, free_port
+from tests.support.tools import missing_program
+from tests.support.waiting import WAIT_SECONDS
+
+FOLDER = Path(__file__).parents[3] / "contrib" / "systemd"
+EXPOSURE_MAX = 2.0
+"""What ``systemd-analyze security`` calls OK goes up to 4, and an unprotected service has 9.6."""
+
+
+def unit() -> ConfigParser:
+    parsed = ConfigParser(interpolation=None)
+    parsed.read(FOLDER / "coord.service")
+    return parsed
+
+
+@pytest.mark.needs(missing_program("systemd-analyze"))
+def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
+    program = unit()["Service"]["ExecStart"].split()[0]
+    copy = tmp_path / "coord.service"
+    copy.write_text((FOLDER / "coord.service").read_text().replace(program, sys.executable))
+    for arguments in (
+        ["verify", "--man=no", str(copy)],
+        ["security", "--offline=yes", f"--threshold={int(10 * EXPOSURE_MAX)}", "--no-pager", str(copy)],
+    ):
+        done = subprocess.run(["systemd-analyze", *arguments], capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert "coord.service:" not in done.stderr
+
+
+def test_the_configuration_serves_and_systemd_is_told(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name = f"coord-{uuid.uuid4()}"
+    monkeypatch.setenv("NOTIFY_SOCKET", f"@{name}")
+    service = unit()["Service"]
+    assert service["ExecStart"].split()[1:] == ["serve", "/etc/coord/zoo.cfg"]
+    data, members = service["StateDirectory"].split()
+    home = f"/var/lib/{data}"
+    text = (FOLDER / "zoo.cfg").read_text()
+    assert f"dataDir={home}\n" in text
+    assert f"membersFile=/var/lib/{members}/" in text
+    port = free_port()
+    text = text.replace(home, str(tmp_path)).replace("clientPort=2181", f"clientPort={port}")
+    server = ServerProcess(tmp_path, flavour=Flavour.COORD, text=text)
+    server.port = port
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(f"\0{name}")
+        manager.settimeout(WAIT_SECONDS)
+        with server:
+            while (state := manager.recv(100)) != b"READY=1\nSTATUS=serving clients":
+                assert state.startswith(b"STATUS=")
+            assert server.stop() == 0

@@ -1,0 +1,469 @@
+"""Several beats of Celery, of which one leads: none misses or repeats what another one was to send."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from uuid import NAMESPACE_URL, uuid5
+
+import pytest
+
+from coord import ConfigError, blocking
+from coord.testing import ServerHandle
+from tests.support.rawclient import wait_until
+
+MakeApp = Callable[..., Any]
+
+PERIOD = 0.25
+"""that of `timetable_of_shop`"""
+
+
+class Clock:
+    """The time that schedules go by."""
+
+    def __init__(self, time: str) -> None:
+        self.time = datetime.fromisoformat(time)
+
+    def __call__(self) -> datetime:
+        return self.time
+
+
+@pytest.fixture
+def make_app(coord_server: ServerHandle, request: pytest.FixtureRequest) -> MakeApp:
+    """Makes the app of one process; all have the same queue."""
+    from celery import Celery
+
+    def make(**conf: object) -> object:
+        app = Celery("shop", broker="memory://", set_as_current=False)
+        app.conf.update(
+            coord_server=coord_server.connect_string,
+            coord_options={"timeout": 1},
+            task_default_queue=request.node.name,
+            beat_max_loop_interval=0.1,
+            result_expires=None,  # else there is an entry that deletes old results
+            **conf,
+        )
+        return app
+
+    return make
+
+
+@contextmanager
+def beat(app: object) -> Iterator[object]:
+    """A beat that ends as SIGTERM ends it."""
+    from coord.contrib.celery import Scheduler
+
+    scheduler = Scheduler(app)
+    try:
+        yield scheduler
+    finally:
+        scheduler.close()
+
+
+def look(scheduler: object) -> None:
+    """Let it send all that is due."""
+    while scheduler.tick() == 0:
+        pass
+
+
+def received(app: object) -> list[str]:
+    """The ids of the messages in the queue, which is empty afterwards."""
+    found = []
+    with app.connection_for_read() as connection:
+        queue = connection.SimpleQueue(app.conf.task_default_queue)
+        while queue.qsize():
+            message = queue.get()
+            message.ack()
+            found.append(message.headers["id"])
+        queue.close()
+    return found
+
+
+def daily(clock: Clock) -> dict[str, object]:
+    from celery.schedules import crontab
+
+    return {"report": {"task": "shop.report", "schedule": crontab(hour=2, minute=0, nowfun=clock)}}
+
+
+def id_of(entry: str, due: str) -> str:
+    return str(uuid5(NAMESPACE_URL, f"/celery/shop {entry} {due}"))
+
+
+# -- what one leader leaves to the next -----------------------------------------------------------------
+
+
+def test_the_next_leader_sends_what_has_become_due_meanwhile(make_app: MakeApp) -> None:
+    clock = Clock("2026-12-19T01:00Z")
+    app = make_app(beat_schedule=daily(clock))
+    with beat(app) as first:
+        look(first)
+    clock.time = datetime.fromisoformat("2026-12-19T02:07Z")
+    with beat(app) as second:
+        look(second)
+        look(second)
+        assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
+    with beat(app) as third:
+        look(third)
+        assert received(app) == []
+        clock.time += timedelta(days=1)
+        look(third)
+        assert received(app) == [id_of("report", "2026-12-20T02:00:00+00:00")]
+
+
+@pytest.mark.parametrize("days", [0.5, 3])  # then the entry is due again, and has one message for both
+@pytest.mark.parametrize("step", ["before_task_publish", "after_task_publish"])
+def test_a_message_that_may_have_been_sent_is_sent_again_with_the_same_id(
+    make_app: MakeApp, step: str, days: float
+) -> None:
+    from celery import signals
+
+    def die(**_: object) -> None:
+        raise SystemExit
+
+    clock = Clock("2026-12-19T01:00Z")
+    app = make_app(beat_schedule=daily(clock))
+    with beat(app) as first:
+        look(first)
+        clock.time = datetime.fromisoformat("2026-12-19T02:00Z")
+        signal_sent = getattr(signals, step)
+        signal_sent.connect(die)
+        with pytest.raises(SystemExit):
+            first.tick()
+        signal_sent.disconnect(die)
+    report = id_of("report", "2026-12-19T02:00:00+00:00")
+    assert received(app) == ([] if step == "before_task_publish" else [report])
+    clock.time += timedelta(days=days)
+    with beat(app) as second:
+        look(second)
+    assert received(app) == [report if days < 1 else id_of("report", "2026-12-20T02:00:00+00:00")]
+
+
+def test_a_leader_that_was_stopped_sends_nothing(make_app: MakeApp, coord_server: ServerHandle) -> None:
+    clock = Clock("2026-12-19T01:00Z")
+    app = make_app(beat_schedule=daily(clock))
+    with beat(app) as first, beat(app) as second:
+        look(first)
+        with blocking.connect(coord_server.connect_string) as zk:
+            [leader] = zk.children("/celery/shop/leader")
+            zk.delete(f"/celery/shop/leader/{leader}")  # as the server does when the session has ended
+        look(second)
+        clock.time = datetime.fromisoformat("2026-12-19T02:00Z")
+        assert first.tick() == 0
+        assert received(app) == []
+        look(second)
+        assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
+
+
+def test_a_beat_waits_for_the_server_and_for_the_leader(
+    make_app: MakeApp, coord_server: ServerHandle
+) -> None:
+    app = make_app(beat_schedule=daily(Clock("2026-12-19T01:00Z")))
+    with beat(app) as first, beat(app) as second:
+        coord_server.kill()
+        assert first.tick() == 0
+        coord_server.start()
+        look(first)
+        assert second.tick() == 0
+        coord_server.kill()
+        wait_until(lambda: first.tick() == 0)
+        coord_server.start()
+        look(second)
+
+
+def test_due_times_are_those_of_the_time_zone(make_app: MakeApp) -> None:
+    clock = Clock("2026-06-19T01:00Z")
+    app = make_app(beat_schedule=daily(clock), timezone="Asia/Kolkata")
+    with beat(app) as first:
+        look(first)
+    clock.time += timedelta(days=1)
+    with beat(app) as second:
+        look(second)
+        look(second)
+    assert received(app) == [id_of("report", "2026-06-19T20:30:00+00:00")]
+
+
+# -- a timetable that changes ---------------------------------------------------------------------------
+
+
+def test_entries_are_added_changed_and_removed_while_beat_runs(make_app: MakeApp) -> None:
+    clock = Clock("2026-12-19T01:00Z")
+    app = make_app(beat_schedule={})
+    with beat(app) as scheduler:
+        look(scheduler)
+        app.conf.beat_schedule = daily(clock)
+        look(scheduler)
+        clock.time += timedelta(hours=1)
+        look(scheduler)
+        assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
+        app.conf.beat_schedule["report"]["schedule"] = timedelta(days=365)
+        look(scheduler)
+        clock.time += timedelta(days=1)
+        look(scheduler)
+        app.conf.beat_schedule = {}
+        look(scheduler)
+        assert not scheduler.schedule
+    assert received(app) == []
+
+
+def test_a_leader_without_an_entry_leaves_its_record_to_the_next(
+    make_app: MakeApp, coord_server: ServerHandle
+) -> None:
+    clock = Clock("2026-12-19T01:00Z")
+    with beat(make_app(beat_schedule=daily(clock))) as new:
+        look(new)
+    with blocking.connect(coord_server.connect_string) as zk:
+        record = json.loads(zk.get("/celery/shop/entries/report")[0])
+        assert record["name"] == "report"
+        zk.set("/celery/shop/entries/report", json.dumps(record | {"later": 1}).encode())
+    with beat(make_app(beat_schedule={})) as old:
+        look(old)
+    clock.time += timedelta(hours=2)
+    app = make_app(beat_schedule=daily(clock))
+    with beat(app) as new:
+        look(new)
+    assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
+    with blocking.connect(coord_server.connect_string) as zk:
+        assert json.loads(zk.get("/celery/shop/entries/report")[0])["later"] == 1
+
+
+def test_an_entry_that_comes_back_after_long_is_a_new_one(
+    make_app: MakeApp, coord_server: ServerHandle
+) -> None:
+    clock = Clock("2026-12-19T01:00Z")
+    schedule = daily(clock)
+    app = make_app(beat_schedule=schedule)
+    with beat(app) as scheduler, blocking.connect(coord_server.connect_string) as zk:
+
+        def record() -> dict[str, Any]:
+            return json.loads(zk.get("/celery/shop/entries/report")[0])
+
+        look(scheduler)
+        app.conf.beat_schedule = {}
+        look(scheduler)
+        gone = record()
+        assert gone["unknown_since"]
+        app.conf.beat_schedule = schedule  # as in a deployment
+        look(scheduler)
+        assert record() == gone | {"unknown_since": None}
+        app.conf.beat_schedule = {}
+        look(scheduler)
+    zk_path = "/celery/shop/entries/report"
+    with blocking.connect(coord_server.connect_string) as zk:
+        zk.set(zk_path, json.dumps(gone | {"unknown_since": "2026-12-16T00:00:00+00:00"}).encode())
+    clock.time += timedelta(days=3)
+    app = make_app(beat_schedule=daily(clock))
+    with beat(app) as scheduler:
+        look(scheduler)
+        assert received(app) == []
+    with beat(make_app(beat_schedule={})) as scheduler, blocking.connect(coord_server.connect_string) as zk:
+        zk.set(zk_path, json.dumps(gone | {"unknown_since": "2026-12-16T00:00:00+00:00"}).encode())
+        look(scheduler)
+        assert zk.children("/celery/shop/entries") == []
+
+
+# -- what goes wrong ------------------------------------------------------------------------------------
+
+
+def test_whoever_cannot_reach_the_broker_lets_others_lead(
+    make_app: MakeApp, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from kombu.transport.memory import Channel
+
+    def refuse(*_: object, **__: object) -> None:
+        raise ConnectionRefusedError
+
+    clock = Clock("2026-12-19T01:00Z")
+    app = make_app(beat_schedule=daily(clock), task_publish_retry=False)
+    with beat(app) as first, beat(app) as second:
+        look(first)
+        clock.time += timedelta(hours=1)
+        with monkeypatch.context() as broken:
+            broken.setattr(Channel, "_put", refuse)
+            assert first.tick() > 0
+        look(second)
+        assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
+
+
+def test_a_message_that_cannot_be_sent_stops_no_other(
+    make_app: MakeApp, caplog: pytest.LogCaptureFixture
+) -> None:
+    clock = Clock("2026-12-19T01:00Z")
+    schedule = daily(clock)
+    schedule["bad"] = {**schedule["report"], "args": [object()]}
+    app = make_app(beat_schedule=schedule)
+    with beat(app) as scheduler:
+        look(scheduler)
+        clock.time += timedelta(hours=1)
+        look(scheduler)
+    assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
+    assert "the task of the entry bad cannot be sent" in caplog.text
+
+
+def test_a_beat_whose_clock_is_wrong_lets_others_lead(
+    make_app: MakeApp, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    from coord.contrib import beat_term
+
+    app = make_app(beat_schedule=daily(Clock("2026-12-19T01:00Z")))
+    with beat(app) as first, beat(app) as second:
+        look(first)
+        with monkeypatch.context() as set_forward:
+            clock = SimpleNamespace(time=lambda: time.time() + 3600, monotonic=time.monotonic)
+            set_forward.setattr(beat_term, "time", clock)
+            assert first.tick() > 0
+            assert "the clock of this host is 3600 seconds ahead of" in caplog.text
+            assert second.tick() > 0
+        look(second)
+
+
+def test_a_beat_leads_in_spite_of_its_clock_if_no_other_does(
+    make_app: MakeApp, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    from coord.contrib import beat_term
+
+    late = SimpleNamespace(time=lambda: time.time() - 90, monotonic=time.monotonic)
+    monkeypatch.setattr(beat_term, "time", late)  # or that of coord's server is wrong
+    clock = Clock("2026-12-19T01:00Z")
+    app = make_app(beat_schedule=daily(clock))
+    with beat(app) as scheduler:
+        assert scheduler.tick() > 0
+        look(scheduler)
+        assert "are 90 seconds apart: no other beat has a better one" in caplog.text
+        clock.time += timedelta(hours=1)
+        look(scheduler)
+        assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
+
+
+def test_a_time_to_come_is_not_believed(make_app: MakeApp) -> None:
+    clock = Clock("2030-01-01T00:00Z")  # the last leader's was wrong
+    app = make_app(beat_schedule=daily(clock))
+    with beat(app) as first:
+        look(first)
+    clock.time = datetime.fromisoformat("2026-12-19T01:00Z")
+    with beat(app) as second:
+        look(second)
+        clock.time += timedelta(hours=1)
+        look(second)
+    assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
+
+
+@pytest.mark.parametrize("what", ["brokers", "entries"])
+def test_two_programs_with_one_path_are_noticed(
+    make_app: MakeApp, caplog: pytest.LogCaptureFixture, what: str
+) -> None:
+    schedule = daily(Clock("2026-12-19T01:00Z"))
+    other = {
+        "brokers": {"beat_schedule": schedule, "broker_url": "memory://elsewhere"},
+        "entries": {"beat_schedule": {"bill": schedule["report"]}},
+    }
+    with beat(make_app(beat_schedule=schedule)) as leader:
+        look(leader)
+        with beat(make_app(beat_schedule=schedule)) as replica:
+            assert replica.tick() == 0
+        assert "coord_path" not in caplog.text
+        with beat(make_app(**other[what])) as stranger:
+            assert stranger.tick() == 0
+        assert f"has other {what} than this beat" in caplog.text
+
+
+def test_what_the_configuration_lacks_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    from celery import Celery
+
+    from coord.contrib.celery import Scheduler
+
+    monkeypatch.delenv("COORD_SERVER", raising=False)
+    with pytest.raises(ConfigError, match=r"coord_server in Celery.* or COORD_SERVER in the environment"):
+        Scheduler(Celery("shop", set_as_current=False))
+    monkeypatch.setenv("COORD_SERVER", "127.0.0.1:2181")
+    with pytest.raises(ConfigError, match="no name: set coord_path"):
+        Scheduler(Celery(set_as_current=False))
+
+
+def test_settings_of_django_are_read(coord_server: ServerHandle) -> None:
+    from celery import Celery
+
+    from coord.contrib.celery import Scheduler
+
+    app = Celery("shop", set_as_current=False)
+    settings = SimpleNamespace(CELERY_COORD_SERVER="zoo1:2181/shop", CELERY_COORD_PATH="/beat")
+    app.config_from_object(settings, namespace="CELERY")
+    assert Scheduler(app, lazy=True).info.endswith("zoo1:2181/shop, /beat")
+
+
+# -- processes ------------------------------------------------------------------------------------------
+
+
+def test_beats_are_killed_and_stopped(coord_server: ServerHandle, tmp_path: Path) -> None:
+    """Each quarter of a second has one message, however the leader ends. Those for which no beat led have one
+    together, as in Celery."""
+    queue = tmp_path / "queue"
+    queue.mkdir()
+    environment = {
+        **os.environ,
+        "BROKER": str(queue),
+        "COORD_SERVER": coord_server.connect_string,
+        "PYTHONPATH": str(Path(__file__).parents[3]),
+        "PYTHONFAULTHANDLER": "1",
+    }
+    command = [
+        sys.executable,
+        "-m",
+        "celery",
+        "-A",
+        "tests.integration.frameworks.timetable_of_shop",
+        "beat",
+        "--pidfile=",
+    ]
+
+    def sent() -> list[str]:
+        texts = [file.read_text() for file in sorted(queue.iterdir(), key=_written)]
+        complete = [text for text in texts if text.endswith("}")]  # not one that is being written
+        return [json.loads(text)["headers"]["id"] for text in complete]
+
+    def leader() -> int:
+        return next((json.loads(one.data)["pid"] for one in election.contenders()), 0)
+
+    with blocking.connect(coord_server.connect_string) as zk, ExitStack() as stack:
+        election = blocking.Election(zk, "/celery/shop/leader")
+        for _ in range(3):
+            process = subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL)
+            stack.enter_context(process)
+            stack.push(partial(_end, process))
+        began = time.time()
+        for how in (signal.SIGSTOP, signal.SIGKILL, signal.SIGTERM):
+            wait_until(leader)
+            count, first = len(sent()), leader()
+            wait_until(lambda count=count: len(sent()) > count + 1)
+            os.kill(first, how)
+            wait_until(lambda first=first: leader() not in (0, first))
+            if how is signal.SIGSTOP:
+                os.kill(first, signal.SIGCONT)
+        count = len(sent())
+        wait_until(lambda: len(sent()) > count + 1)
+        ids = sent()
+    slots = range(int(began / PERIOD), int(time.time() / PERIOD) + 1)
+    due = {id_of("greeting", datetime.fromtimestamp(slot * PERIOD, UTC).isoformat()): slot for slot in slots}
+    found = [due[one] for one in dict.fromkeys(ids)]
+    assert found == sorted(found)
+    assert len(ids) <= len(found) + 3  # each leader had just sent a message, and may not have recorded that
+
+
+def _end(process: subprocess.Popen[bytes], failure: object, *_: object) -> None:
+    """If the test has failed, it first prints where its threads are."""
+    process.send_signal(signal.SIGCONT)
+    process.send_signal(signal.SIGABRT if failure else signal.SIGKILL)
+
+
+def _written(file: Path) -> float:
+    return file.stat().st_mtime_ns

@@ -1,0 +1,185 @@
+"""An ensemble in Kubernetes' hands: 1 → 7 → 3 members under load.
+
+Synopsis::
+
+    python -m tests.integration.joining.scaling
+    python -m tests.integration.joining.scaling --most 3 --least 1  # a short one
+
+Its members are killed, all are restarted one after the other, and then all of their disks are replaced. Each
+start gives a member a new address. What clients saw is checked at the end
+(`tests.robustness.nemesis.workload`). There may never be two ensembles, and no write may wait for more than
+five seconds. Needs root, for namespaces.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+import tempfile
+from collections.abc import Awaitable, Callable, Collection
+from functools import partial
+from pathlib import Path
+from typing import Final
+from urllib.request import urlopen
+
+import trio
+
+import coord
+from coord.config import Config
+from coord.config.membership import Membership
+from coord.operating.joining.asking import Others, newcomer, read_name
+from tests.integration.joining import hosts
+from tests.integration.joining.stateful_set import Pod, StatefulSet
+from tests.robustness.nemesis.workload import Journal, Worker, Wrong
+
+WRITE_SECONDS: Final = 5.0
+PATIENCE_SECONDS: Final = 120.0
+WORKERS: Final = 6
+
+
+class Scaling:
+    def __init__(self, pods: StatefulSet, say: Callable[[str], None]) -> None:
+        self.pods = pods
+        self.say = say
+        self.journal = Journal()
+        self._others = Others(Config(member_secret=pods.secret), read_name("coord-members"))
+
+    async def found(self) -> None:
+        await self.pods.scale(1)
+        first = self.pods.pods[0]
+        while True:
+            command = ["coord", "init", str(first.home / "conf" / "zoo.cfg")]
+            process = first.host.spawn([sys.executable, "-m", *command], first.log)
+            if await trio.to_thread.run_sync(process.wait) == 0:
+                return
+            await trio.sleep(0.1)
+
+    async def until_voting(self, zk: coord.Client, *pods: Pod) -> None:
+        """Until these, and nobody else, vote."""
+        expected = {f"{pod.name}.coord-members" for pod in pods}
+        found: Collection[str] = ()
+        with trio.move_on_after(PATIENCE_SECONDS):
+            while found != expected:
+                await trio.sleep(0.1)
+                try:
+                    data, _ = await zk.get("/zookeeper/config", linearizable=True)
+                except coord.CoordError:
+                    continue
+                members = Membership.from_text(data.decode()).members
+                found = {one.host for one in members.values() if one.votes}
+            return
+        raise Wrong(f"{sorted(found)} vote, not {sorted(expected)}")
+
+    async def watch_ensembles(self) -> None:
+        while True:
+            found = (await self._others.ask(partial(newcomer, "0" * 16))).ensembles
+            if len(found) > 1:
+                raise Wrong(f"there are several ensembles: {found}")
+            await trio.sleep(0.5)
+
+    async def step(self, what: str, act: Callable[[], Awaitable[None]]) -> None:
+        self.say(f"{what} ...")
+        began = trio.current_time()
+        await act()
+        pause = self.journal.longest_pause(began)
+        self.say(f"  {trio.current_time() - began:.1f} s; {pause:.2f} s without a write")
+        if pause > WRITE_SECONDS:
+            raise Wrong(f"a write waited for {pause:.1f} s")
+
+    async def play(self, most: int, least: int) -> None:
+        pods = self.pods
+        await self.found()
+        async with coord.connect("coord", patience=PATIENCE_SECONDS) as zk:
+            await self.until_voting(zk, *pods.pods)
+            for path in ("/numbered", "/ephemeral"):
+                await zk.create(path)
+            await self.journal.renew_registers(zk)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.watch_ensembles)
+                for number in range(WORKERS):
+                    nursery.start_soon(self._work, number)
+                await self._steps(zk, most, least)
+                nursery.cancel_scope.cancel()
+            await self.journal.conclude([zk])
+
+    async def _work(self, number: int) -> None:
+        async with coord.connect("coord", timeout=10.0, patience=PATIENCE_SECONDS) as zk:
+            await Worker(number, 1, self.journal).run(zk)
+
+    async def _steps(self, zk: coord.Client, most: int, least: int) -> None:
+        pods = self.pods
+
+        async def scale(replicas: int) -> None:
+            await pods.scale(replicas)
+            await self.until_voting(zk, *pods.pods[:replicas])
+
+        async def kill(pod: Pod) -> None:
+            pods.kill(pod)
+            await self.until_voting(zk, *pods.pods[:most])
+
+        async def restart(pod: Pod, *, new_disk: bool) -> None:
+            await pods.restart(pod, new_disk=new_disk)
+            await self.until_ready(pod)
+            await self.until_voting(zk, *pods.pods[:most])
+
+        await self.step(f"scale up to {most}", partial(scale, most))
+        for pod in pods.pods[:most]:
+            await self.step(f"kill {pod.name}", partial(kill, pod))
+            await self.until_ready(pod)
+        for new_disk, what in ((False, "restart"), (True, "replace")):
+            for pod in reversed(pods.pods[:most]):
+                await self.step(f"{what} {pod.name}", partial(restart, pod, new_disk=new_disk))
+        await self.step(f"scale down to {least}", partial(scale, least))
+
+    async def until_ready(self, pod: Pod) -> None:
+        """As Kubernetes waits before it ends the next one."""
+        with trio.fail_after(PATIENCE_SECONDS):
+            while not await trio.to_thread.run_sync(is_ready, pod):
+                await trio.sleep(0.1)
+
+
+def is_ready(pod: Pod) -> bool:
+    try:
+        with urlopen(f"http://{pod.host.address}:8080/ready", timeout=5.0):
+            return True
+    except OSError:  # also an answer that says no
+        return False
+
+
+async def play(options: argparse.Namespace) -> int:
+    folder = Path(tempfile.mkdtemp(prefix="coord-scaling-"))
+    began = trio.current_time()
+
+    def say(line: str) -> None:
+        print(f"{trio.current_time() - began:6.1f} {line}", flush=True)
+
+    async with hosts.open_network() as network, trio.open_nursery() as nursery:
+        pods = StatefulSet(folder, network)
+        await nursery.start(pods.run)
+        scaling = Scaling(pods, say)
+        wrong: BaseException | None = None
+        try:
+            await scaling.play(options.most, options.least)
+        except* (Wrong, coord.CoordError, trio.TooSlowError, AssertionError) as group:
+            wrong = group
+        nursery.cancel_scope.cancel()
+    print(scaling.journal.summary())
+    if wrong is not None:
+        print(f"WRONG: {wrong.exceptions}\nthe members' files: {folder}")
+        return 1
+    shutil.rmtree(folder)
+    print("all well")
+    return 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
+    parser.add_argument("--most", type=int, default=7)
+    parser.add_argument("--least", type=int, default=3)
+    options = parser.parse_args()
+    return hosts.main(partial(play, options))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

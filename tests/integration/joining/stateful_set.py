@@ -1,0 +1,197 @@
+"""Plays Kubernetes for the StatefulSet in ``contrib/kubernetes/scalable.yaml``.
+
+As there, a pod has a new address after each start, and its disk stays. It is ended by its `preStop` command,
+then SIGTERM, and SIGKILL after the grace period. A container that ends by itself is started again.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+import shutil
+import signal
+import ssl
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from threading import Thread
+from typing import Any, Final
+
+import trio
+import trustme
+import yaml
+
+from tests.integration.joining.hosts import DOMAINS, HUB, Host, Network
+
+MANIFEST: Final = Path(__file__).parents[3] / "contrib" / "kubernetes" / "scalable.yaml"
+ACCOUNT: Final = Path("/run/secrets/kubernetes.io/serviceaccount")
+API_PORT: Final = 6443
+RESTART_SECONDS: Final = 0.5
+POLL_SECONDS: Final = 0.02
+
+
+class Pod:
+    def __init__(self, name: str, host: Host, home: Path) -> None:
+        self.name = name
+        self.host = host
+        self.home = home
+        self.process: subprocess.Popen[bytes] | None = None
+        self.is_wanted = False
+        self.restarts = trio.CancelScope()
+        home.mkdir()
+
+    @property
+    def log(self) -> Path:
+        return self.home / "log"
+
+    async def ended(self) -> None:
+        while self.process is not None and self.process.poll() is None:
+            await trio.sleep(POLL_SECONDS)
+
+
+class StatefulSet:
+    """`run` has to run meanwhile."""
+
+    def __init__(self, folder: Path, network: Network, dns_seconds: float = 0.5) -> None:
+        """A pod's name is known `dns_seconds` after its start."""
+        self.replicas = 0
+        self.pods: list[Pod] = []
+        self.secret = secrets.token_hex().encode()
+        self._folder = folder
+        self._network = network
+        self._dns_seconds = dns_seconds
+        self._nursery: trio.Nursery | None = None
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        with self._api():
+            async with trio.open_nursery() as self._nursery:
+                task_status.started()
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    for pod in self.pods:
+                        self.kill(pod)
+
+    @contextmanager
+    def _api(self) -> Iterator[None]:
+        """Kubernetes' API, as far as the pods use it, and the account that they have there."""
+        token, authority = secrets.token_hex(), trustme.CA()
+        ACCOUNT.mkdir(parents=True)
+        (ACCOUNT / "namespace").write_text("default")
+        (ACCOUNT / "token").write_text(token)
+        authority.cert_pem.write_to_path(ACCOUNT / "ca.crt")
+        stateful_set = self
+
+        class Api(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                known = self.path == "/apis/apps/v1/namespaces/default/statefulsets/coord"
+                allowed = self.headers["Authorization"] == f"Bearer {token}"
+                self.send_response(200 if known and allowed else 403)
+                self.end_headers()
+                self.wfile.write(json.dumps({"spec": {"replicas": stateful_set.replicas}}).encode())
+
+            def log_message(self, *_: object) -> None:
+                pass
+
+        server = ThreadingHTTPServer((str(HUB), API_PORT), Api)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        authority.issue_cert(str(HUB)).configure_cert(context)
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        with server:
+            thread = Thread(target=server.serve_forever)
+            thread.start()
+            try:
+                yield
+            finally:
+                server.shutdown()
+                thread.join()
+
+    # -- pods -----------------------------------------------------------------------------------------
+
+    def _container(self, pod: Pod) -> Any:
+        """Its description, with the folders of this pod."""
+        text = MANIFEST.read_text()
+        for mounted in ("/data", "/conf", "/members"):
+            text = text.replace(mounted, f"{pod.home}{mounted}")
+        text = text.replace("$(POD_NAME)", pod.name)
+        parts = list(yaml.safe_load_all(text))
+        (settings,) = [one["data"]["zoo.cfg"] for one in parts if one["kind"] == "ConfigMap"]
+        for folder in ("data", "conf", "members"):
+            (pod.home / folder).mkdir(parents=True, exist_ok=True)
+        (pod.home / "conf" / "zoo.cfg").write_text(settings)
+        (pod.home / "members" / "secret").write_bytes(self.secret)
+        (pods,) = [one["spec"]["template"]["spec"] for one in parts if one["kind"] == "StatefulSet"]
+        return pods["containers"][0] | {"grace": pods["terminationGracePeriodSeconds"]}
+
+    def _spawn(self, pod: Pod, command: list[str]) -> subprocess.Popen[bytes]:
+        api = {"KUBERNETES_SERVICE_HOST": str(HUB), "KUBERNETES_SERVICE_PORT_HTTPS": str(API_PORT)}
+        return pod.host.spawn([sys.executable, "-m", *command], pod.log, api)
+
+    async def scale(self, replicas: int) -> None:
+        """Start or end pods, all at once. Return when those that end have ended."""
+        self.replicas = replicas
+        while len(self.pods) < replicas:
+            name = f"coord-{len(self.pods)}"
+            self.pods.append(Pod(name, self._network.add_host(name), self._folder / name))
+        for pod in self.pods[:replicas]:
+            if not pod.is_wanted:
+                self.start(pod)
+        async with trio.open_nursery() as ending:
+            for pod in self.pods[replicas:]:
+                if pod.is_wanted:
+                    ending.start_soon(self.end, pod)
+
+    def start(self, pod: Pod) -> None:
+        assert self._nursery is not None
+        pod.is_wanted = True
+        pod.host.move_to(self._network.new_address())
+        pod.restarts = trio.CancelScope()
+        self._nursery.start_soon(self._keep_running, pod, pod.restarts)
+        self._nursery.start_soon(self._publish_later, pod)
+
+    async def _keep_running(self, pod: Pod, until: trio.CancelScope) -> None:
+        with until:
+            while True:
+                pod.process = self._spawn(pod, self._container(pod)["command"])
+                await pod.ended()
+                await trio.sleep(RESTART_SECONDS)
+
+    async def _publish_later(self, pod: Pod) -> None:
+        await trio.sleep(self._dns_seconds)
+        self._publish()
+
+    def _publish(self) -> None:
+        """Name the pods that run. (A Service would name only those that are ready, a headless one all.)"""
+        here = {pod.name: pod.host.address for pod in self.pods if pod.is_wanted}
+        names = {f"{name}.coord-members": [address] for name, address in here.items()}
+        names |= {"coord-members": [*here.values()], "coord": [*here.values()]}
+        self._network.names = {f"{name}.{DOMAINS[0]}": where for name, where in names.items()}
+
+    async def end(self, pod: Pod) -> None:
+        """As Kubernetes ends a pod, whatever the reason is."""
+        pod.is_wanted = False
+        pod.restarts.cancel()
+        container = self._container(pod)
+        with trio.move_on_after(container["grace"]):
+            hook = self._spawn(pod, container["lifecycle"]["preStop"]["exec"]["command"])
+            await trio.to_thread.run_sync(hook.wait)
+            assert pod.process is not None
+            pod.process.send_signal(signal.SIGTERM)
+            await pod.ended()
+        self.kill(pod)
+        self._publish()
+
+    def kill(self, pod: Pod) -> None:
+        """SIGKILL. The container starts again, unless the pod is ended."""
+        if pod.process is not None and pod.process.poll() is None:
+            pod.process.kill()
+            pod.process.wait()
+
+    async def restart(self, pod: Pod, *, new_disk: bool = False) -> None:
+        await self.end(pod)
+        if new_disk:
+            shutil.rmtree(pod.home / "data")
+        self.start(pod)

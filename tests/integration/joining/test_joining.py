@@ -1,0 +1,372 @@
+"""Members that find each other: on ports of one machine, in this process, and in a hurry."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord.config import Config, Member
+from coord.config.membership import Membership
+from coord.local_folder import COMMANDS, connect_in
+from coord.operating.joining.asking import Others, read_name
+from coord.operating.joining.beginning import CannotJoin
+from coord.operating.joining.folder_commands import serve_commands, tell_server
+from coord.operating.joining.joined_member import CannotLeave, JoinedMember
+from coord.operating.joining.own_place import PlaceUnknown
+from coord.operating.joining.pace import Pace
+from coord.operating.joining.waiting import CannotFound
+from coord.server.server import Server
+from coord.storage.files import DirectoryInUse
+from tests.support.servers import HOST, free_ports
+from tests.support.waiting import WAIT_SECONDS
+
+pytestmark = pytest.mark.trio
+
+HURRY = Pace(again=0.1, founding=0.5, look=0.05, leaderless=0.3, missing=0.5)
+SECRET = b"only members know it"
+
+
+class Machine:
+    """A place where a member can run, and its disk."""
+
+    def __init__(self, folder: Path, name: str, place: Member) -> None:
+        self.folder, self.name, self.place = folder, name, place
+        self._client_port = place.client_address[1]
+        self.member: JoinedMember | None = None
+        self.pace = HURRY
+        self._scope = trio.CancelScope()
+        self._ended = trio.Event()
+
+    @property
+    def _config(self) -> Config:
+        return Config(
+            data_dir=self.folder,
+            client_port_address=HOST,
+            client_port=self._client_port,
+            tick_time_ms=400,
+            member_secret=SECRET,
+        )
+
+    @asynccontextmanager
+    async def alone(self) -> AsyncIterator[None]:
+        """Run a single server there, for the length of the block."""
+        async with trio.open_nursery() as nursery:
+            await nursery.start(Server(self._config).run)
+            yield
+            nursery.cancel_scope.cancel()
+
+    def new_member(self) -> JoinedMember:
+        return JoinedMember(
+            self._config, Others(self._config, read_name(self.name)), self.place, pace=self.pace
+        )
+
+    async def begin(self) -> None:
+        """Run a member for as long as it lasts."""
+        with trio.fail_after(WAIT_SECONDS):
+            await self.new_member().run()
+
+    def start(self, nursery: trio.Nursery) -> None:
+        self.member = self.new_member()
+        self._scope, self._ended = trio.CancelScope(), trio.Event()
+        nursery.start_soon(self._run, self.member)
+
+    async def _run(self, member: JoinedMember) -> None:
+        try:
+            with self._scope:
+                await member.run()
+        finally:
+            self._ended.set()
+
+    async def stop(self) -> None:
+        self._scope.cancel()
+        await self._ended.wait()
+        self.member = None
+
+    @property
+    def list(self) -> Membership:
+        """The members, as this one knows them; nobody while it knows none."""
+        server = self.member.server if self.member else None
+        if server is None or not server.has_recovered or not server.replica.serving:
+            return Membership()
+        return Membership.from_text(server.replica.machine.members)
+
+
+class World:
+    def __init__(self, folder: Path, nursery: trio.Nursery, machines: int) -> None:
+        self.nursery = nursery
+        ports = free_ports(3 * machines)
+        places = [
+            Member(HOST, *ports[at : at + 2], client_address=(HOST, ports[at + 2]))
+            for at in range(0, 3 * machines, 3)
+        ]
+        name = ",".join(f"{HOST}:{place.election_port}" for place in places)
+        self.machines = [Machine(folder / f"{at}", name, place) for at, place in enumerate(places)]
+
+    def start(self, *which: int) -> None:
+        for one in which:
+            self.machines[one].start(self.nursery)
+
+    async def until(self, holds: Callable[[], object]) -> None:
+        with trio.fail_after(WAIT_SECONDS):
+            while not holds():
+                await trio.sleep(0.02)
+
+    async def until_voting(self, *which: int) -> None:
+        """Until these machines, and nobody else, vote, and all of them know it."""
+        places = {self.machines[one].place.election_port for one in which}
+
+        def is_so() -> bool:
+            lists = [self.machines[one].list for one in which]
+            return all(
+                {one.election_port for one in here.members.values() if one.votes} == places for here in lists
+            )
+
+        await self.until(is_so)
+
+    async def found(self, which: int) -> str:
+        member = self.machines[which].member
+        assert member is not None
+        await self.until(lambda: member._beginning is not None and member._beginning._waiting is not None)
+        return await member.found()
+
+    async def form(self, *which: int) -> None:
+        """Start these machines, and have the first found an ensemble of them."""
+        self.start(*which)
+        await self.found(which[0])
+        await self.until_voting(*which)
+
+    def client(self, *which: int) -> coord.Client:
+        ports = [self.machines[one].place.client_address for one in which]
+        return coord.connect(",".join(f"{HOST}:{port[1]}" for port in ports if port), patience=WAIT_SECONDS)
+
+
+@pytest.fixture
+def open_world(tmp_path: Path) -> Callable[[int], object]:
+    @asynccontextmanager
+    async def opened(machines: int) -> AsyncIterator[World]:
+        async with trio.open_nursery() as nursery:
+            yield World(tmp_path, nursery, machines)
+            nursery.cancel_scope.cancel()
+
+    return opened
+
+
+async def test_servers_wait_until_one_founds_an_ensemble(open_world) -> None:
+    async with open_world(3) as world:
+        world.start(0, 1, 2)
+        await world.found(1)
+        await world.until_voting(0, 1, 2)
+        async with world.client(0) as zk:
+            await zk.create("/a", b"1")
+            assert sorted(await zk.children("/zookeeper/disks")) == ["1", "2", "3"]
+
+
+async def test_nobody_founds_beside_an_ensemble(open_world) -> None:
+    async with open_world(2) as world:
+        await world.form(0)
+        world.start(1)
+        with pytest.raises(CannotFound):  # whether it has joined yet, or not
+            await world.found(1)
+        await world.until_voting(0, 1)
+
+
+async def test_of_two_founders_at_most_one_succeeds(open_world) -> None:
+    async with open_world(2) as world:
+        world.start(0, 1)
+        founded = []
+
+        async def found(which: int) -> None:
+            try:
+                founded.append(await world.found(which))
+            except CannotFound:
+                pass
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(found, 0)
+            nursery.start_soon(found, 1)
+        assert len(founded) <= 1
+        if not founded:
+            await world.found(0)
+        await world.until_voting(0, 1)
+
+
+async def test_a_member_keeps_its_place_unless_it_leaves(open_world) -> None:
+    async with open_world(3) as world:
+        await world.form(0, 1, 2)
+        await world.machines[2].stop()
+        async with world.client(0) as zk:
+            await zk.create("/while-away")
+        assert len(world.machines[0].list.members) == 3
+        world.machines[2].pace = HURRY._replace(look=1.0)  # it leaves before it looks at the list
+        world.start(2)
+        await world.until_voting(0, 1, 2)
+        member = world.machines[2].member
+        left = Membership.from_text(await member.leave())
+        assert len(left.voters) == 2
+        await world.until(member._removed.is_set)
+        await world.machines[2].stop()
+        await world.until_voting(0, 1)
+
+
+async def test_the_last_voter_cannot_leave(open_world) -> None:
+    async with open_world(1) as world:
+        world.start(0)
+        with pytest.raises(CannotLeave, match="belongs to no ensemble yet"):
+            await world.machines[0].member.leave()
+        await world.found(0)
+        await world.until_voting(0)
+        with pytest.raises(CannotLeave, match="the only voter"):
+            await world.machines[0].member.leave()
+
+
+async def test_a_newcomer_replaces_a_dead_member(open_world) -> None:
+    async with open_world(4) as world:
+        await world.form(0, 1, 2)
+        await world.machines[1].stop()
+        world.start(3)
+        await world.until_voting(0, 2, 3)
+        world.start(1)  # it lives, and was not told to leave
+        await world.until_voting(0, 1, 2, 3)
+
+
+async def test_a_lost_disk_founds_no_second_ensemble(open_world) -> None:
+    """The only voter loses its disk, while a newcomer has all data, but no vote yet."""
+    async with open_world(2) as world:
+        await world.form(0)
+        await world.machines[0].stop()
+        shutil.rmtree(world.machines[0].folder)
+        world.start(0, 1)
+        await trio.sleep(5 * HURRY.founding)
+        assert [one.list.members for one in world.machines] == [{}, {}]
+
+
+async def test_a_single_server_becomes_an_ensemble_with_its_data(open_world) -> None:
+    async with open_world(2) as world:
+        async with world.machines[0].alone(), world.client(0) as zk:
+            await zk.create("/mine")
+        world.start(0, 1)
+        with pytest.raises(CannotFound, match="there are data at"):
+            await world.found(1)
+        await world.found(0)
+        await world.until_voting(0, 1)
+        async with world.client(1) as zk:
+            assert await zk.exists("/mine")
+
+
+async def test_data_of_a_single_server_are_not_replaced(open_world) -> None:
+    async with open_world(2) as world:
+        await world.form(1)
+        async with world.machines[0].alone():
+            pass
+        world.start(0)
+        with pytest.raises(CannotFound, match="there is one at"):
+            await world.found(0)
+
+
+async def test_the_disk_of_another_ensemble_takes_nothing_from_this_one(open_world) -> None:
+    async with open_world(2) as world:
+        here, there = world.machines
+        name, there.name = here.name, f"{HOST}:{there.place.election_port}"
+        here.name = f"{HOST}:{here.place.election_port}"
+        for one in (0, 1):
+            world.start(one)
+            await world.found(one)
+            await world.until_voting(one)
+        await world.until(lambda: "ensemble=" in (there.folder / "coord" / "owner").read_text())
+        await there.stop()
+        there.name = name
+        with pytest.raises(CannotJoin, match="has the data of another ensemble"):
+            await there.begin()
+        there.name = f"{HOST}:{there.place.election_port}"
+        world.start(1)
+        await world.until_voting(1)
+
+
+async def test_nobody_founds_where_nobody_could_join(open_world) -> None:
+    async with open_world(1) as world:
+        world.machines[0].place, world.machines[0].name = None, "nowhere.invalid"
+        world.start(0)
+        with pytest.raises(PlaceUnknown, match=r"behind nowhere.invalid:3888 .*correct the name"):
+            await world.found(0)
+
+
+async def test_a_second_server_in_the_folder_does_not_touch_the_first_ones_commands(open_world) -> None:
+    async with open_world(1) as world:
+        world.start(0)
+        machine, home = world.machines[0], world.machines[0].folder / "coord"
+
+        async def told() -> str:
+            return await trio.to_thread.run_sync(tell_server, home, "init")
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(machine.member.serve, lambda until: until(), trio.sleep_forever)
+            await world.until((home / COMMANDS).exists)
+            second = machine.new_member()
+            nursery.start_soon(second.serve, lambda until: until(), trio.sleep_forever)
+            with pytest.raises(DirectoryInUse):
+                await second.run()
+            assert await told() == ""
+            nursery.cancel_scope.cancel()
+
+
+async def test_who_interrupts_a_command_does_not_want_it_done_later(tmp_path: Path) -> None:
+    began, given_up = trio.Event(), trio.Event()
+
+    async def leave() -> str:
+        began.set()
+        try:
+            await trio.sleep_forever()
+        finally:
+            given_up.set()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(serve_commands, tmp_path, {"leave": leave})
+        with trio.fail_after(WAIT_SECONDS):
+            while not (tmp_path / COMMANDS).exists():
+                await trio.sleep(0.01)
+            with connect_in(tmp_path, COMMANDS) as caller:
+                caller.sendall(b"leave")
+                await began.wait()
+            await given_up.wait()
+        nursery.cancel_scope.cancel()
+
+
+async def test_an_old_copy_of_the_founders_disk_is_noticed(open_world, tmp_path: Path) -> None:
+    async with open_world(3) as world:
+        first = world.machines[0]
+        await world.form(0)
+        await first.stop()
+        shutil.copytree(first.folder, tmp_path / "copy")
+        world.start(0, 1, 2)
+        await world.until_voting(0, 1, 2)
+        async with world.client(1, 2) as zk:
+            await first.stop()
+            await zk.create("/later")
+            shutil.rmtree(first.folder)
+            shutil.copytree(tmp_path / "copy", first.folder)
+            world.start(0)
+            await world.until_voting(0, 1, 2)
+        async with world.client(0) as zk:
+            assert await zk.exists("/later")
+
+
+async def test_all_members_find_each_other_at_new_addresses(open_world) -> None:
+    async with open_world(6) as world:
+        await world.form(0, 1, 2)
+        async with world.client(0) as zk:
+            await zk.create("/a")
+        for old, new in ((0, 1), (1, 2), (2, 3)):  # two of them to where others were
+            await world.machines[old].stop()
+            world.machines[new + 3 if new < 3 else 3].place = world.machines[new].place
+        for old, new in ((0, 4), (1, 5), (2, 3)):
+            world.machines[new].folder = world.machines[old].folder
+        world.start(3, 4, 5)
+        await world.until_voting(3, 4, 5)
+        async with world.client(3) as zk:
+            assert await zk.exists("/a")

@@ -1,0 +1,309 @@
+"""Servers that programs start: there when they are needed, and nobody's."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord.errors import LocalServerFailed
+from coord.local_folder import OF_PROGRAMS, STARTING, connect_in
+from coord.operating.commands.local_server import MODULE
+from coord.storage import newest_version
+from recipes import Lock
+from tests.integration.local import kills
+from tests.integration.local.conftest import servers_of, wait_for_end
+from tests.support.extent import extent
+from tests.support.waiting import WAIT_SECONDS
+
+VERSIONS = "nothing 0.1.1.dev5+gabc 0.1.1.dev12 0.1.1rc1 0.1.1 0.2.dev1 0.2 0.10"
+"""from the oldest to the newest"""
+
+NEWER = """#!{python}
+import sys
+from contextlib import suppress
+from itertools import pairwise
+from coord.server.disk import code_version
+
+code_version.installed_version = lambda: "{version}"
+if sys.argv[2] == "-c":
+    print("{version}")
+else:
+    open("{used}", "w").close()
+    from coord.operating.commands import local_server
+
+    sys.exit(local_server.main(sys.argv[4:]))
+"""
+"""plays the Python of another version"""
+
+PROGRAM = """
+import sys
+from contextlib import suppress
+from itertools import pairwise
+from coord.blocking import Once, connect
+
+with connect(sys.argv[1]) as zk, Once(zk, "/jobs/report").turn("today") as grant:
+    print("reporting" if grant else "done already")
+"""
+
+
+def program(folder, **options):
+    command = [sys.executable, "-c", PROGRAM, f"local:{folder}"]
+    return subprocess.Popen(command, stdout=subprocess.PIPE, text=True, **options)
+
+
+async def ask_until_answered(zk: coord.Client) -> None:
+    """A request that a killed server has read is lost with it."""
+    with trio.fail_after(WAIT_SECONDS):
+        while True:
+            with suppress(coord.ConnectionLost):
+                return await zk.sync("/")
+
+
+def outputs(programs: list[subprocess.Popen[str]]) -> list[str]:
+    return sorted(one.communicate(timeout=WAIT_SECONDS)[0].strip() for one in programs)
+
+
+async def until(condition) -> None:
+    with trio.fail_after(WAIT_SECONDS):
+        while not condition():
+            await trio.sleep(0.01)
+
+
+def test_programs_that_come_at_once(folder: Path) -> None:
+    said = outputs([program(folder) for _ in range(4)])
+    assert said == ["done already"] * 3 + ["reporting"]
+    assert (folder / "coord/server.log").read_text().count("started by a program") == 1
+
+
+@pytest.mark.trio
+async def test_a_killed_server_is_replaced(folder: Path) -> None:
+    """Its clients notice a pause."""
+    async with coord.connect(f"local:{folder}") as zk, Lock(zk, "/lock") as grant:
+        session = zk.session.id
+        (server,) = servers_of(folder)
+        os.kill(server, signal.SIGKILL)
+        await ask_until_answered(zk)
+        assert servers_of(folder) != [server]
+        assert (zk.session.id, grant.lost) == (session, False)
+
+
+@pytest.mark.trio
+async def test_two_hundred_clients(folder: Path) -> None:
+    """More than `maxClientCnxns` allows to one host."""
+    connected = 0
+
+    async def client(task_status) -> None:
+        nonlocal connected
+        async with coord.connect(f"local:{folder}") as zk:
+            await zk.create("/all/one-", sequential=True, make_parents=True)
+            connected += 1
+            task_status.started()
+            await trio.sleep_forever()
+
+    async with trio.open_nursery() as nursery:
+        async with trio.open_nursery() as starting:
+            for _ in range(200):
+                starting.start_soon(nursery.start, client)
+        assert connected == 200
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_a_path_that_no_socket_may_have(folder: Path) -> None:
+    deep = folder.joinpath(*["d" * 100] * 3)
+    async with coord.connect(f"local:{deep}#/jobs") as zk:
+        await zk.create("/a", b"", make_parents=True)
+        assert (zk.chroot, zk.session.server) == ("/jobs", f"local:{deep}")
+
+
+def test_it_belongs_to_nobody(folder: Path, tmp_path: Path) -> None:
+    """The program that starts it has a terminal, a pipe, limits and signals of its own."""
+    here, there = os.pipe()
+    os.set_inheritable(there, True)
+
+    def prepare() -> None:
+        import resource
+
+        os.umask(0)
+        os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})
+        resource.setrlimit(resource.RLIMIT_CPU, (30, resource.getrlimit(resource.RLIMIT_CPU)[1]))
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
+
+    starter = program(folder, cwd=tmp_path, pass_fds=[there], preexec_fn=prepare)
+    os.close(there)
+    assert outputs([starter]) == ["reporting"]
+    assert os.read(here, 1) == b"", "the server keeps a pipe open"
+    os.close(here)
+    (server,) = servers_of(folder)
+    about = Path(f"/proc/{server}")
+    status = dict(line.split(":\t", 1) for line in (about / "status").read_text().splitlines())
+    assert (status["Umask"], int(status["SigBlk"], 16), int(status["SigIgn"], 16) >> 14 & 1) == ("0077", 0, 0)
+    assert len(os.sched_getaffinity(server)) == len(os.sched_getaffinity(0))
+    assert os.readlink(about / "cwd") == "/"
+    assert os.getsid(server) not in (server, os.getsid(0), starter.pid)
+    assert {os.readlink(about / f"fd/{number}") for number in range(3)} == {"/dev/null"}
+    (cpu,) = (line for line in (about / "limits").read_text().splitlines() if "cpu time" in line)
+    assert cpu.split()[3] != "30"
+
+
+def test_it_ends_when_nobody_uses_it(folder: Path) -> None:
+    home = folder / "coord"
+    home.mkdir(parents=True)
+    (home / OF_PROGRAMS).touch()
+    for _ in range(2):  # the second one finds what the first has left
+        started = subprocess.run([sys.executable, "-m", MODULE, home, "0"], capture_output=True, text=True)
+        assert started.stdout.startswith("serving ")
+        wait_for_end(int(started.stdout.split()[1]))
+        assert "nobody has used this server" in (home / "server.log").read_text()
+        assert outputs([program(folder)])[0] in ("reporting", "done already")
+        os.kill(servers_of(folder)[0], signal.SIGKILL)
+
+
+def test_coord_serve_takes_its_place(folder: Path) -> None:
+    """Programs go on with the data, and then wait for `coord serve` if it is away."""
+
+    async def main() -> None:
+        async with coord.connect(f"local:{folder}") as zk, Lock(zk, "/lock") as grant:
+            file = folder / "zoo.cfg"
+            file.write_text(f"dataDir={folder}\nclientPort=0\nclientPortAddress=127.0.0.1\n")
+            serving = [sys.executable, "-m", "coord", "serve", file]
+            with subprocess.Popen(serving, stderr=subprocess.DEVNULL) as server:
+                try:
+                    await until(lambda: not servers_of(folder))
+                    await ask_until_answered(zk)
+                    assert not grant.lost
+                    assert not (folder / "coord" / OF_PROGRAMS).exists()
+                finally:
+                    server.terminate()
+            with pytest.raises(trio.TooSlowError, match="its server is `coord serve`, which does not run"):
+                async with coord.connect(f"local:{folder}", patience=0.5):
+                    pass
+            (folder / "coord" / OF_PROGRAMS).touch()
+            await ask_until_answered(zk)
+
+    trio.run(main)
+
+
+async def refused(folder: Path) -> str:
+    with pytest.raises(LocalServerFailed) as refusal:
+        async with coord.connect(f"local:{folder}"):
+            pass
+    return str(refusal.value)
+
+
+@pytest.mark.trio
+async def test_folders_that_cannot_be_used(folder: Path, tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    assert "Not a directory" in await refused(tmp_path / "file/app")
+    (folder / "coord").mkdir(parents=True)
+    (folder / "coord" / OF_PROGRAMS).touch()
+    (folder / "coord/log").touch()  # and not a folder
+    assert str(folder / "coord/log") in await refused(folder)
+    assert (folder / "coord" / STARTING).read_text(), "others need not try the same at once"
+
+
+@pytest.mark.trio
+async def test_a_folder_of_another_user(folder: Path) -> None:
+    if os.geteuid():
+        pytest.skip("only root can give a folder away")
+    (folder / "coord").mkdir(parents=True)
+    os.chown(folder / "coord", 12345, -1)
+    assert "belongs to user 12345, and this program runs as root" in await refused(folder)
+
+
+@pytest.mark.trio
+async def test_the_newest_version_serves(folder: Path, tmp_path: Path) -> None:
+    """A program of an older version uses the interpreter of a newer one, if that is still what it was."""
+    home, newer = folder / "coord", tmp_path / "python3.99"
+    home.mkdir(parents=True)
+    newest_version.note(home, "99.1", str(newer))
+    for version, uses in (("99.1", True), ("99.0", False)):
+        newer.write_text(NEWER.format(python=sys.executable, version=version, used=tmp_path / "used"))
+        newer.chmod(0o755)
+        async with coord.connect(f"local:{folder}"):
+            assert (tmp_path / "used").exists() is uses
+        os.kill(servers_of(folder)[0], signal.SIGKILL)
+        (tmp_path / "used").unlink(missing_ok=True)
+
+
+def test_which_version_is_newer(tmp_path: Path) -> None:
+    for older, newer in pairwise(VERSIONS.split()):
+        (tmp_path / newest_version.NAME).unlink(missing_ok=True)
+        newest_version.note(tmp_path, newer, "/a b/python")
+        newest_version.note(tmp_path, older, "/other")
+        assert newest_version.newer_than(tmp_path, older) == (newer, "/a b/python")
+        assert newest_version.newer_than(tmp_path, newer) == ("", "")
+    (tmp_path / newest_version.NAME).chmod(0o620)
+    assert newest_version.newer_than(tmp_path, "0.1") == ("", ""), "somebody else may have written this"
+
+
+def test_programs_without_standard_streams(folder: Path) -> None:
+    """The pipe to the server must not be taken for one of them."""
+    code = f"import os\nfor one in 0, 1, 2: os.close(one)\n{PROGRAM}"
+    command = [sys.executable, "-c", code.replace("print(", "(lambda said: None)("), f"local:{folder}"]
+    assert subprocess.run(command, timeout=WAIT_SECONDS, check=False).returncode == 0
+    assert len(servers_of(folder)) == 1
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGSTOP])
+def test_keys_in_the_terminal_of_who_starts_it(folder: Path, number: signal.Signals) -> None:
+    """Ctrl-C and Ctrl-Z are for the program, also while the server starts. Here it ignores the first."""
+    code = f"import signal\nsignal.signal(signal.SIGINT, signal.SIG_IGN)\n{PROGRAM}"
+    command = [sys.executable, "-c", code, f"local:{folder}"]
+    starter = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True)
+    while not servers_of(folder):
+        assert starter.poll() is None
+    os.killpg(starter.pid, number)
+    other = program(folder)
+    if number == signal.SIGSTOP:
+        assert outputs([other]) == ["reporting"]
+        os.killpg(starter.pid, signal.SIGCONT)
+    assert set(outputs([starter, other])) <= {"reporting", "done already", ""}
+    assert starter.returncode == 0
+
+
+def test_inside_of_another_program(folder: Path) -> None:
+    """Under uWSGI, `sys.executable` is uwsgi."""
+    code = f"import sys\nsys.executable = '/usr/bin/env'\n{PROGRAM}"
+    done = subprocess.run([sys.executable, "-c", code, f"local:{folder}"], capture_output=True, text=True)
+    assert (done.stdout, done.stderr) == ("reporting\n", "")
+
+
+@pytest.mark.trio
+async def test_a_server_whose_files_are_gone(folder: Path) -> None:
+    """A server ends with its folder, and does not touch that of its successor."""
+    async with coord.connect(f"local:{folder}"):
+        (first,) = servers_of(folder)
+        os.rename(folder, f"{folder}-old")
+        async with coord.connect(f"local:{folder}") as zk:
+            await until(lambda: first not in servers_of(folder))
+            await zk.create("/a", b"")
+            connect_in(folder / "coord").close()
+
+
+@pytest.mark.trio
+async def test_the_socket_is_for_its_owner(folder: Path) -> None:
+    async with coord.connect(f"local:{folder}") as zk:
+        assert (folder / "coord/clients").stat().st_mode & 0o777 == 0o600
+        assert (folder / "coord").stat().st_mode & 0o777 == 0o700
+        (about,) = [
+            line for line in (folder / "coord/server.log").read_text().splitlines() if "opened" in line
+        ]
+        assert f"client=local:{os.getpid()}" in about
+        await zk.create("/mine", b"", acl=[coord.ACL(coord.Perms.ALL, coord.Id("ip", "127.0.0.1"))])
+        assert await zk.get("/mine")
+
+
+@pytest.mark.trio
+async def test_programs_and_servers_are_killed(folder: Path) -> None:
+    assert await kills.run(folder.parent, extent(30)) == []

@@ -1,0 +1,142 @@
+"""Readers: the processes beside a server that serve clients on its port."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import socket
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from coord.config import Config, Member
+from coord.config.membership import READER_STEP
+from coord.errors import ConfigError
+from coord.operating.readers.processes import config_of
+from coord.wire.records import Op
+from tests.support.rawclient import Closed, RawClient
+from tests.support.servers import HOST, Flavour, ServerProcess, free_ports
+from tests.support.waiting import WAIT_SECONDS
+
+MEMBER = Member(HOST, 2888, 3888)
+
+
+@contextmanager
+def with_reader(directory: Path) -> Iterator[ServerProcess]:
+    """A server with a reader, which serves."""
+    peer_port, election_port = free_ports(2)
+    config = {"readers": "1", "server.1": f"{HOST}:{peer_port}:{election_port}"}
+    with ServerProcess(directory, config, flavour=Flavour.COORD) as server:
+        wait_until(lambda: "listening reader=1" in server.tail(1000))
+        yield server
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+    with with_reader(tmp_path_factory.mktemp("readers")) as server:
+        yield server
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    began = time.monotonic()
+    while not condition():
+        assert time.monotonic() - began < WAIT_SECONDS
+        time.sleep(0.02)
+
+
+def pid_of_reader(server: ServerProcess) -> int:
+    return int(re.findall(r"a reader begins reader=1 pid=(\d+)", server.tail(1000))[-1])
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as sock:
+        return sock.connect_ex((HOST, port)) == 0
+
+
+def member_of(client: RawClient) -> int:
+    return client.session.session_id >> 56 & 0xFF
+
+
+@contextmanager
+def clients_of(server: ServerProcess) -> Iterator[tuple[RawClient, RawClient]]:
+    """A client of the server's own process, and one of its reader's. The system chooses one for each
+    connection."""
+    with ExitStack() as stack:
+        found: dict[int, RawClient] = {}
+        while len(found) < 2:
+            client = stack.enter_context(RawClient.open(server.port))
+            found[member_of(client)] = client
+        yield found[1], found[READER_STEP + 1]
+
+
+def resume(server: ServerProcess, lost: RawClient) -> RawClient:
+    """Connect again, as clients do until they succeed: a process that dies may still take a connection."""
+    while True:
+        try:
+            return RawClient.open(server.port, session=lost.session, last_zxid=lost.last_zxid)
+        except (Closed, ConnectionError):
+            time.sleep(0.02)
+
+
+def test_clients_of_different_processes_share_data_and_watches(server: ServerProcess) -> None:
+    with clients_of(server) as (one, other):
+        for writer, reader, path in ((one, other, "/a"), (other, one, "/b")):
+            assert writer.create(path, b"1").err == 0
+            assert reader.path(Op.SYNC, path).err == 0
+            assert reader.get(path, watch=True).body[4:5] == b"1"
+            assert writer.set(path, b"2").err == 0
+            _, event = reader.receive_event()
+            assert event.path == path
+
+
+def test_a_session_goes_on_in_another_process_when_its_own_is_killed(server: ServerProcess) -> None:
+    with clients_of(server) as (other, lost):
+        assert lost.create("/ephemeral", flags=1).err == 0
+        killed = pid_of_reader(server)
+        os.kill(killed, signal.SIGKILL)
+        with pytest.raises(Closed):
+            lost.receive()
+        with resume(server, lost) as resumed:
+            assert resumed.session.session_id == lost.session.session_id
+            assert resumed.delete("/ephemeral").err == 0
+        assert other.exists("/").err == 0
+    wait_until(lambda: pid_of_reader(server) != killed)
+
+
+def test_readers_end_when_their_server_is_killed(tmp_path: Path) -> None:
+    with with_reader(tmp_path) as server:
+        server.kill()
+        wait_until(lambda: not listens(server.port))
+
+
+def test_a_reader_has_its_own_id_and_no_files() -> None:
+    config = Config(
+        members={3: MEMBER}, my_id=3, readers=2, data_dir=Path("/data"), audit_enable=True, client_port=0
+    )
+    reader = config_of(config, 2, 2181, -1)
+    assert (reader.my_id, reader.client_port, reader.data_dir, reader.readers) == (35, 2181, None, 0)
+    assert reader.audit_file == Path("/data/audit-2.log")
+    assert reader.is_ensemble
+    assert config.is_ensemble
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({}, "readers needs a server line, also for a single server"),
+        (
+            {"members": {16: MEMBER}, "my_id": 16},
+            "readers needs servers with ids from 1 to 15; there is a server.16",
+        ),
+        ({"members": {0: MEMBER}, "my_id": 0}, "ids from 1 to 15; there is a server.0"),
+        ({"members": {1: MEMBER}, "my_id": 1, "rules_max": 1}, "readers needs a rulesMax of 2 or more"),
+    ],
+)
+def test_where_readers_cannot_work_they_are_refused(settings: dict[str, Any], message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
+        Config(readers=1, **settings)

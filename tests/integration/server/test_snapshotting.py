@@ -1,0 +1,75 @@
+"""Cases in which no snapshot is made. `test_process` and `tests/robustness/crash` cover the others."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from coord.server.disk.background_process import ProcessFailed, environment, run
+from coord.server.disk.code_version import own_code
+from coord.server.disk.snapshotting import _make
+from coord.server.disk.writer import MemoryDisk
+from coord.state.machine import Machine
+from coord.storage import snapshots
+from coord.storage.files import DirectoryInUse, lock_directory
+from coord.storage.memory_log import MemoryLog
+from tests.support.rawclient import wait_until
+
+
+@pytest.mark.trio
+async def test_an_installed_snapshot_replaces_the_one_that_is_due(tmp_path: Path) -> None:
+    machine = Machine()
+    machine.zxid = 10
+    snapshots.save(tmp_path, machine.zxid, machine.digest, machine.snapshot())
+    digest_before = machine.digest + 1
+    assert not await _make(MemoryDisk(MemoryLog()), tmp_path, 5, digest_before, 1, failed=lambda: None)
+
+
+@pytest.mark.trio
+async def test_a_process_that_ends_without_a_word_was_killed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If memory runs out, the system kills it."""
+    monkeypatch.setattr(sys, "executable", "false")
+    with pytest.raises(ProcessFailed, match="its process was killed"):
+        await run("coord.server.disk.snapshot_from_log", {})
+
+
+def test_a_process_ends_with_its_server(tmp_path: Path) -> None:
+    arguments = "tests.unit.replica.endless_work", {"folder": str(tmp_path)}
+    program = f"import trio; from {run.__module__} import run; trio.run(run, *{arguments})"
+    with subprocess.Popen([sys.executable, "-c", program], env=environment()) as server:
+        wait_until((tmp_path / "begun").exists, "the beginning of the work")
+        assert is_locked(tmp_path)
+        server.kill()
+    wait_until(lambda: not is_locked(tmp_path), "the end of the process")
+
+
+def is_locked(folder: Path) -> bool:
+    try:
+        with lock_directory(folder):
+            return False
+    except DirectoryInUse:
+        return True
+
+
+@pytest.mark.parametrize(("code", "expected"), [("another", (0, 0)), (own_code(), (0, 1))])
+def test_no_snapshot_is_saved_by_other_code_or_of_another_state(
+    tmp_path: Path, code: str, expected: tuple[int, int]
+) -> None:
+    request = {"code": code, "server": os.getpid(), "expected": expected, "keep": 1}
+    request |= {"directory": str(tmp_path), "segments": []}
+    child = subprocess.run(
+        [sys.executable, "-m", "coord.server.disk.snapshot_from_log"],
+        input=json.dumps(request),
+        capture_output=True,
+        text=True,
+    )
+    assert list(tmp_path.iterdir()) == []
+    if code == own_code():
+        assert json.loads(child.stdout)["fingerprint"] == Machine().fingerprint
+    else:
+        assert "restart the server" in child.stderr

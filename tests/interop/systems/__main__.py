@@ -1,0 +1,82 @@
+"""Runs systems that need a ZooKeeper on three members of coord, and kills the leader while they work.
+
+Synopsis::
+
+    python -m tests.interop.systems          # all of them, one after the other
+    python -m tests.interop.systems kafka    # only this one
+
+A system that cannot be had on this machine is skipped with the reason. Downloads (from Maven Central, PyPI
+and Debian, by mvn, pip and apt) are kept in the folder `COORD_DOWNLOADS`, by default ~/.cache/coord. The exit
+status is 1 if a system failed; then its logs are kept.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+import tempfile
+import time
+import traceback
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+
+import trio
+
+from tests.interop.systems.trial import Missing, Trial
+from tests.support.ensemble.processes import QUICK_TO_MISS, EnsembleProcesses
+
+SYSTEMS = (
+    *("kafka", "celery", "taskflow", "tooz", "patroni"),
+    *("clickhouse", "solr", "flink", "hdfs", "torchrun"),
+)
+SECONDS_MAX = 900.0
+"""for one system, downloads included"""
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.interop.systems", description=__doc__.partition("\n")[0]
+    )
+    parser.add_argument(
+        "names", nargs="*", metavar="NAME", help=f"one of: {', '.join(SYSTEMS)} (default: all)"
+    )
+    names = parser.parse_args().names or SYSTEMS
+    if unknown := set(names).difference(SYSTEMS):
+        parser.error(f"no such system: {', '.join(sorted(unknown))}; there are: {', '.join(SYSTEMS)}")
+    failed = [name for name in names if not play(name)]
+    return 1 if failed else 0
+
+
+def play(name: str) -> bool:
+    """Run one system; False if it failed."""
+    system = import_module(f"tests.interop.systems.{name}")
+    print(f"{name}: {system.TITLE}", flush=True)
+    folder, began = Path(tempfile.mkdtemp(prefix=f"coord-{name}-")), time.monotonic()
+    try:
+        trio.run(_play, system, folder)
+    except Missing as missing:
+        print(f"  skipped: {missing}", flush=True)
+    except Exception:
+        traceback.print_exc()
+        print(f"  failed; the logs are in {folder}", flush=True)
+        return False
+    else:
+        print(f"  passed in {time.monotonic() - began:.0f} s", flush=True)
+    shutil.rmtree(folder, ignore_errors=True)
+    return True
+
+
+async def _play(system: ModuleType, folder: Path) -> None:
+    with trio.fail_after(SECONDS_MAX):
+        async with EnsembleProcesses(folder / "coord", 3, QUICK_TO_MISS) as ensemble:
+            trial = Trial(ensemble, folder)
+            try:
+                await system.run(trial)
+            finally:
+                await trial.end()
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,167 @@
+"""`coord serve --take-over` waits until ZooKeeper has ended, and misses nothing that it has written."""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from threading import Thread
+
+import pytest
+
+from coord.__main__ import main
+from coord.config import Config, Member
+from coord.errors import ErrorCode
+from coord.operating.takeover import replay
+from coord.operating.takeover.prepared import CannotTakeOver, Prepared
+from coord.operating.takeover.running_server import is_in_use
+from coord.operating.takeover.standby import take_over
+from coord.operating.takeover.zookeeper_files import begin, read
+from coord.server.disk.recovery import recover
+from coord.state.machine import Machine
+from coord.storage import taken_over
+from coord.storage.taken_over import TakenOver
+from coord.storage.zookeeper.data_folders import last_zxid
+from coord.wire.records import Op
+from tests.support.rawclient import wait_until
+from tests.support.servers import free_ports
+from tests.unit.operating.test_restore import zoo_cfg
+from tests.unit.storage.test_formats import state_of
+from tests.unit.takeover.test_migrate import SAMPLE
+from tests.unit.takeover.test_samples import unpacked
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> Config:
+    unpacked(SAMPLE, tmp_path)
+    return Config(data_dir=tmp_path, client_port=0, zookeeper_passwords=True)
+
+
+@pytest.fixture
+def theirs(tmp_path: Path, config: Config) -> Iterator[subprocess.Popen[bytes]]:
+    """A process that has ZooKeeper's last log file open."""
+    log = max((tmp_path / "version-2").glob("log.*"), key=lambda path: int(path.name[4:], 16))
+    with subprocess.Popen(["tail", "-f", str(log)], stdout=subprocess.DEVNULL) as process:
+        yield process
+        process.kill()
+
+
+def test_what_is_written_while_it_waits_arrives(
+    config: Config, theirs: subprocess.Popen[bytes], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    complete = read(tmp_path).machine
+    log = Path(str(theirs.args[-1]))  # type: ignore[index]  # a list
+    content = log.read_bytes()
+    log.write_bytes(content[:16] + bytes(len(content) - 16))
+    assert read(tmp_path).machine.zxid < complete.zxid
+    waiting = Thread(target=take_over, args=(config,))
+    waiting.start()
+    wait_until(lambda: "following ZooKeeper until it ends" in caplog.messages)
+    log.write_bytes(content)
+    theirs.kill()
+    waiting.join()
+    with recover(config) as recovered:
+        machine = state_of(recovered)
+    assert machine.tree.fingerprint == complete.tree.fingerprint
+    assert machine.sessions.timeouts == complete.sessions.timeouts
+    assert machine.sessions.public == set(complete.sessions.timeouts)
+    assert "coord-prepared" not in [path.name for path in tmp_path.iterdir()]
+    assert take_over(config) is None
+    assert "the data were taken over before" in caplog.messages
+
+
+def test_a_port_that_is_switched_off_is_not_in_use() -> None:
+    assert not is_in_use("127.0.0.1", -1)
+
+
+def test_a_server_that_cannot_be_seen_is_noticed_by_its_port(tmp_path: Path, config: Config) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        in_use = Config(
+            data_dir=tmp_path, client_port=other.getsockname()[1], client_port_address="127.0.0.1"
+        )
+        with pytest.raises(CannotTakeOver, match="is in use"):
+            take_over(in_use)
+    assert not (tmp_path / "coord").exists()
+
+
+def test_data_that_zookeeper_has_changed_since_are_not_used(tmp_path: Path, config: Config) -> None:
+    take_over(config)
+    log = next((tmp_path / "version-2").glob("log.*"))
+    later = (tmp_path / "coord" / "owner").stat().st_mtime + 1
+    os.utime(log, (later, later))
+    assert take_over(config) is None, "nothing new is in it"
+    taken_over.save(tmp_path / "coord", TakenOver(last_zxid([config.data_dir]) - 1, 65536))
+    with pytest.raises(CannotTakeOver, match="since its data were taken over"):
+        take_over(config)
+
+
+def test_the_last_changes_lead_to_the_same_state(
+    config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """From an old snapshot with a part of the log."""
+    complete = read(tmp_path).machine
+    folder, later = tmp_path / "version-2", tmp_path / "later"
+    later.mkdir()
+    for kind, kept in ("snapshot", 1), ("log", 4):
+        for path in sorted(folder.glob(f"{kind}.*"), key=lambda path: int(path.name.split(".")[1], 16))[
+            kept:
+        ]:
+            path.rename(later / path.name)
+    reading = begin(tmp_path)
+    machine = reading.state().machine
+    assert 0 < machine.zxid < complete.zxid - 100
+    for path in later.glob("log.*"):
+        path.rename(folder / path.name)
+    reading.catch_up()
+    monkeypatch.setattr(replay, "CHANGES_BYTES", 1000)
+    bodies = list(reading.last_changes())
+    assert len(bodies) > 1
+    for body in bodies:
+        assert machine.apply(complete.zxid + 1, 0, 0, Op.LAST_CHANGES, (), body)[0] == 0
+    assert machine.tree.fingerprint == complete.tree.fingerprint
+    assert Machine.restore(machine.snapshot()).tree.fingerprint == complete.tree.fingerprint
+    assert {path: node.stat() for path, node in machine.tree.nodes.items()} == {
+        path: node.stat() for path, node in complete.tree.nodes.items()
+    }
+    for name in ("ephemerals", "lifetimes", "data_bytes"):
+        assert getattr(machine.tree, name) == getattr(complete.tree, name), name
+    assert machine.sessions.timeouts == complete.sessions.timeouts
+    assert (
+        machine.apply(complete.zxid + 2, 0, 0, Op.LAST_CHANGES, (), b"\0")[0] == ErrorCode.MARSHALLING_ERROR
+    )
+
+
+def test_the_other_members_can_be_prepared_by_the_printed_command(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """From their own files, which are the same here."""
+    ports = free_ports(6)
+    members = {one: Member("127.0.0.1", ports[one], ports[one + 3]) for one in range(3)}
+    for folder in "12":
+        unpacked(SAMPLE, tmp_path / folder)
+    take_over(Config(data_dir=tmp_path / "1", client_port=0, members=members, my_id=1))
+    [values] = re.findall(r"zoo\.cfg (--until .*)", capsys.readouterr().out)
+    assert main(["migrate", str(tmp_path / "2"), zoo_cfg(tmp_path, 2), *values.split()]) == 0
+
+
+def test_a_snapshot_that_was_copied_stays_valid(config: Config, tmp_path: Path) -> None:
+    """The first member starts again before ZooKeeper ends."""
+    complete = read(tmp_path).machine
+    older = begin(tmp_path, until=complete.zxid - 100)
+    copied = Prepared(config, older, go_on=True).machine
+    assert copied.tree.fingerprint != complete.tree.fingerprint
+    again = Prepared(config, begin(tmp_path), go_on=True)
+    again.finish()
+    with recover(config) as recovered:
+        assert recovered.ensemble == copied.ensemble
+        machine = state_of(recovered)
+    assert machine.tree.fingerprint == complete.tree.fingerprint
+    assert machine.sessions.timeouts == complete.sessions.timeouts
+    (tmp_path / "coord").rename(tmp_path / "done")
+    other = Prepared(config, begin(tmp_path), go_on=True)
+    assert other.machine.ensemble != copied.ensemble

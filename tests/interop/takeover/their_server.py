@@ -1,0 +1,29 @@
+"""Apache ZooKeeper of any version, as a process.
+
+Debian's 3.8 runs if it is installed. ``ZOOKEEPER_CLASSPATH='/somewhere/*'`` names the jars of another
+version, with all that it needs: Maven's ``dependency:copy-dependencies`` puts them into one folder.
+"""
+
+from __future__ import annotations
+
+import os
+
+from tests.support.servers import Flavour, ServerProcess
+
+CLASSPATH = os.environ.get("ZOOKEEPER_CLASSPATH", "")
+
+
+class TheirServer(ServerProcess):
+    """Made with ``flavour=Flavour.ZOOKEEPER``; coord's, while `flavour` says so."""
+
+    classpath = CLASSPATH
+    arguments: tuple[str, ...] = ()
+    """of `coord serve`"""
+
+    def _command(self) -> list[str]:
+        command = super()._command()
+        if self.flavour is Flavour.COORD:
+            return [*command, *self.arguments]
+        if self.classpath:
+            command[command.index("-cp") + 1] = self.classpath
+        return command

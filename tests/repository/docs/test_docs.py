@@ -1,0 +1,330 @@
+"""The documentation is true: its code runs, its site builds without a warning, its links lead somewhere.
+
+How a block is run is `documents`' business. Besides: no language goes unchecked, few blocks are not run, and
+the tables are complete.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+from pkgutil import iter_modules
+
+import kazoo.client
+import kazoo.recipe
+import pytest
+
+import coord
+import recipes
+from coord.config.keys import KEYS
+from docs.check_links import check
+from docs.extensions import drawings, graph, house, sequence, settings
+from docs.extensions.api import separated
+from tests.repository.docs.documents import LANGUAGES, Block, Page, blocks, commands, has_tests, pattern_of
+from tests.repository.docs.readers import Environments, ReadersPage
+from tests.repository.test_tidy import MAY_IMPORT
+from tests.support.extent import NIGHTLY, by_night
+from tests.support.servers import Flavour, ServerProcess
+
+ROOT = Path(__file__).parents[3]
+DOCS = ROOT / "docs"
+PAGES = sorted(file for file in DOCS.rglob("*.md") if "_build" not in file.parts)
+NOT_RUN_MAX = 3
+DRAWN = "mermaid"
+"""drawn when the site is built: what cannot be drawn is a warning there"""
+
+
+def text_of(page: Path) -> str:
+    return page.read_text(encoding="utf-8")
+
+
+def name_of(page: Path) -> str:
+    return page.relative_to(DOCS).with_suffix("").as_posix().replace("/", "-")
+
+
+ELSEWHERE = ("howto-secure",)
+"""Pages that a test of their own runs."""
+RUNNING = [
+    page
+    for page in PAGES
+    if name_of(page) not in ELSEWHERE and any(block.language in LANGUAGES for block in blocks(text_of(page)))
+]
+IN_A_CHECKOUT = ("explanation-simulator",)
+"""Pages whose commands are tests of coord, for those who have run `make test`."""
+ENSEMBLES = ("howto-changing", "howto-ensemble", "howto-joining", "howto-zookeeper", "explanation-simulator")
+"""Pages that start many processes."""
+
+
+# -- what the pages say ---------------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with ServerProcess(tmp_path_factory.mktemp("docs"), flavour=Flavour.COORD) as server:
+        yield server.hosts
+
+
+@pytest.mark.parametrize(
+    "file",
+    [(by_night if name_of(page) in ENSEMBLES else pytest.param)(page, id=name_of(page)) for page in RUNNING],
+)
+def test_what_a_page_shows_is_so(file: Path, hosts: str, tmp_path: Path) -> None:
+    run_page(Page(text_of(file), name_of(file), tmp_path, hosts), file)
+
+
+@pytest.fixture(scope="module")
+def environments(tmp_path_factory: pytest.TempPathFactory) -> Environments:
+    return Environments(tmp_path_factory.mktemp("readers"))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    "file", [pytest.param(page, id=name_of(page)) for page in RUNNING if name_of(page) not in IN_A_CHECKOUT]
+)
+def test_what_a_page_shows_is_so_for_its_readers(
+    file: Path, hosts: str, environments: Environments, tmp_path: Path
+) -> None:
+    """With the packages that the page says to install, and time to read between the commands."""
+    name = name_of(file)
+    programs = environments.of(text_of(file), name)
+    run_page(ReadersPage(text_of(file), f"{name}-reader", tmp_path, hosts, programs), file)
+
+
+def run_page(page: Page, file: Path) -> None:
+    with page:
+        for block in page.blocks:
+            if block.language not in LANGUAGES:
+                continue
+            try:
+                page.run(block)
+            except Exception as error:
+                error.add_note(f"{file.relative_to(ROOT)}:{block.line}")
+                raise
+        for block in filter(is_program, page.blocks if NIGHTLY else []):
+            page.run(block)  # as readers do: once more, with what the first time has left behind
+        page.finish()
+
+
+def is_program(block: Block) -> bool:
+    return block.language == "python" and not block.caption and not has_tests(block.text)
+
+
+def test_every_block_is_of_a_kind_that_is_checked() -> None:
+    offenders = [
+        f"{file.relative_to(ROOT)}:{block.line}: {block.language!r}"
+        for file in PAGES
+        for block in blocks(text_of(file))
+        if block.language not in (*LANGUAGES, DRAWN) and not block.language.startswith("{")
+    ]
+    assert offenders == []
+
+
+def test_certificates_for_clients_cannot_issue_others() -> None:
+    """OpenSSL's own settings make an authority of everything that ``req -x509`` issues."""
+    issued = [
+        line
+        for file in PAGES
+        for line in text_of(file).splitlines()
+        if "openssl req -x509" in line and " -CA " in line
+    ]
+    assert issued
+    assert [line for line in issued if "basicConstraints=CA:false" not in line] == []
+
+
+def test_no_page_installs_a_strangers_package() -> None:
+    """coord is not on PyPI yet, where anybody can take the name: it is installed from the checkout."""
+    files = [*PAGES, *ROOT.glob("*.md"), *(ROOT / "coord").rglob("*.py")]
+    offender = re.compile(r"pip install [\"']?coord\b")
+    assert [file for file in files if offender.search(text_of(file))] == []
+
+
+def test_few_blocks_are_not_run() -> None:
+    excused = [
+        block for file in PAGES for block in blocks(text_of(file)) if block.language.startswith("{not-run}")
+    ]
+    assert all(block.options.get("why") for block in excused)
+    assert len(excused) <= NOT_RUN_MAX
+
+
+# -- what the pages must not forget ---------------------------------------------------------------------
+
+
+def kazoos_names() -> Iterator[str]:
+    """What kazoo's users call by name: the client's methods, the recipes, their methods, the states."""
+    for name in vars(kazoo.client.KazooClient):
+        if not name.startswith("_") and not name.endswith("_async"):
+            yield name
+    yield from (name for name in vars(kazoo.client.TransactionRequest) if not name.startswith("_"))
+    for module in iter_modules(kazoo.recipe.__path__):
+        if module.ispkg:
+            continue
+        recipe = import_module(f"kazoo.recipe.{module.name}")
+        for name, cls in inspect.getmembers(recipe, inspect.isclass):
+            if cls.__module__ == recipe.__name__ and not name.startswith(("Base", "_")):
+                yield name
+    yield from ("KazooState", "KazooRetry", "make_digest_acl", "SequentialThreadingHandler")
+    yield from (
+        "OPEN_ACL_UNSAFE",
+        "CREATOR_ALL_ACL",
+        "READ_ACL_UNSAFE",
+        "make_acl",
+        "WatchedEvent",
+        "ZnodeStat",
+    )
+
+
+@pytest.mark.parametrize("name", sorted(set(kazoos_names())))
+def test_everything_of_kazoo_has_a_place_in_the_table(name: str) -> None:
+    assert re.search(rf"\b{name}\b", text_of(DOCS / "howto" / "kazoo.md"))
+
+
+RECIPES = (
+    *("Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Lease", "Election", "Once", "Queue", "Partitioner"),
+    *("Barrier", "DoubleBarrier", "Counter", "Party", "Discovery", "Cache", "watch_config"),
+    *("BrokerRegistry", "Topics", "Controller"),
+)
+
+
+@pytest.mark.parametrize("name", RECIPES)
+def test_each_recipe_has_an_example_and_a_place_in_the_table(name: str) -> None:
+    assert name in recipes.__all__
+    assert f"`{name}`" in text_of(DOCS / "howto" / "recipes.md")
+    pages = (DOCS / "howto").glob("*.md")
+    examples = [block.text for page in pages for block in blocks(text_of(page)) if is_program(block)]
+    assert any(re.search(rf"\b{name}\(", example) for example in examples)
+
+
+def logged() -> Iterator[str]:
+    """How each message begins that the server, the client or a recipe logs."""
+    call = re.compile(
+        r'\b_?log(?:ger)?\.(?!debug)\w+\(\s*(?:level, )?"(?:%\w|[ :])*([^"%,:;(]+)', re.IGNORECASE
+    )
+    for package in ("coord", "recipes"):
+        for module in (ROOT / package).rglob("*.py"):
+            yield from (match[1].strip() for match in call.finditer(text_of(module)))
+
+
+def is_error(public: object) -> bool:
+    return inspect.isclass(public) and issubclass(public, Exception)
+
+
+def test_troubleshooting_has_every_message_and_every_error() -> None:
+    page = "".join(text_of(page) for page in (DOCS / "reference").glob("troubleshooting*.md"))
+    messages = set(logged())
+    assert len(messages) > 50
+    assert sorted(message for message in messages if message not in page) == []
+    names = {(module, name) for module in (coord, recipes) for name in module.__all__}
+    errors = [name for module, name in names if is_error(getattr(module, name))]
+    assert sorted(name for name in errors if f"`{name}`" not in page) == []
+
+
+def test_every_key_of_zoo_cfg_has_a_meaning() -> None:
+    meanings = settings.field_docstrings() | settings.ELSEWHERE
+    assert [name for name, key in KEYS.items() if not meanings.get(key.field)] == []
+
+
+# -- the site -------------------------------------------------------------------------------------------
+
+
+def test_the_site_is_whole(tmp_path: Path) -> None:
+    """As `make docs` builds it: every link leads somewhere, and the reference has every public name."""
+    build = [sys.executable, "-m", "sphinx", "--fail-on-warning", "--nitpicky", "--keep-going", "-q"]
+    done = subprocess.run(
+        [*build, "-b", "html", str(DOCS), str(tmp_path)], cwd=ROOT, capture_output=True, text=True
+    )
+    assert done.returncode == 0, done.stderr
+    problems, _ = check(tmp_path)
+    assert problems == []
+    pages = [text_of(page) for page in (tmp_path / "reference" / "api").glob("*.html")]
+    anchors = {anchor for page in pages for anchor in re.findall(r'id="([\w.]+)"', page)}
+    names = {anchor.rpartition(".")[2] for anchor in anchors}
+    assert {*coord.__all__, *recipes.__all__} - names == set()
+
+
+def test_a_broken_link_is_found(tmp_path: Path) -> None:
+    (tmp_path / "a.html").write_text('<a href="b.html#here"></a><img src="no.png"><a href="http:x"></a>')
+    (tmp_path / "b.html").write_text('<p id="there"></p>')
+    problems, external = check(tmp_path)
+    assert [problem.rpartition(": ")[2] for problem in problems] == [
+        "no such anchor",
+        "no such file",
+        "not of the form http(s)://host/path",
+    ]
+    assert external == {"http:x"}
+
+
+# -- drawings -------------------------------------------------------------------------------------------
+
+
+SEQUENCE = "sequenceDiagram\naccTitle: t\nparticipant a\nparticipant b as bee\n"
+
+
+def test_a_sequence_has_each_name_and_message() -> None:
+    svg = drawings.draw(f"{SEQUENCE}a->>b: one\nb-->>a: <two>\nNote over a,b: three")
+    assert all(f">{word}</text>" in svg for word in ("a", "bee", "one", "&lt;two&gt;", "three"))
+
+
+@pytest.mark.parametrize("line", ["a->>c: one", "a->>b", "Note over c: one", "activate a"])
+def test_a_step_that_is_none_is_named(line: str) -> None:
+    with pytest.raises(ValueError, match=re.escape(line)):
+        sequence.read(SEQUENCE + line)
+
+
+def test_a_graph_has_each_box_and_label() -> None:
+    svg = drawings.draw('flowchart TD\naccTitle: t\n%% rows: a b\na["one<br>two"]\na -->|three| b')
+    assert all(f">{word}</text>" in svg for word in ("one", "two", "three", "b"))
+
+
+def test_an_arrow_to_nowhere_is_named() -> None:
+    with pytest.raises(ValueError, match="'c' is in no row"):
+        graph.read("flowchart TD\n%% rows: a b\na --> c")
+
+
+def test_the_house_stands_on_what_it_imports() -> None:
+    drawn = house.house(MAY_IMPORT)
+    row = {name: number for number, names in enumerate(drawn.rows) for name in names}
+    assert set(row) - drawn.bends == set(MAY_IMPORT) - {"coord.__main__"}
+    assert all(row[arrow.source] + 1 == row[arrow.target] for arrow in drawn.arrows)
+
+
+# -- the reading of pages -------------------------------------------------------------------------------
+
+
+def test_blocks_have_their_language_options_and_line() -> None:
+    text = "# One\n\n```{code-block} python\n:caption: a.py\n\nprint(1)\n```\n\n```text\n# no title\n```\n"
+    first, second = blocks(text)
+    assert (first.language, first.caption, first.text, first.line) == ("python", "a.py", "print(1)\n", 3)
+    assert (second.language, second.text, second.title) == ("text", "# no title\n", "One")
+
+
+def test_a_console_is_commands_and_what_they_print() -> None:
+    found = list(commands("before\n$ one \\\n> two\nout\n^C\nended\n$ three\n"))
+    assert [(one.text, one.expected, one.keys) for one in found] == [
+        ("", "before\n", False),
+        ("one \\\ntwo", "out\n", False),
+        ("c", "ended\n", True),
+        ("three", "", False),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("expected", "printed", "fits"),
+    [
+        ("zxid …\n", "zxid 0x10\n", True),
+        ("…\nend\n", "a\nb\nend\n", True),
+        ("…\n", "", True),
+        ("a.c\n", "abc\n", False),
+        ("a\n", "a\nb\n", False),
+    ],
+)
+def test_what_is_left_open_may_be_anything(expected: str, printed: str, fits: bool) -> None:
+    assert bool(re.fullmatch(pattern_of(expected), printed)) is fits
+
+
+def test_the_plural_of_a_name_is_a_name_and_a_letter() -> None:
+    assert separated("(`run`) are `def`s, in ``a``, by `x`") == "(`run`) are `def`\\ s, in ``a``, by `x`"

@@ -1,0 +1,60 @@
+"""The README is short and true: its program runs, its figures were measured, it leads to every page."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+
+from coord.local_folder import OF_PROGRAMS
+from tests.repository.docs.documents import blocks, program, run_python
+
+ROOT = Path(__file__).parents[3]
+TEXT = (ROOT / "README.md").read_text(encoding="utf-8")
+LINES_MAX = 150
+
+
+def test_its_program_runs_more_than_once(tmp_path: Path) -> None:
+    (block,) = [block for block in blocks(TEXT) if block.language == "python"]
+    for _ in range(2):
+        run_python(program(block.text).replace("local:", f"local:{tmp_path}"), "README.md")
+    (tmp_path / "coord" / OF_PROGRAMS).unlink()  # which ends the server
+
+
+def test_it_is_read_in_a_minute() -> None:
+    assert len(TEXT.splitlines()) <= LINES_MAX
+
+
+def test_it_names_the_two_commands_a_newcomer_needs() -> None:
+    assert "make demo" in TEXT
+    assert "make test" in TEXT
+
+
+def test_its_commands_are_found() -> None:
+    """`coord` is in .venv, which a terminal knows only after it was activated."""
+    typed = "".join(block.text for block in blocks(TEXT) if not block.language)
+    assert "\ncoord " in typed
+    assert ". .venv/bin/activate" in typed.partition("\ncoord ")[0]
+
+
+def test_a_demo_says_first_that_it_installs() -> None:
+    command = ["make", "--no-print-directory", "--dry-run", "--always-make", "demo"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    steps = done.stdout.splitlines()
+    assert steps[0].startswith('echo "Installing coord')
+    assert not [step for step in steps if "[dev]" in step], "a demo needs no tools for tests"
+
+
+def test_its_figures_are_the_measured_ones() -> None:
+    section = TEXT.partition("## Speed")[2].partition("\n## ")[0]
+    figures = re.findall(r"\d+(?:,\d+)+|\d+\.\d+ s|\d+ MB", section)
+    measured = (ROOT / "docs/explanation/speed.md").read_text(encoding="utf-8")
+    assert figures
+    assert [figure for figure in figures if figure not in measured] == []
+
+
+def test_it_leads_to_every_page() -> None:
+    """Those about the design have ARCHITECTURE.md."""
+    pages = {page.relative_to(ROOT).as_posix() for page in (ROOT / "docs").glob("[!_]*/*.md")}
+    pages = {page for page in pages if not page.startswith("docs/design/")}
+    assert pages - set(re.findall(r"\]\(([\w/]+\.md)\)", TEXT)) == set()

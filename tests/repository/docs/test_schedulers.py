@@ -1,0 +1,202 @@
+"""The examples of docs/howto that need a framework, run by it: two workers, one job.
+
+The code is the page's own: each block with a caption is imported as the file of that name. A second import is
+a second worker. The frameworks are imported by their tests: that takes a second, for which whoever runs other
+tests need not wait.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from datetime import UTC, datetime
+from importlib import import_module
+from importlib.util import module_from_spec, spec_from_file_location
+from io import StringIO
+from pathlib import Path
+from queue import SimpleQueue
+from types import ModuleType
+
+import pytest
+
+from coord import blocking
+from coord.testing import ServerHandle
+from tests.repository.docs.documents import blocks
+from tests.support.rawclient import wait_until
+from tests.support.waiting import WAIT_SECONDS
+
+NAMES = ("schedulers.md", "web.md", "configuration.md")
+PAGES = [Path(__file__).parents[3] / "docs" / "howto" / name for name in NAMES]
+
+Worker = Callable[[str], ModuleType]
+
+
+@pytest.fixture
+def worker(coord_server: ServerHandle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Worker:
+    """Imports a file of the pages, as a process of its own would."""
+    texts = [page.read_text(encoding="utf-8") for page in PAGES]
+    files = {block.caption: block.text for text in texts for block in blocks(text)}
+
+    def start(name: str) -> ModuleType:
+        file = tmp_path / Path(name).name
+        file.write_text(files[name].replace("127.0.0.1:2181", coord_server.connect_string), encoding="utf-8")
+        spec = spec_from_file_location(file.stem, file)
+        assert spec is not None
+        assert spec.loader is not None
+        module = module_from_spec(spec)
+        monkeypatch.setitem(sys.modules, file.stem, module)
+        spec.loader.exec_module(module)
+        return module
+
+    return start
+
+
+def test_celery(worker: Worker) -> None:
+    """One beat leads, and has the timetable."""
+    from celery.beat import Service
+
+    app = worker("shop.py").app
+    app.conf.update(broker_url="memory://", beat_max_loop_interval=0.1)
+    beats = [Service(app, scheduler_cls=app.conf.beat_scheduler).get_scheduler() for _ in range(2)]
+    leader, other = beats
+    wait_until(leader.tick)
+    assert other.tick() == 0
+    assert leader.schedule["report"].task == app.tasks["shop.report"].name
+    for beat in beats:
+        beat.close()
+
+
+def test_celery_drops_a_second_message(worker: Worker, capsys: pytest.CaptureFixture[str]) -> None:
+    from celery import signals
+
+    tasks = worker("shop_once.py")
+    signals.worker_process_init.send(sender="a process of the pool")
+    for task_id in ("one", "one", "two"):
+        tasks.bill.apply(task_id=task_id).get()
+    assert capsys.readouterr().out == "sending the bills\n" * 2
+
+
+def test_apscheduler(worker: Worker, capfd: pytest.CaptureFixture[str]) -> None:
+    from apscheduler.events import EVENT_JOB_EXECUTED
+
+    done: SimpleQueue[object] = SimpleQueue()
+    due, schedulers = datetime(2026, 12, 19, 2, tzinfo=UTC), []
+    for _ in range(2):
+        scheduler = worker("reports.py").scheduler
+        scheduler.add_listener(done.put, EVENT_JOB_EXECUTED)
+        [job] = scheduler.get_jobs()
+        job.modify(misfire_grace_time=None)
+        worker("gunicorn.conf.py").post_fork(None, None)
+        job.modify(next_run_time=due)
+        schedulers.append(scheduler)
+    done.get(timeout=WAIT_SECONDS)
+    for scheduler in schedulers:
+        executor = scheduler._lookup_executor("once")
+        wait_until(lambda executor=executor: not any(executor._instances.values()))
+        scheduler.shutdown()
+    assert done.empty()
+    assert capfd.readouterr().out == "sending the report\n"
+
+
+def test_django(worker: Worker) -> None:
+    from django.conf import settings
+    from django.core.management import call_command
+
+    if not settings.configured:
+        settings.configure()
+    out = StringIO()
+    for day in ("2026-12-19", "2026-12-19", "2026-12-20"):
+        call_command(worker("shop/management/commands/remind.py").Command(), day, stdout=out)
+    assert out.getvalue() == "sending the reminders of 2026-12-19\nsending the reminders of 2026-12-20\n"
+
+
+def test_django_finds_the_command(worker: Worker, coord_server: ServerHandle) -> None:
+    from django.core.management import find_commands
+
+    settings = worker("shop/settings.py")
+    app = settings.INSTALLED_APPS[-1]
+    assert find_commands(str(Path(import_module(app).__path__[0], "management"))) == ["migrate_once"]
+    assert coord_server.connect_string == settings.COORD_SERVER
+
+
+def test_fastapi(worker: Worker) -> None:
+    from fastapi.testclient import TestClient
+
+    with TestClient(worker("payments.py").app) as visitor:
+        wait_until(lambda: visitor.post("/orders/13/pay").status_code == 200)
+        assert visitor.post("/orders/13/pay").json() == {"paid": 13}
+
+
+def test_fastapi_at_each_release(worker: Worker, capsys: pytest.CaptureFixture[str]) -> None:
+    from fastapi.testclient import TestClient
+
+    for version in ("1.4", "1.4", "1.5"):
+        app = worker("release.py").app
+        app.version = version
+        with TestClient(app):
+            pass
+    assert capsys.readouterr().out == "announcing 1.4\nannouncing 1.5\n"
+
+
+# -- a live configuration -------------------------------------------------------------------------------
+
+
+def test_threads_follow_a_configuration(worker: Worker, coord_server: ServerHandle) -> None:
+    live = worker("shop/live.py")
+    with live.until_the_process_ends, blocking.connect(coord_server.connect_string) as zk:
+        assert live.config().value == {"discount": 0}
+        zk.create("/config/shop", b'{"discount": 10}', make_parents=True)
+        wait_until(lambda: live.config().value == {"discount": 10})
+
+
+def test_fastapi_follows_a_configuration(worker: Worker, coord_server: ServerHandle) -> None:
+    from fastapi.testclient import TestClient
+
+    with (
+        TestClient(worker("prices.py").app) as visitor,
+        blocking.connect(coord_server.connect_string) as zk,
+    ):
+        assert visitor.get("/discount").json() == {"discount": 0}
+        zk.create("/config/shop", b'{"discount": 10}', make_parents=True)
+        wait_until(lambda: visitor.get("/discount").json() == {"discount": 10})
+
+
+# -- a web service --------------------------------------------------------------------------------------
+
+
+def test_a_web_service_charges_an_order_once_at_a_time(
+    worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Both kinds of endpoints: an order that is busy is 409, a server that is gone is 503."""
+    from fastapi.testclient import TestClient
+
+    orders = worker("orders.py")
+    with TestClient(orders.app) as visitor:
+        wait_until(lambda: hasattr(orders.app.state, "clients"))
+        assert visitor.post("/orders/13/pay").json() == {"paid": 13}
+        assert visitor.post("/orders/13/refund").json() == {"refunded": 13}
+        monkeypatch.setattr(orders, "SECONDS", 0.1)
+        with (
+            blocking.connect(coord_server.connect_string) as zk,
+            blocking.Lock(zk, "/orders/13", data=b"host7"),
+        ):
+            for what in ("pay", "refund"):
+                busy = visitor.post(f"/orders/13/{what}")
+                assert busy.status_code == 409
+                assert "host7" in busy.json()["detail"]
+        coord_server.kill()
+        wait_until(lambda: orders.app.state.clients[0].session.outage)
+        for what in ("pay", "refund"):
+            gone = visitor.post(f"/orders/13/{what}")
+            assert gone.status_code == 503
+            assert "no connection to" in gone.json()["detail"]
+
+
+def test_a_web_service_starts_and_ends_without_coord(worker: Worker, coord_server: ServerHandle) -> None:
+    from fastapi.testclient import TestClient
+
+    coord_server.kill()
+    with TestClient(worker("orders.py").app) as visitor:
+        assert visitor.post("/orders/13/pay").status_code == 503
+        coord_server.start()
+        wait_until(lambda: visitor.post("/orders/13/pay").status_code == 200)

@@ -1,0 +1,41 @@
+"""Each fault of others that `docs/reference/known_faults.md` lists has a test that bears its number.
+
+That is `test_pitfall_9_…` (or several: `test_pitfalls_9_16_…`) for clients and recipes, `test_s07_…` for
+servers; or, in the docstring of a test module, a line with the reason: ``Pitfall 19: cannot occur, since …``.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+TESTS = Path(__file__).parents[1]
+LIST = (TESTS.parent / "docs/reference/known_faults.md").read_text(encoding="utf-8")
+
+
+def listed(prefix: str) -> set[int]:
+    return {int(number) for number in re.findall(rf"^\| {prefix}(\d+) \|", LIST, re.MULTILINE)}
+
+
+def numbers_in_names(names: str) -> set[int]:
+    """The numbers in the names of tests that match."""
+    found: set[int] = set()
+    for path in TESTS.rglob("test_*.py"):
+        text = path.read_text(encoding="utf-8")
+        for numbers in re.findall(rf"^ *(?:async )?def test_{names}", text, re.MULTILINE):
+            found |= {int(number) for number in re.findall(r"\d+", numbers)}
+        if names == PITFALLS and path != Path(__file__):
+            excused = re.findall(r"^Pitfall (\d+): cannot occur, since ", text, re.MULTILINE)
+            found |= {int(number) for number in excused}
+    return found
+
+
+PITFALLS = r"pitfalls?_((?:\d+_)+)"
+SCENARIOS = r"((?:s\d\d_)+)"
+
+
+@pytest.mark.parametrize(("prefix", "names", "many"), [("", PITFALLS, 53), ("S", SCENARIOS, 38)])
+def test_each_known_fault_has_its_test(prefix: str, names: str, many: int) -> None:
+    assert listed(prefix) == numbers_in_names(names) == set(range(1, many + 1))

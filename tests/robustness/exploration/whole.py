@@ -1,0 +1,165 @@
+"""A whole member as the explorer keeps it: `Replica` on `Peer`, with its clients' connections.
+
+What the server's shell owes the replica is played as in `tests.robustness.simulation.whole.member`. The clock
+stands still.
+"""
+
+from __future__ import annotations
+
+import copyreg
+from dataclasses import replace
+from typing import Final
+from weakref import WeakValueDictionary
+
+from coord.config import Config
+from coord.limits import RULES_KNOWN
+from coord.replica import turn
+from coord.replica.clients.connection import Connection
+from coord.replica.interfaces import ConnectionPhase
+from coord.replica.members.voters import changes_in, roster_in, roster_of
+from coord.replica.replica import Replica
+from coord.state.machine import Machine
+from coord.wire.log_entry import Batch
+from coord.zab.links import Link
+from coord.zab.peer import Peer, Work
+from coord.zab.roster import Roster
+from tests.robustness.exploration.member import CLOSED, OPENED, Item, Member
+from tests.robustness.simulation.whole.ensemble import settings_of
+
+NOW_MS: Final = 1_700_000_000_000
+
+
+copyreg.pickle(WeakValueDictionary, lambda one: (WeakValueDictionary, (dict(one),)))  # of shared ACLs
+
+
+class Line:
+    """Carries a connection's bytes; see `coord.replica.interfaces`."""
+
+    def __init__(self, member: WholeMember, link: Link, connection: Connection) -> None:
+        self._member = member
+        self._link = link
+        self.connection = connection
+
+    def flush(self) -> None:
+        connection = self.connection
+        if connection.phase is ConnectionPhase.CLOSED:
+            return
+        data = connection.take_outbox()
+        if data:
+            self._member.sent.append((self._link, bytes(data)))
+        if connection.phase is ConnectionPhase.CLOSING:
+            self.close(connection.close_reason)
+        else:
+            connection.resume()
+
+    def close(self, reason: str) -> None:
+        self.connection.closed(reason)
+        self._member.hang_up(self._link)
+
+
+class WholeMember(Member):
+    has_room = False
+    """The disk takes one work at a time."""
+
+    def __init__(self, member_id: int, first: Roster, *, early_commits: bool = True) -> None:
+        self.lines: dict[Link, Line] = {}
+        self.boot = 0
+        members = settings_of(sorted(first.quorum.voters), [])
+        self.config = Config(members=members, my_id=1, rules_max=1, early_commits=early_commits)
+        super().__init__(member_id, first, early_commits=early_commits)
+
+    roster_in = staticmethod(roster_in)
+
+    @property
+    def _log(self) -> list[Batch]:
+        return [Batch.decode(one.payload) for one in self.disk.history]
+
+    def _find_rosters(self) -> tuple[Roster | None, list[tuple[int, Roster]]]:
+        return None, [(zxid, roster_of(found)) for zxid, found in changes_in(self._log)]
+
+    def _start(self) -> Peer:
+        peer = super()._start()
+        self.boot += 1
+        history = self._log
+        self.replica = Replica(
+            self.config, peer, Machine(), history, secret=bytes(32), boot=self.boot * 8 + self.id
+        )
+        self.replica.service.begin_turn(1, NOW_MS)
+        if self.config.rules_max > 1:
+            about = self.replica.members.about()
+            self.replica.members.abouts = dict.fromkeys(self.first.members, about)
+        return peer
+
+    def upgrade(self) -> None:
+        """Start again, with a version that knows the newest rules. All members do."""
+        self.config = replace(self.config, rules_max=RULES_KNOWN)
+        self.crash(self.under_way)
+
+    def raise_rules(self) -> None:
+        """A leader asks for newer rules as soon as all members know them."""
+        self.replica._first_entries.update()
+        self._settle()
+
+    def crash(self, written: int) -> None:
+        for link in self.lines:
+            self.sent.append((link, CLOSED))
+        self.lines = {}
+        super().crash(written)
+
+    def deliver(self, sender: int, number: int, item: Item) -> None:
+        if sender in self.first.members:
+            super().deliver(sender, number, item)
+            return
+        link = Link(sender, number)
+        if item == OPENED:
+            connection = self.replica.clients.admit(f"10.0.0.{number}", sender)
+            assert connection is not None
+            line = self.lines[link] = Line(self, link, connection)
+            connection.carried_by(line)
+        elif item == CLOSED:
+            self.lines.pop(link).connection.closed("")
+        else:
+            assert isinstance(item, bytes)
+            self.lines[link].connection.receive(item)
+        self._settle()
+
+    def hang_up(self, link: Link) -> None:
+        if self.lines.pop(link, None) is not None:
+            self.sent.append((link, CLOSED))
+
+    def written(self) -> None:
+        assert self.work is not None
+        work, self.work = self.work, None
+        self.disk.write(work)
+        self.replica.persisted(work.ticket)
+        self._settle()
+
+    @property
+    def serves(self) -> bool:
+        return self.replica.serving
+
+    @property
+    def all_ends(self) -> set[Link]:
+        return self.ends | self.lines.keys()
+
+    # -- the disk (see `coord.replica.turn.Disk`) ------------------------------------------------------
+
+    @property
+    def busy(self) -> bool:
+        return self.work is not None
+
+    def begin(self, work: Work, *, roll: bool) -> bool:
+        self.work = work
+        self._see(work)
+        return False
+
+    # -- a turn ---------------------------------------------------------------------------------------
+
+    def _take_turn(self) -> None:
+        replica = self.replica
+        turn.play(replica, self)
+        replica.exchange()
+        while replica.service.has_more or replica.is_behind:
+            replica.resume_stalled()
+            turn.play(replica, self)
+            replica.exchange()

@@ -1,0 +1,147 @@
+"""Breaks the sources at random, in one place at a time: does a test see it?
+
+The mutants of agreement are chosen by hand (`tests.robustness.simulation.mutants`). These are for all the
+rest: the recipes, clients, servers and commands. Each is one small change, such as another comparison or a
+call that is left out, and some of them change nothing that anybody could see. So those that live are for a
+person to look at: a test may be missing.
+
+Synopsis::
+
+    python -m tests.robustness.random_mutants --count 20 --seed 7
+
+Exit status 1 if not even half of them are seen.
+"""
+
+from __future__ import annotations
+
+import argparse
+import ast
+import os
+import random
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from tests.robustness.simulation.mutants import ROOT, copy_sources, seen_by_tests
+
+PLACES: Final = ("bridge", "cli", "client", "config", "operating", "recipes", "server", "storage")
+TESTS: Final = (*PLACES, "joining", "local", "takeover", "web")
+"""the folders that are asked"""
+PATIENCE_SECONDS: Final = 900
+
+OPPOSITES: Final[dict[type[ast.cmpop], str]] = {
+    ast.Lt: "<=",
+    ast.LtE: "<",
+    ast.Gt: ">=",
+    ast.GtE: ">",
+    ast.Eq: "!=",
+    ast.NotEq: "==",
+    ast.Is: "is not",
+    ast.IsNot: "is",
+    ast.In: "not in",
+    ast.NotIn: "in",
+}
+
+
+class Change(NamedTuple):
+    file: Path
+    node: ast.expr | ast.stmt
+    instead: str
+    """what stands there then"""
+
+
+def changes(file: Path) -> Iterator[Change]:
+    """All small changes of functions in a file."""
+    text = file.read_text()
+    for function in ast.walk(ast.parse(text)):
+        if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+            for statement in function.body:
+                for node in ast.walk(statement):
+                    for instead in _instead_of(node, text):
+                        assert isinstance(node, ast.expr | ast.stmt)
+                        yield Change(file, node, instead)
+
+
+def _instead_of(node: ast.AST, text: str) -> Iterator[str]:
+    match node:
+        case ast.Compare(left, [operator], [right]):
+            yield f"({ast.unparse(left)} {OPPOSITES[type(operator)]} {ast.unparse(right)})"
+        case ast.BoolOp(operator, values):
+            other = " or " if isinstance(operator, ast.And) else " and "
+            yield f"({other.join(f'({ast.unparse(one)})' for one in values)})"
+        case ast.UnaryOp(ast.Not(), value):
+            yield f"({ast.unparse(value)})"
+        case ast.Constant(bool(value)):
+            yield str(not value)
+        case ast.Constant(int(value)):
+            yield str(value + 1)
+        case ast.Expr(ast.Call() | ast.Await()):
+            yield "pass"
+        case ast.Return(ast.expr()):
+            yield "return None"
+
+
+def applied(change: Change) -> str:
+    """The file's text with the change."""
+    lines = change.file.read_bytes().splitlines(keepends=True)  # offsets are in bytes
+    node = change.node
+    assert node.end_lineno is not None
+    assert node.end_col_offset is not None
+    before = b"".join(lines[: node.lineno - 1]) + lines[node.lineno - 1][: node.col_offset]
+    after = lines[node.end_lineno - 1][node.end_col_offset :] + b"".join(lines[node.end_lineno :])
+    return (before + change.instead.encode() + after).decode()
+
+
+def seen(change: Change) -> str | None:
+    """By which test; None if all pass. A test counts only if it fails a second time, and passes without the
+    change."""
+    place = change.file.relative_to(ROOT).parts[1]
+    with tempfile.TemporaryDirectory() as folder:
+        copy = Path(folder, "coord")
+        copy_sources(copy)
+        (copy / change.file.relative_to(ROOT)).write_text(applied(change))
+        for folders in ([place], [one for one in TESTS if one != place]):  # most die in the first, and sooner
+            cases = ["-n2", *(f"tests/{one}" for one in folders)]
+            while by := _fails(copy, cases):
+                if not by.startswith("tests/") or (_fails(copy, [by]) and not _fails(ROOT, [by])):
+                    return by
+                print(f"left out, since it fails for another reason: {by}", flush=True)
+                cases.append(f"--deselect={by}")
+    return None
+
+
+def _fails(sources: Path, cases: list[str]) -> str:
+    try:
+        return seen_by_tests(sources, ["--timeout=100", *cases], PATIENCE_SECONDS)
+    except subprocess.TimeoutExpired:
+        return "a test that waits for ever"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.robustness.random_mutants", description=__doc__.split("\n")[0]
+    )
+    parser.add_argument("--count", type=int, default=20)
+    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1_000_000))
+    arguments = parser.parse_args()
+    os.environ["COORD_TEST_EXTENT"] = "quick"
+    chance = random.Random(arguments.seed)
+    files = sorted(file for place in PLACES for file in (ROOT / "coord" / place).rglob("*.py"))
+    every = [change for file in files for change in changes(file)]
+    print(f"{arguments.count} of {len(every):,} mutants, --seed {arguments.seed}", flush=True)
+    alive = 0
+    for change in chance.sample(every, arguments.count):
+        by = seen(change)
+        alive += by is None
+        where = f"{change.file.relative_to(ROOT)}:{change.node.lineno}"
+        what = f"{ast.unparse(change.node)} -> {change.instead}"
+        print(f"{'LIVES' if by is None else 'seen '} {where}: {what}; {by or 'no test fails'}", flush=True)
+    print(f"{arguments.count - alive} of {arguments.count} were seen")
+    return int(2 * alive > arguments.count)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,81 @@
+"""Let contenders of each recipe play every order of events, up to some changes and troubles.
+
+Synopsis::
+
+    python -m tests.robustness.recipe_exploration
+    python -m tests.robustness.recipe_exploration lock --contenders 3 --changes 2 --troubles 2 --seconds 600
+
+Exit status 1 if a recipe breaks its promise. What was unusual about that way is printed, with the fewest
+steps that are enough.
+"""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import sys
+import time
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from math import inf
+from typing import NamedTuple
+
+from coord.server.disk.failure import errors_in
+from tests.robustness.recipe_exploration.contenders import CONTENDERS
+from tests.robustness.recipe_exploration.orders import orders
+from tests.robustness.recipe_exploration.play import play
+
+
+class Outcome(NamedTuple):
+    ways: int
+    seconds: float
+    ended: bool = True
+    """whether those were all"""
+    failure: str = ""
+
+
+def explore(recipe: str, *, contenders: int, changes: int, troubles: int, seconds: float = inf) -> Outcome:
+    began, ways = time.monotonic(), 0
+    for way in orders(changes, troubles):
+        if time.monotonic() - began > seconds:
+            return Outcome(ways, seconds, ended=False)
+        ways += 1
+        try:
+            play(recipe, contenders, way)
+        except Exception as error:
+            told = [*way.told, *map(repr, errors_in(BaseExceptionGroup("", [error])))]
+            return Outcome(ways, time.monotonic() - began, failure="\n".join(told))
+    return Outcome(ways, time.monotonic() - began)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.robustness.recipe_exploration", description=__doc__.split("\n")[0]
+    )
+    parser.add_argument("recipes", nargs="*", metavar="recipe", help=f"of {', '.join(CONTENDERS)}")
+    parser.add_argument("--contenders", type=int, default=2)
+    parser.add_argument("--changes", type=int, default=2, help="how often somebody else's request is first")
+    parser.add_argument(
+        "--troubles", type=int, default=1, help="how many replies, requests or sessions are lost"
+    )
+    parser.add_argument("--seconds", type=float, default=inf, help="give up each recipe after so many")
+    parser.add_argument("--processes", type=int, default=2)
+    arguments = parser.parse_args()
+    options = {name: getattr(arguments, name) for name in ("contenders", "changes", "troubles", "seconds")}
+    recipes = arguments.recipes or list(CONTENDERS)
+    failed = False
+    with ProcessPoolExecutor(arguments.processes, initializer=logging.disable) as pool:
+        for recipe, outcome in zip(recipes, pool.map(partial(explore, **options), recipes), strict=True):
+            all_or_some = "all" if outcome.ended and not outcome.failure else "the first"
+            broken = "BROKEN after " if outcome.failure else ""
+            print(
+                f"{recipe}: {broken}{all_or_some} {outcome.ways:,} ways; {outcome.seconds:.0f} s", flush=True
+            )
+            if outcome.failure:
+                print(outcome.failure)
+                failed = True
+    return failed
+
+
+if __name__ == "__main__":
+    sys.exit(main())

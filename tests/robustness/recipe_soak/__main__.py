@@ -1,0 +1,71 @@
+"""The soak test, from the command line. After a broken guarantee, the exit status is 1, and the files are
+kept.
+
+Synopsis::
+
+    python -m tests.robustness.recipe_soak --seconds 300 --contenders 20 --seed 7
+    python -m tests.robustness.recipe_soak --ensemble zookeeper  # Apache ZooKeeper, from Debian's package
+
+The same seed gives the same choice of faults, but not the same history.
+"""
+
+from __future__ import annotations
+
+import argparse
+import random
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import trio
+
+from benchmarks.java import missing_zookeeper
+from tests.interop.curator.driver import missing_curator
+from tests.robustness.histories.edn import write
+from tests.robustness.recipe_soak.soak import Soak, cast
+from tests.robustness.recipe_soak.store import history
+from tests.support.servers import Flavour
+
+
+def main(argv: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(
+        prog="tests.robustness.recipe_soak", description=(__doc__ or "").partition("\n")[0]
+    )
+    parser.add_argument("--seconds", type=float, default=300, help="of trouble (default: 300)")
+    parser.add_argument("--contenders", type=int, default=20, help="how many processes (default: 20)")
+    parser.add_argument("--timeout", type=float, default=2, help="of their sessions, in seconds (default: 2)")
+    parser.add_argument("--ensemble", choices=[one.value for one in Flavour], default="coord")
+    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1_000_000))
+    parser.add_argument("--history", type=Path, help="a file for all increments, as Jepsen writes it")
+    options = parser.parse_args(argv)
+    flavour = Flavour(options.ensemble)
+    if flavour is Flavour.ZOOKEEPER and (reason := missing_zookeeper()):
+        parser.error(reason)
+    began = time.monotonic()
+
+    def say(line: str) -> None:
+        print(f"{time.monotonic() - began:6.1f} {line}", flush=True)
+
+    if reason := missing_curator():
+        say(f"without Curator: {reason}")
+    roles = cast(options.contenders, curator=not reason)
+    say(f"{len(roles)} contenders, --seed {options.seed}")
+    directory = Path(tempfile.mkdtemp(prefix="coord-soak-"))
+    soak = Soak(directory, roles, flavour=flavour, seed=options.seed, timeout=options.timeout, say=say)
+    trio.run(soak.run, options.seconds)
+    print(soak.report(), flush=True)
+    if options.history:
+        print(f"{options.history}: {write(options.history, history(soak.store.counters))} operations")
+    for wrong in soak.wrong:
+        print(f"WRONG (--seed {options.seed}): {wrong}")
+    print(f"the processes' files: {directory}" if soak.wrong else "all well", flush=True)
+    if not soak.wrong:
+        shutil.rmtree(directory)
+    return 1 if soak.wrong else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,61 @@
+"""Requests to the store. There is a class with the same methods for each way to wait; this one is for trio.
+
+`ask` sends a request and returns its value, or raises `Refused`; `rest` waits.
+
+Synopsis::
+
+    async with by_trio(order.store) as visit:
+        value = await visit.ask({"who": "coord-1", "counter": "/kazoo", "token": grant.token})
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+import trio
+
+from tests.robustness.recipe_soak.store import Refused, lines
+
+HOST = "127.0.0.1"
+
+
+class Held(Protocol):
+    """A grant or an item."""
+
+    def ensure(self) -> None: ...
+
+
+def to_line(request: dict[str, Any]) -> bytes:
+    return json.dumps(request).encode() + b"\n"
+
+
+def value_of(answer: bytes) -> int:
+    """The value of an answer; raises `Refused`."""
+    fields = json.loads(answer)
+    if "refused" in fields:
+        raise Refused(f"the newest token is {fields['refused']}")
+    return int(fields["value"])
+
+
+@dataclass
+class Visit:
+    stream: trio.SocketStream
+    answers: AsyncGenerator[bytes]
+
+    async def ask(self, request: dict[str, Any]) -> int:
+        await self.stream.send_all(to_line(request))
+        return value_of(await anext(self.answers))
+
+    async def rest(self, seconds: float) -> None:
+        await trio.sleep(seconds)
+
+
+@asynccontextmanager
+async def by_trio(port: int, held: Held | None = None) -> AsyncIterator[Visit]:
+    """`held` is not checked here, because trio cancels the block before it could send another request."""
+    async with await trio.open_tcp_stream(HOST, port) as stream, aclosing(lines(stream)) as answers:
+        yield Visit(stream, answers)

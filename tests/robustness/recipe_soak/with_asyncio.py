@@ -1,0 +1,54 @@
+"""A contender with `coord.aio`."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from threading import Event
+from typing import Any
+
+from coord import aio
+from tests.robustness.recipe_soak.coord_rounds import ROUNDS
+from tests.robustness.recipe_soak.order import Order
+from tests.robustness.recipe_soak.visits import HOST, Held, to_line, value_of
+
+
+@dataclass
+class Visit:
+    """Checks before each request whether it still holds, because the event loop may have been busy."""
+
+    held: Held
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    async def ask(self, request: dict[str, Any]) -> int:
+        self.held.ensure()
+        self.writer.write(to_line(request))
+        return value_of(await self.reader.readline())
+
+    async def rest(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+
+@asynccontextmanager
+async def by_asyncio(port: int, held: Held) -> AsyncIterator[Visit]:
+    reader, writer = await asyncio.open_connection(HOST, port)
+    try:
+        yield Visit(held, reader, writer)
+    finally:
+        writer.close()
+
+
+def run(order: Order, asked: Event) -> None:
+    async def main() -> None:
+        rounds = asyncio.ensure_future(ROUNDS[order.work](aio, by_asyncio, order, asked))
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, rounds.cancel)
+        try:
+            await rounds
+        except asyncio.CancelledError:
+            pass
+
+    asyncio.run(main())

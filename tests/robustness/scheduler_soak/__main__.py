@@ -1,0 +1,57 @@
+"""Schedulers whose processes are killed, from the command line. After a broken promise, the exit status is 1,
+and the files are kept.
+
+Synopsis::
+
+    python -m tests.robustness.scheduler_soak --seconds 600 --seed 7
+    python -m tests.robustness.scheduler_soak --seconds 60 --only beat
+
+The same seed gives the same choice of trouble, but not the same history.
+"""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import random
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import trio
+
+from tests.robustness.scheduler_soak.soak import KINDS, Soak
+
+
+def main(argv: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(
+        prog="tests.robustness.scheduler_soak", description=(__doc__ or "").partition("\n")[0]
+    )
+    parser.add_argument("--seconds", type=float, default=600, help="of trouble (default: 600)")
+    parser.add_argument("--only", choices=KINDS, action="append", help="this kind of process")
+    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1_000_000))
+    options = parser.parse_args(argv)
+    logging.basicConfig(level=logging.ERROR)  # that the server is away is no news
+    began = time.monotonic()
+
+    def say(line: str) -> None:
+        print(f"{time.monotonic() - began:6.1f} {line}", flush=True)
+
+    say(f"--seed {options.seed}")
+    folder = Path(tempfile.mkdtemp(prefix="coord-schedulers-"))
+    soak = Soak(folder, kinds=options.only or KINDS, seed=options.seed, say=say)
+    trio.run(soak.run, options.seconds)
+    print(soak.report(), flush=True)
+    for wrong in soak.wrong:
+        print(f"WRONG (--seed {options.seed}): {wrong}")
+    print(f"the processes' files: {folder}" if soak.wrong else "all well", flush=True)
+    if not soak.wrong:
+        shutil.rmtree(folder)
+    return 1 if soak.wrong else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,48 @@
+"""The Celery app of the beats. Its messages go to the folder `BROKER`, a file each.
+
+Its entries are due at full multiples of their periods. So the clock alone tells which messages there must be.
+"""
+
+from __future__ import annotations
+
+import os
+from datetime import datetime, timedelta
+
+from celery import Celery
+from celery.schedules import schedstate, schedule
+
+from tests.robustness.scheduler_soak.timing import BEAT_PERIODS, TIMEOUT
+
+
+class AtMultiples(schedule):
+    """A schedule of the program's own."""
+
+    def remaining_estimate(self, last_run_at: datetime) -> timedelta:
+        period = self.run_every.total_seconds()
+        due = (last_run_at.timestamp() // period + 1) * period
+        return timedelta(seconds=due - self.now().timestamp())
+
+    def is_due(self, last_run_at: datetime) -> schedstate:
+        remaining = self.remaining_estimate(last_run_at).total_seconds()
+        following = self.remaining_estimate(self.now()).total_seconds()
+        return schedstate(remaining <= 0, max(remaining, 0) or following)
+
+
+app = Celery("soak", broker="filesystem://")
+app.conf.update(
+    broker_transport_options={
+        "data_folder_in": os.environ["BROKER"],
+        "data_folder_out": os.environ["BROKER"],
+        "control_folder": os.environ["BROKER"] + "-control",
+    },
+    beat_scheduler="coord.contrib.celery:Scheduler",
+    coord_options={"timeout": TIMEOUT},
+    beat_schedule={
+        f"every-{period}": {"task": "soak.greet", "schedule": AtMultiples(period)} for period in BEAT_PERIODS
+    },
+)
+
+
+@app.task(name="soak.greet")
+def greet() -> None:
+    pass

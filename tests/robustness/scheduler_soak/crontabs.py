@@ -1,0 +1,74 @@
+"""Cron of ten machines. Each has the same line, with `coord once`."""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+
+import trio
+
+from coord.recipes import RunRecord
+from tests.robustness.scheduler_soak import notes
+from tests.robustness.scheduler_soak.notes import Note
+from tests.robustness.scheduler_soak.processes import Processes
+from tests.robustness.scheduler_soak.timing import CRONTAB_PERIOD, TIMEOUT
+
+JOB = "/crontab/backup"
+MACHINES = 10
+LINE = [
+    *("coord", "once", JOB, "--every", f"{CRONTAB_PERIOD}s", "--session-timeout", str(TIMEOUT)),
+    *("--data", "WHO", "--", "python", "-m", "tests.robustness.scheduler_soak.notes"),
+]
+
+
+async def cron(processes: Processes) -> None:
+    """Start the line on each machine at the same moment."""
+    async with trio.open_nursery() as nursery:
+        while True:
+            await trio.sleep(CRONTAB_PERIOD - time.time() % CRONTAB_PERIOD)
+            due = int(time.time()) // CRONTAB_PERIOD * CRONTAB_PERIOD
+            notes.write(processes.notes, "cron", "asked", "crontab", str(due))
+            for machine in range(1, MACHINES + 1):
+                nursery.start_soon(_run_line, processes, machine, due)
+
+
+async def _run_line(processes: Processes, machine: int, due: int) -> None:
+    name = f"machine-{machine}"
+    status = await processes.run(name, LINE)
+    if status != -signal.SIGKILL:
+        notes.write(processes.notes, name, f"left-{status}", "crontab", str(due))
+
+
+def asked(all_notes: Iterable[Note], end: float) -> list[str]:
+    """The due times before `end` at which cron has started the commands. On a busy machine it misses some."""
+    return sorted({note.due for note in all_notes if note.what == "asked" and int(note.due) < end})
+
+
+def left_to_the_next(all_notes: Iterable[Note]) -> set[str]:
+    """Due times for which every machine waited until the next one. Then it leaves, as the documentation says:
+    else a command that hangs would fill the machines."""
+    left: dict[str, list[float]] = defaultdict(list)
+    for note in all_notes:
+        if note.what.startswith("left-"):
+            left[note.due].append(note.at)
+    return {due for due, times in left.items() if min(times) >= int(due) + CRONTAB_PERIOD}
+
+
+def with_due_times(all_notes: Sequence[Note], history: Mapping[int, RunRecord]) -> list[Note]:
+    """The command does not know its due time, but the history does: it has the runs of each process in
+    the same order. Left out is what it does not have yet."""
+    due: dict[str, list[str]] = defaultdict(list)
+    for _, record in sorted(history.items()):
+        due[record.worker].append(str(record.due_s))
+    begun: dict[str, int] = defaultdict(int)
+    found = []
+    for note in all_notes:
+        if note.job != "crontab" or note.due != "-":
+            found.append(note)
+            continue
+        begun[note.who] += note.what == "begin"
+        if begun[note.who] <= len(due[note.who]):
+            found.append(note._replace(due=due[note.who][begun[note.who] - 1]))
+    return found

@@ -1,0 +1,60 @@
+"""Data migrations, each of which must count once. `write` makes a new one, and `count` shows the effects."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from tests.robustness.scheduler_soak import notes
+
+STEPS = 60
+"""Twelve seconds: so trouble comes during each migration."""
+
+FIRST = """\
+from django.db import migrations, models
+
+
+class Migration(migrations.Migration):
+    operations = [
+        migrations.CreateModel(
+            "Addition",
+            [("id", models.BigAutoField(primary_key=True)), ("migration", models.IntegerField())],
+        )
+    ]
+"""
+OTHERS = """\
+from functools import partial
+
+from django.db import migrations
+
+from tests.robustness.scheduler_soak.pods.migrating import add
+
+
+class Migration(migrations.Migration):
+    dependencies = [("pods", "{before:04}")]
+    operations = [migrations.RunPython(partial(add, {number}))]
+"""
+
+
+def write(folder: Path, number: int) -> None:
+    """The migration `number`, from 1 on. The first one makes the table."""
+    migrations = folder / "written_migrations"
+    migrations.mkdir(exist_ok=True)
+    (migrations / "__init__.py").touch()
+    text = FIRST if number == 1 else OTHERS.format(number=number, before=number - 1)
+    (migrations / f"{number:04}.py").write_text(text)
+
+
+def add(number: int, apps: Any, _: object) -> None:
+    additions = apps.get_model("pods", "Addition").objects
+    additions.create(migration=number)
+    notes.work("migration", str(number), additions.count, STEPS)  # each statement needs the lock
+
+
+def count(folder: Path) -> Counter[int]:
+    """How often each migration counts."""
+    with closing(sqlite3.connect(folder / "pods.sqlite", timeout=60)) as database:
+        return Counter(number for (number,) in database.execute("select migration from pods_addition"))

@@ -1,0 +1,12 @@
+"""Database and migrations are in the folder that the commands run in."""
+
+from __future__ import annotations
+
+from tests.robustness.scheduler_soak.timing import TIMEOUT
+
+INSTALLED_APPS = ["coord.contrib.django", "tests.robustness.scheduler_soak.pods"]
+MIGRATION_MODULES = {"pods": "written_migrations"}
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "pods.sqlite"}}
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+COORD_OPTIONS = {"timeout": TIMEOUT}
+SECRET_KEY = "for tests"

@@ -1,0 +1,98 @@
+"""The processes of a run. Each start has a name, such as `beat-2.5`, and a log file of that name."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import trio
+
+from tests.robustness.scheduler_soak import notes
+
+ROOT = Path(__file__).parents[3]
+
+
+class Processes:
+    def __init__(self, folder: Path, server: str) -> None:
+        self.folder = folder
+        self.notes = folder / "notes"
+        self.notes.touch()
+        self.names: dict[int, str] = {}
+        """of all that there ever were, by process id"""
+        self._living: dict[str, trio.Process] = {}
+        self._starts: Counter[str] = Counter()
+        self._environment = {
+            **os.environ,
+            "PYTHONPATH": str(ROOT),
+            "COORD_SERVER": server,
+            "BROKER": str(folder / "messages"),
+            "SOAK_NOTES": str(self.notes),
+            "DJANGO_SETTINGS_MODULE": "tests.robustness.scheduler_soak.pods.settings",
+        }
+
+    async def run(self, name: str, command: Sequence[str]) -> int:
+        """Start a module of Python, and wait for its end. In the command, WHO is replaced by the process's
+        name."""
+        self._starts[name] += 1
+        who = f"{name}.{self._starts[name]}"
+        with self._log(who).open("wb") as log:
+            process = await trio.lowlevel.open_process(
+                [sys.executable, "-m", *(who if word == "WHO" else word for word in command)],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self.folder,
+                env={**self._environment, "SOAK_WHO": who},
+            )
+        self._living[who] = process
+        self.names[process.pid] = who
+        try:
+            return await process.wait()
+        finally:
+            del self._living[who]
+            if process.returncode is None:
+                process.kill()
+
+    async def keep(self, name: str, command: Sequence[str]) -> None:
+        """Start it again each time it is killed. Raises RuntimeError if it ends by itself."""
+        while True:
+            status = await self.run(name, command)
+            if status != -signal.SIGKILL:
+                who = f"{name}.{self._starts[name]}"
+                raise RuntimeError(f"{who} ended by itself, status {status}:\n{self.log(who)[-3000:]}")
+
+    def note(self, who: str, what: str) -> None:
+        notes.write(self.notes, who, what)
+
+    def living(self, kind: str) -> list[str]:
+        return sorted(who for who in self._living if who.startswith(f"{kind}-"))
+
+    def kill(self, who: str) -> None:
+        self.note(who, "killed")
+        self._living[who].kill()
+
+    @contextmanager
+    def stopping(self, who: str) -> Iterator[None]:
+        process = self._living[who]
+        self.note(who, "stopped")
+        process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.note(who, "continued")
+            process.send_signal(signal.SIGCONT)
+
+    def logs(self) -> dict[str, str]:
+        return {who: self.log(who) for who in self.names.values()}
+
+    def log(self, who: str) -> str:
+        return self._log(who).read_text(errors="replace")
+
+    def _log(self, who: str) -> Path:
+        return self.folder / f"{who}.log"

@@ -1,0 +1,244 @@
+"""Five kinds of schedulers run on one coord server, while their processes are killed.
+
+Owns the course of a run. `processes` starts them, `trouble` kills them, and `verdicts` judges their notes.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+import time
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from uuid import NAMESPACE_URL, uuid5
+
+import trio
+
+import coord
+from coord.recipes import RunRecord, Timetable
+from coord.recipes.znode_layouts.once import mark_of
+from tests.robustness.scheduler_soak import crontabs, notes
+from tests.robustness.scheduler_soak.pods import migrating
+from tests.robustness.scheduler_soak.processes import Processes
+from tests.robustness.scheduler_soak.timing import (
+    BEAT_PERIODS,
+    MIGRATIONS_PERIOD,
+    TIMETABLE_PERIOD,
+    WEB_PERIOD,
+)
+from tests.robustness.scheduler_soak.trouble import Trouble
+from tests.robustness.scheduler_soak.verdicts import (
+    Message,
+    Records,
+    Verdict,
+    judge_messages,
+    table,
+    under_way,
+)
+from tests.support.servers import ServerProcess
+from tests.support.waiting import WAIT_SECONDS
+
+BEAT = ["celery", "-A", "tests.robustness.scheduler_soak.beats", "beat", "--pidfile=", "--loglevel=info"]
+WEB = ["uvicorn", "tests.robustness.scheduler_soak.web:app", "--port=0"]
+TIMETABLE = ["tests.robustness.scheduler_soak.timetable"]
+MIGRATE = ["django", "migrate_once"]
+
+HISTORY_SECONDS = 5
+
+KINDS = ("beat", "web", "pod", "machine", "worker")
+"""What the processes are called: of Celery, APScheduler, Django, the crontabs and the timetable."""
+
+
+class Soak:
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        kinds: Collection[str] = KINDS,
+        seed: int = 0,
+        say: Callable[[str], None] = print,
+    ) -> None:
+        self.verdicts: list[Verdict] = []
+        self._folder = folder
+        self._kinds = kinds
+        self._server = ServerProcess(folder / "server", {"tickTime": "500"})
+        self._processes = Processes(folder, self._server.hosts)
+        self._messages = folder / "messages"
+        self._messages.mkdir()
+        self.trouble = Trouble(self._processes, self._server, kinds, self._at_work, seed=seed, say=say)
+        self._histories: dict[str, dict[int, RunRecord]] = {"/crontab/backup": {}, "/timetable/report": {}}
+        self._migrations = 0
+        self._deploys = True
+
+    @property
+    def wrong(self) -> list[str]:
+        return [fault for one in self.verdicts for fault in one.faults]
+
+    async def run(self, seconds: float) -> None:
+        """Cause trouble for `seconds`. Then wait until all that was due is done, and judge."""
+        with self._server:
+            async with trio.open_nursery() as nursery:
+                for kind, count, command in (("beat", 3, BEAT), ("web", 4, WEB), ("worker", 3, TIMETABLE)):
+                    if kind in self._kinds:
+                        for number in range(1, count + 1):
+                            nursery.start_soon(self._processes.keep, f"{kind}-{number}", command)
+                if "machine" in self._kinds:
+                    nursery.start_soon(crontabs.cron, self._processes)
+                if "pod" in self._kinds:
+                    nursery.start_soon(self._deploy_again_and_again)
+                nursery.start_soon(self._read_histories)
+                await self._until(lambda: all(one.due for one in self._judge(time.time())))
+                await self.trouble.run(seconds)
+                end = time.time()
+                self._deploys = False
+                await self._until(lambda: not any(one.faults for one in self._judge(end)))
+                self.verdicts = self._judge(end)
+                nursery.cancel_scope.cancel()
+
+    async def _until(self, holds: Callable[[], bool]) -> None:
+        with trio.move_on_after(WAIT_SECONDS):
+            while not holds():
+                await trio.sleep(1)
+
+    def _at_work(self) -> Sequence[str]:
+        """Who does a job, and the beat that leads."""
+        latest = max(self._messages.iterdir(), key=_written, default=None)
+        message = None if latest is None else self._message(latest)
+        return [*under_way(notes.read(self._processes.notes)), *([message[0]] if message else [])]
+
+    def report(self) -> str:
+        trouble = ", ".join(f"{what}: {count}" for what, count in sorted(self.trouble.counts.items()))
+        return f"{table(self.verdicts)}\n{trouble}"
+
+    # -- Django ---------------------------------------------------------------------------------------
+
+    async def _deploy_again_and_again(self) -> None:
+        """Each time with a new migration."""
+        while self._deploys:
+            began = trio.current_time()
+            self._migrations += 1
+            migrating.write(self._folder, self._migrations)
+            async with trio.open_nursery() as pods:
+                for number in range(1, 4):
+                    pods.start_soon(self._start_pod, f"pod-{number}")
+            if self._migrations > 1:
+                await trio.sleep_until(began + MIGRATIONS_PERIOD)
+
+    async def _start_pod(self, name: str) -> None:
+        """A pod that fails is started again, as by Kubernetes."""
+        while await self._processes.run(name, MIGRATE) != 0:
+            pass
+
+    # -- what happened --------------------------------------------------------------------------------
+
+    async def _read_histories(self) -> None:
+        """Again and again, since the server keeps only a hundred runs."""
+        async with coord.connect(self._server.hosts) as zk:
+            while True:
+                for path, history in self._histories.items():
+                    folder, _, job = path.rpartition("/")
+                    with suppress(coord.CoordError):  # nobody has begun, or the server is away
+                        for record in await Timetable(zk, folder).history(job):
+                            history[record.number] = record
+                await trio.sleep(HISTORY_SECONDS)
+
+    def _judge(self, end: float) -> list[Verdict]:
+        """What was due until `end`."""
+        crontab, timetable = self._histories.values()
+        noted = notes.read(self._processes.notes)
+        marks = _marks([note.at for note in noted])
+        noted = [note._replace(due=marks.get(note.due, note.due)) for note in noted]
+        records = Records(crontabs.with_due_times(noted, crontab), self._processes.logs())
+
+        def due(job: str, period: int) -> list[str]:
+            """From the first time that anybody has worked for."""
+            first = min((int(run.due) for run in records.runs if run.job == job), default=math.inf)
+            return [] if first > end else [str(time) for time in range(int(first), int(end), period)]
+
+        verdicts = []
+        if "beat" in self._kinds:
+            verdicts += self._judge_beats(end, records)
+        if "web" in self._kinds:
+            for job in ("coroutine", "thread"):
+                skipped = {note.due for note in noted if (note.what, note.job) == ("skipped", job)}
+                verdicts.append(
+                    records.judge(job, due(job, WEB_PERIOD), excused=skipped, may_go_on=job == "thread")
+                )
+        if "pod" in self._kinds:
+            verdicts.append(self._judge_pods(records))
+        if "machine" in self._kinds:
+            verdicts.append(
+                records.judge(
+                    "crontab",
+                    crontabs.asked(noted, end),
+                    excused=crontabs.left_to_the_next(noted),
+                    interrupted=_interrupted(crontab),
+                )
+            )
+        if "worker" in self._kinds:
+            verdicts.append(
+                records.judge(
+                    "timetable", due("timetable", TIMETABLE_PERIOD), interrupted=_interrupted(timetable)
+                )
+            )
+        return verdicts
+
+    def _judge_pods(self, records: Records) -> Verdict:
+        verdict = records.judge("migration", [str(number) for number in range(2, self._migrations + 1)])
+        if self._migrations > 1:
+            counts = migrating.count(self._folder)
+            for number in range(2, self._migrations + 1):
+                if counts[number] != 1:
+                    verdict.missed.append(f"migration {number}, which counts {counts[number]} times")
+        return verdict
+
+    def _judge_beats(self, end: float, records: Records) -> list[Verdict]:
+        messages = [(file, self._message(file)) for file in self._messages.iterdir()]
+        logs = "\n".join(log for who, log in self._processes.logs().items() if who.startswith("beat-"))
+        out_of_date = set(re.findall(r"task of \S+, (\S+), may not have been sent, and is out of date", logs))
+        begin = min((_written(file) for file, _ in messages), default=end)
+        verdicts = []
+        for period in BEAT_PERIODS:
+            entry = f"every-{period}"
+            slots = range(int(begin) // period * period - 10 * period, int(time.time()) + period, period)
+            due = {_task_id(entry, slot): slot for slot in slots}
+            found = [
+                Message(_written(file), message[0], due[message[1]])
+                for file, message in messages
+                if message is not None and message[1] in due
+            ]
+            ghosts = {due[one] for one in out_of_date if one in due}
+            verdicts.append(judge_messages(entry, period, end - period, found, ghosts, records))
+        return verdicts
+
+    def _message(self, file: Path) -> tuple[str, str] | None:
+        """Who has sent it, and its task id. None if its sender was killed while it wrote."""
+        try:
+            headers = json.loads(file.read_text())["headers"]
+        except ValueError:
+            return None
+        sender = int(headers["origin"].partition("@")[0].removeprefix("gen"))
+        return self._processes.names[sender], headers["id"]
+
+
+def _written(file: Path) -> float:
+    return file.stat().st_mtime
+
+
+def _task_id(entry: str, due: int) -> str:
+    return str(uuid5(NAMESPACE_URL, f"/celery/soak {entry} {datetime.fromtimestamp(due, UTC).isoformat()}"))
+
+
+def _marks(times: Sequence[float]) -> dict[str, str]:
+    """What stands for APScheduler's due times in names of znodes."""
+    if not times:
+        return {}
+    slots = range(int(min(times)) // WEB_PERIOD * WEB_PERIOD, int(max(times)) + 1, WEB_PERIOD)
+    return {mark_of(f"{datetime.fromtimestamp(slot, UTC):%Y-%m-%dT%H:%M:%SZ}"): str(slot) for slot in slots}
+
+
+def _interrupted(history: dict[int, RunRecord]) -> set[tuple[str, str]]:
+    return {(str(one.due_s), one.worker) for one in history.values() if one.outcome == "interrupted"}

@@ -1,0 +1,102 @@
+"""The verdicts see each kind of fault, and accept what the documentation promises."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.recipes import RunRecord
+from tests.robustness.scheduler_soak import crontabs
+from tests.robustness.scheduler_soak.notes import Note
+from tests.robustness.scheduler_soak.soak import Soak
+from tests.robustness.scheduler_soak.timing import CRONTAB_PERIOD
+from tests.robustness.scheduler_soak.verdicts import Message, Records, Verdict, judge_messages
+
+
+def noted(*events: str) -> list[Note]:
+    """Each is a process, what it does and, for a job, its due time."""
+    notes = []
+    for at, event in enumerate(events):
+        who, what, *due = event.split()
+        notes.append(Note(float(at), who, what, *(["job", *due] if due else [])))
+    return notes
+
+
+def judge(*events: str, log: str = "", interrupted: set[tuple[str, str]] | None = None) -> Verdict:
+    return Records(noted(*events), {"a": log}).judge("job", ["5", "10"], interrupted=interrupted)
+
+
+WELL = ("b begin 10", "b step 10", "b end 10")
+
+
+def test_a_due_time_is_missed() -> None:
+    assert judge("a begin 5", "a step 5", *WELL).missed == ["5"]
+    assert judge(*WELL).missed == ["5"]
+    assert judge("a begin 5", "a end 5", *WELL).faults == []
+    assert Records([], {}).judge("job", []).faults == ["job: nobody has ever begun"]
+
+
+def test_two_work_at_a_time() -> None:
+    one_step = ("a begin 5", "a step 5", *WELL, "a end 5")
+    assert judge(*one_step).wrong == []  # the process was slow, or stopped
+    assert judge("a begin 5", *WELL, "a step 5", "a end 5").wrong == ["a and b work at a time, on 5, 10"]
+
+
+def test_a_repetition_needs_a_reason() -> None:
+    again = ("b begin 5", "b end 5", *WELL)
+    assert judge("a begin 5", "a end 5", *again).wrong == ["b repeats 5 of a without a reason"]
+    assert judge("a killed", "a begin 5", "a end 5", *again).wrong != []
+    assert judge("a begin 5", "a end 5", *again, log="lock /job lost: …").reasons == {"lost its right": 1}
+    killed = ("a begin 5", "a killed", *again)
+    assert judge(*killed, interrupted={("5", "a")}).wrong == []
+    assert judge(*killed, interrupted=set()).wrong == ["the history does not name a as interrupted at 5"]
+
+
+def judge_beats(*sent: tuple[float, str, int], out_of_date: tuple[int, ...] = ()) -> Verdict:
+    records = Records(noted("a killed"), {})
+    messages = [Message(*one) for one in sent]
+    return judge_messages("entry", 2, 10, messages, out_of_date, records)
+
+
+def test_messages_are_missed_unless_they_came_together() -> None:
+    assert judge_beats((2, "a", 2), (4, "a", 4), (10, "a", 10)).missed == ["6", "8"]
+    late = judge_beats((2, "a", 2), (9, "a", 4), (10, "a", 10))
+    assert (late.missed, late.left_out) == ([], 2)
+    assert judge_beats((2, "a", 2), (10, "a", 10), out_of_date=(4,)).missed == []
+    assert judge_beats((2, "a", 2)).missed == ["all after [2]"]
+
+
+def test_a_second_message_needs_a_reason() -> None:
+    assert judge_beats((10, "a", 10), (11, "b", 10)).reasons == {"killed": 1}
+    assert judge_beats((10, "b", 10), (11, "c", 10)).wrong == ["b and c send 10 without a reason"]
+
+
+def test_the_history_knows_the_due_times_of_commands() -> None:
+    notes = [
+        Note(at, "a", what, "crontab") for at, what in enumerate(["begin", "end", "begin", "end", "begin"])
+    ]
+    history = {
+        7: RunRecord(7, 20, worker="a"),
+        6: RunRecord(6, 10, worker="a"),
+        5: RunRecord(5, 10, worker="b"),
+    }
+    assert [note.due for note in crontabs.with_due_times(notes, history)] == ["10", "10", "20", "20"]
+
+
+def test_a_due_time_may_be_left_out_if_all_machines_have_waited_for_it() -> None:
+    def left(*times: int) -> set[str]:
+        return crontabs.left_to_the_next(Note(at, "machine-1", "left-0", "crontab", "10") for at in times)
+
+    assert left(10 + CRONTAB_PERIOD, 12 + CRONTAB_PERIOD) == {"10"}
+    assert left(9 + CRONTAB_PERIOD, 12 + CRONTAB_PERIOD) == set()
+
+
+@pytest.mark.nightly
+@pytest.mark.trio(run=trio.run)
+async def test_half_a_minute_with_timetables(tmp_path: Path) -> None:
+    soak = Soak(tmp_path, kinds=["worker"], seed=5)
+    await soak.run(30)
+    print(soak.report())
+    assert soak.wrong == []

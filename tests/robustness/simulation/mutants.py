@@ -1,0 +1,177 @@
+"""Members broken on purpose, in one place after another: does the simulator see it, after how many seeds?
+
+Each mutant is one replacement in a copy of the sources, see ``mutants.txt``. Those of agreement are shown to
+bare peers, those of the server to whole members with clients. Where chance takes long or does not see it, the
+mutant names its judge: a scenario of the explorer (`tests.robustness.exploration`), or a test, with the
+reason why the explorer cannot see it.
+
+Synopsis::
+
+    python -m tests.robustness.simulation.mutants
+    python -m tests.robustness.simulation.mutants --only "no Truncate" --seeds 50
+
+Exit status 1 if a mutant lives.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from subprocess import CompletedProcess
+from typing import Final, NamedTuple
+
+ROOT: Final = Path(__file__).parents[3]
+OWN: Final = Path(__file__).with_suffix(".txt")
+EXPLORE_SECONDS: Final = 900
+"""for scenarios that are too large to see their end"""
+
+
+class Mutant(NamedTuple):
+    name: str
+    module: str
+    """a module in coord/zab; with a slash, a module in coord; with `.py`, a file of the simulator"""
+    old: str
+    new: str
+    scenario: str = ""
+    """of the explorer, if that is to see it"""
+    test: str = ""
+    """if that is to see it"""
+    reason: str = ""
+    """why it takes a test"""
+
+    @property
+    def file(self) -> Path:
+        if self.module.endswith(".py"):
+            return Path("tests/robustness/simulation", self.module)
+        return Path("coord", "" if "/" in self.module else "zab", self.module + ".py")
+
+    @property
+    def part(self) -> str:
+        """Which half of the simulator is to see it."""
+        return "members" if "/" in self.module else "peers"
+
+
+def mutants(file: Path = OWN) -> list[Mutant]:
+    """Those of ``mutants.txt``, or of another such file."""
+    found = []
+    for block in file.read_text().split("\n\n"):
+        heading, *lines = block.strip("\n").split("\n")
+        if not lines or not lines[0].startswith("- "):
+            continue  # prose
+        name, _, module = heading.removesuffix("]").partition(" [")
+        old = "\n".join(line[2:] for line in lines if line.startswith("- "))
+        new = "\n".join(line[2:] for line in lines if line.startswith("+ "))
+        notes = dict(line.split(": ", 1) for line in lines if not line.startswith(("- ", "+ ")))
+        found.append(Mutant(name, module, old, new, **notes))
+    return found
+
+
+def verdict(mutant: Mutant, seeds: int) -> str:
+    """Who has seen it, and how; nothing if it lives."""
+    with tempfile.TemporaryDirectory() as folder:
+        copy = Path(folder)
+        make_copy(mutant, copy)
+        if mutant.scenario:
+            return seen_by_explorer(copy, mutant.scenario)
+        if mutant.test:
+            failed = seen_by_tests(copy, [mutant.test])
+            return failed and f"{failed.rpartition('::')[2]}, since {mutant.reason}"
+        return seen_by_seeds(copy, mutant.part, seeds)
+
+
+def make_copy(mutant: Mutant, copy: Path) -> None:
+    """Copy the sources to an empty folder, and break them."""
+    copy_sources(copy)
+    file, text = mutated(mutant, copy)
+    file.write_text(text)
+
+
+def copy_sources(copy: Path) -> None:
+    """With their bytecode, which stays valid for all files but the changed one."""
+    left_out = shutil.ignore_patterns(".*", "*.edn", "*.egg-info", "_build")
+    shutil.copytree(ROOT, copy, ignore=left_out, dirs_exist_ok=True)
+
+
+def _run(copy: Path, module: str, *arguments: str, seconds: float | None = None) -> CompletedProcess[str]:
+    """Processes that it starts import the copy, too, in whatever folder they run."""
+    return subprocess.run(
+        [sys.executable, "-m", module, *arguments],
+        cwd=copy,
+        env={**os.environ, "PYTHONPATH": str(copy)},
+        capture_output=True,
+        text=True,
+        timeout=seconds,
+        check=False,
+    )
+
+
+def _found(run: CompletedProcess[str], pattern: str) -> re.Match[str] | None:
+    """A judge that fails without saying what it has seen is broken itself."""
+    found = re.search(pattern, run.stdout + run.stderr, re.MULTILINE)
+    assert found or run.returncode == 0, run.stdout[-1000:] + run.stderr[-1000:]
+    return found
+
+
+def seen_by_seeds(copy: Path, part: str, seeds: int) -> str:
+    """The first seed that fails; nothing if none does."""
+    run = _run(copy, "tests.robustness.simulation", "--processes=1", f"--part={part}", f"--seeds={seeds}")
+    seen = _found(run, r"(seed \d+) FAILED: (.*)")
+    return f"{seen[1]}: {seen[2]}" if seen else ""
+
+
+def seen_by_explorer(copy: Path, scenario: str) -> str:
+    """The first promise that the scenario breaks; nothing if all are kept."""
+    run = _run(
+        copy, "tests.robustness.exploration", "--processes=1", f"--seconds={EXPLORE_SECONDS}", scenario
+    )
+    broken = _found(run, r": BROKEN (after .*)")
+    return f"the explorer, {scenario}, {broken[1]}" if broken else ""
+
+
+def seen_by_tests(copy: Path, cases: Sequence[str], seconds: float | None = None) -> str:
+    """The first case that fails, or whose fixture does; nothing if none does."""
+    run = _run(copy, "pytest", "-xq", "-p", "no:cacheprovider", *cases, seconds=seconds)
+    failed = _found(run, r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$|^ImportError while loading (conftest)")
+    return failed[1] or failed[2] if failed else ""
+
+
+def mutated(mutant: Mutant, root: Path) -> tuple[Path, str]:
+    """The file that it changes, and what then stands there."""
+    file = root / mutant.file
+    text = file.read_text()
+    assert text.count(mutant.old) == 1, f"{mutant.name}: {text.count(mutant.old)} places in {file.name}"
+    return file, text.replace(mutant.old, mutant.new)
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.robustness.simulation.mutants", description=__doc__.split("\n")[0]
+    )
+    parser.add_argument("--seeds", type=int, default=1000, help="give up after so many (default 1000)")
+    parser.add_argument("--only", help="only mutants with this in their name")
+    parser.add_argument("--processes", type=int, default=2)
+    arguments = parser.parse_args(argv)
+    chosen = [mutant for mutant in mutants() if not arguments.only or arguments.only in mutant.name]
+    judges: Counter[str] = Counter()
+    with ThreadPoolExecutor(arguments.processes) as pool:
+        verdicts = pool.map(partial(verdict, seeds=arguments.seeds), chosen)
+        for mutant, how in zip(chosen, verdicts, strict=True):
+            judge = "the explorer" if mutant.scenario else "a test" if mutant.test else "seeds"
+            judges[judge if how else "nobody"] += 1
+            print(f"{'seen ' if how else 'LIVES'} {mutant.name}: {how or 'not by ' + judge}", flush=True)
+    print(f"{len(chosen)} mutants:", ", ".join(f"{count} seen by {one}" for one, count in judges.items()))
+    return int("nobody" in judges)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,49 @@
+"""Certificates for an ensemble of processes: for its members, for their clients, and new ones at any time.
+
+Synopsis::
+
+    encryption = Encryption(tmp_path)
+    async with EnsembleProcesses(tmp_path, 3, encryption.config, encryption=encryption) as ensemble:
+        async with ensemble.connect() as zk:
+            encryption.renew()
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+import coord
+from tests.support.certificates import Authority
+from tests.support.servers import HOST, own_host
+
+MEMBERS_MAX = 9
+
+
+class Encryption:
+    """Members speak TLS to each other, and clients to members. (The client port accepts plain connections,
+    too, so that the members can be asked for their state.)"""
+
+    def __init__(self, folder: Path) -> None:
+        folder.mkdir(parents=True, exist_ok=True)
+        self._authority = Authority(folder)
+        self._members = folder / "member.pem"
+        self._clients = folder / "client.pem"
+        self.renew()
+
+    def renew(self) -> None:
+        """Replace all certificates and keys, as programs that renew them do."""
+        hosts = HOST, "localhost", *map(own_host, range(1, MEMBERS_MAX + 1))
+        for file, names in (self._members, hosts), (self._clients, ()):
+            os.replace(self._authority.issue(*names), file)
+
+    @property
+    def config(self) -> Mapping[str, str]:
+        stores = {"keyStore.location": str(self._members), "trustStore.location": str(self._authority.file)}
+        both = {f"{prefix}{key}": file for prefix in ("ssl.", "ssl.quorum.") for key, file in stores.items()}
+        return {"sslQuorum": "true", "client.portUnification": "true", **both}
+
+    @property
+    def client(self) -> coord.TlsSettings:
+        return coord.TlsSettings.from_files(ca=self._authority.file, cert=self._clients)

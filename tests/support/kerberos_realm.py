@@ -1,0 +1,98 @@
+"""A Kerberos server on a free port of 127.0.0.1, with all its files in one folder.
+
+Synopsis::
+
+    with kerberos_realm(tmp_path):  # skips the test where Debian's packages are missing
+        tmp_path / "server"  # the keytab of `SERVER`; "bob" is that of `BOB`
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support.servers import HOST, free_port
+from tests.support.tools import require
+from tests.support.waiting import WAIT_SECONDS
+
+REALM = "COORD.TEST"
+SERVER = f"zookeeper/localhost@{REALM}"
+BOB = f"bob@{REALM}"
+PROGRAMS = ("krb5kdc", "kdb5_util", "kadmin.local")
+PATH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
+
+CLIENT_CONF = """\
+[libdefaults]
+default_realm = {realm}
+dns_lookup_kdc = false
+dns_lookup_realm = false
+dns_canonicalize_hostname = false
+rdns = false
+udp_preference_limit = 1
+[realms]
+{realm} = {{
+    kdc = {address}
+}}
+"""
+SERVER_CONF = """\
+[realms]
+{realm} = {{
+    database_name = {folder}/principal
+    key_stash_file = {folder}/stash
+    kdc_listen = {address}
+    kdc_tcp_listen = {address}
+}}
+[logging]
+default = FILE:{folder}/log
+"""
+
+
+@contextmanager
+def kerberos_realm(folder: Path) -> Iterator[None]:
+    """While it runs, the environment says where everything is, and `BOB` is who a client authenticates as."""
+    if not all(shutil.which(program, path=PATH) for program in PROGRAMS):
+        require("a Kerberos server is needed: Debian's packages krb5-kdc and krb5-admin-server")
+    port = free_port()
+    values = {"realm": REALM, "folder": folder, "address": f"{HOST}:{port}"}
+    (folder / "krb5.conf").write_text(CLIENT_CONF.format_map(values))
+    (folder / "kdc.conf").write_text(SERVER_CONF.format_map(values))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PATH", PATH)
+        patch.setenv("KRB5_CONFIG", f"{folder}/krb5.conf")
+        patch.setenv("KRB5_KDC_PROFILE", f"{folder}/kdc.conf")
+        patch.setenv("KRB5RCACHENAME", f"file2:{folder}/replays")
+        patch.setenv("KRB5CCNAME", f"FILE:{folder}/tickets")
+        patch.setenv("KRB5_CLIENT_KTNAME", f"{folder}/bob")
+        _run("kdb5_util", "create", "-s", "-P", "master")
+        for principal, keytab in {SERVER: "server", BOB: "bob"}.items():
+            _run("kadmin.local", "addprinc", "-randkey", principal)
+            _run("kadmin.local", "ktadd", "-k", f"{folder}/{keytab}", principal)
+        with subprocess.Popen(["krb5kdc", "-n"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as kdc:
+            try:
+                _wait_for(port, kdc)
+                yield
+            finally:
+                kdc.terminate()
+
+
+def _run(*command: str) -> None:
+    subprocess.run(command, check=True, capture_output=True, timeout=WAIT_SECONDS)
+
+
+def _wait_for(port: int, process: subprocess.Popen[bytes]) -> None:
+    while True:
+        assert process.poll() is None, "the Kerberos server did not start"
+        try:
+            socket.create_connection((HOST, port)).close()
+        except ConnectionRefusedError:
+            time.sleep(0.01)
+            continue
+        return

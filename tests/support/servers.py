@@ -1,0 +1,232 @@
+"""A real server as a process on a free port of 127.0.0.1: coord's, or Apache ZooKeeper's from Debian.
+
+Synopsis::
+
+    with ServerProcess(tmp_path, {"snapCount": "200"}) as server:
+        server.hosts  # "127.0.0.1:40123"
+        server.kill()  # SIGKILL; start() or restart() brings it back on the same port and data
+
+`start` returns once a session could be opened, not when the port is open. The flavour is coord's unless the
+environment says ``COORD_TEST_ZOOKEEPER=1`` or the caller names one: the same tests then run against Apache
+ZooKeeper, which is how the tests themselves are checked. Output goes to ``server.log`` in the directory.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import cycle
+from pathlib import Path
+from types import TracebackType
+from typing import Self
+
+import benchmarks.java
+from benchmarks.flavours import Flavour
+from benchmarks.java import ZOOKEEPER, missing_zookeeper
+from benchmarks.wire import serves
+from coord.operating.commands.ensemble import QUIET_PORTS
+from tests.support.tools import require
+from tests.support.waiting import WAIT_SECONDS
+
+HOST = "127.0.0.1"
+QUICK_TO_START = ("-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto")
+
+
+def chosen_flavour() -> Flavour:
+    """Which server the tests run against, as the environment chooses."""
+    return Flavour.ZOOKEEPER if os.environ.get("COORD_TEST_ZOOKEEPER") == "1" else Flavour.COORD
+
+
+def skip_without_its_server() -> None:
+    """Skips the test, with the reason, where it is to run against Apache ZooKeeper and that is missing."""
+    if chosen_flavour() is Flavour.ZOOKEEPER:
+        require(missing_zookeeper())
+
+
+def java_command(
+    directory: Path, main_class: str, *properties: str, jars: Sequence[str] = (), classes: Path | None = None
+) -> list[str]:
+    """The command line that runs `main_class` off Debian's jars (`jars` beside ZooKeeper's) and the folder
+    `classes`, with a quiet log on standard error."""
+    return benchmarks.java.java_command(
+        directory, main_class, *properties, options=QUICK_TO_START, jars=jars, classes=classes
+    )
+
+
+PROCESSES_MAX = 8
+"""`make test` runs so many at a time."""
+
+
+def _our_ports() -> Iterator[int]:
+    """In any order, again and again. Tests in other processes have others: a server that is down for a moment
+    finds its port free when it comes back."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    ports = list(QUIET_PORTS[worker % PROCESSES_MAX :: PROCESSES_MAX])
+    random.SystemRandom().shuffle(ports)
+    return cycle(ports)
+
+
+_ports = _our_ports()
+
+
+def own_host(member: int) -> str:
+    """An address of this machine that no other member has (on Linux, all of 127.0.0.0/8 is there)."""
+    return f"127.0.1.{member}"
+
+
+def free_port() -> int:
+    """One that this function has given to nobody for long.
+
+    It is not of the range from which the system takes those of outgoing connections: whoever keeps trying
+    the port of a server that is down would sooner or later be given that very port, and reach itself."""
+    for port in _ports:
+        with socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind((HOST, port))
+                probe.listen()  # two that reuse addresses may be bound to the same port
+            except OSError:
+                continue
+        return port
+    raise AssertionError("the ports come again and again")
+
+
+def free_ports(count: int) -> list[int]:
+    return [free_port() for _ in range(count)]
+
+
+class ServerProcess:
+    """One standalone server: its directory, its zoo.cfg, its port, and the process while it runs."""
+
+    def __init__(
+        self,
+        directory: Path,
+        config: Mapping[str, str] | None = None,
+        *,
+        flavour: Flavour | None = None,
+        properties: Mapping[str, str] | None = None,
+        text: str | None = None,
+    ) -> None:
+        """`config` adds to (or overrides) the keys of zoo.cfg; `properties` are those that Apache ZooKeeper
+        reads from Java's system properties only (without "zookeeper."); coord gets them in zoo.cfg. `text` is
+        all of zoo.cfg, instead."""
+        self.flavour = flavour or chosen_flavour()
+        self.directory = directory
+        self.directory.mkdir(parents=True, exist_ok=True)
+        self.port = free_port()
+        self.hosts = f"{HOST}:{self.port}"
+        self.log = directory / "server.log"
+        self.process: subprocess.Popen[bytes] | None = None
+        self.started_in = 0.0
+        self._text = text
+        self._properties = dict(properties or {})
+        self.config = {
+            "tickTime": "2000",
+            "dataDir": str(directory / "data"),
+            "clientPort": str(self.port),
+            "clientPortAddress": HOST,
+            "maxClientCnxns": "0",
+            "admin.enableServer": "false",
+            "4lw.commands.whitelist": "*",
+            **(config or {}),
+        }
+
+    @property
+    def pid(self) -> int:
+        assert self.process is not None, "the server is not running"
+        return self.process.pid
+
+    @property
+    def has_ended(self) -> bool:
+        """By itself."""
+        return self.process is not None and self.process.poll() is not None
+
+    def start(self) -> Self:
+        """Returns when a session can be opened; raises `RuntimeError` with the end of the log otherwise."""
+        began = time.monotonic()
+        process = self.spawn()
+        # Apache ZooKeeper forgets a connection that comes too early, and never answers: it is asked again,
+        # each time with more patience, since a machine may be slow.
+        while not serves(self.port, max(0.5, (time.monotonic() - began) / 2)):
+            if process.poll() is not None or time.monotonic() - began > WAIT_SECONDS:
+                self.kill()
+                raise RuntimeError(f"the {self.flavour.value} server did not start:\n{self.tail()}")
+            time.sleep(0.02)
+        self.started_in = time.monotonic() - began
+        return self
+
+    def spawn(self) -> subprocess.Popen[bytes]:
+        """Starts the process, with zoo.cfg as `config` is now, and waits for nothing."""
+        assert self.process is None, "the server is running already"
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(
+                self._command(), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+            )
+        return self.process
+
+    def stop(self) -> int:
+        """SIGTERM, then waits (SIGKILL if it does not come to an end); returns the exit status."""
+        return self._end(signal.SIGTERM)
+
+    def kill(self) -> int:
+        """SIGKILL: what a crash of the process leaves behind."""
+        return self._end(signal.SIGKILL)
+
+    def restart(self) -> Self:
+        self.stop()
+        return self.start()
+
+    def pause(self) -> None:
+        os.kill(self.pid, signal.SIGSTOP)
+
+    def resume(self) -> None:
+        os.kill(self.pid, signal.SIGCONT)
+
+    def tail(self, lines: int = 40) -> str:
+        if not self.log.exists():
+            return ""
+        return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
+
+    def _end(self, how: signal.Signals) -> int:
+        process, self.process = self.process, None
+        if process is None:
+            return 0
+        process.send_signal(how)
+        try:
+            return process.wait(WAIT_SECONDS)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            process.wait()
+            raise RuntimeError(f"the {self.flavour.value} server did not stop:\n{self.tail()}") from None
+
+    def _command(self) -> list[str]:
+        lines = dict(self.config)
+        if self.flavour is Flavour.COORD:
+            lines |= self._properties
+        path = self.directory / "zoo.cfg"
+        text = "".join(f"{key}={value}\n" for key, value in lines.items())
+        path.write_text(text if self._text is None else self._text)
+        (self.directory / "data").mkdir(exist_ok=True)
+        if self.flavour is Flavour.COORD:
+            return [sys.executable, "-m", "coord", "serve", str(path)]
+        # Most of them begin with "zookeeper."; a few forgot.
+        properties = [
+            f"-D{prefix}{key}={value}"
+            for key, value in self._properties.items()
+            for prefix in ("zookeeper.", "")
+        ]
+        return [*java_command(self.directory, ZOOKEEPER, *properties), str(path)]
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.kill()

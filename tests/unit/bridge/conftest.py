@@ -1,0 +1,100 @@
+"""A portal in virtual time that is the default one, with a server in it."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from functools import partial
+
+import pytest
+from trio.testing import MockClock, wait_all_tasks_blocked
+
+import coord
+from coord import aio, blocking
+from coord.bridge.portal import Portal
+from coord.bridge.process import as_default
+from coord.bridge.threads import hold
+from coord.testing import EmbeddedServer, embedded_server
+from tests.support.waiting import WAIT_SECONDS
+
+
+class World:
+    """Virtual time, which moves only when a test says so. So a session lasts as long as the test wants."""
+
+    def __init__(self, portal: Portal, clock: MockClock, server: EmbeddedServer) -> None:
+        self.portal = portal
+        self.server = server
+        self._clock = clock
+
+    @property
+    def hosts(self) -> str:
+        return self.server.connect_string
+
+    def pass_time(self, seconds: float) -> None:
+        self.portal.call_sync(self._clock.jump, seconds)
+
+    def lose_server(self) -> None:
+        """Stop the server's answers for so long that no session is guaranteed any longer."""
+        self.portal.call(self.server.kill)
+        self.pass_time(60)
+
+    def expire(self, zk: blocking.Client | aio.Client) -> None:
+        """Expire the client's session, and wait until it has another one. Not for the thread of an event
+        loop."""
+
+        async def expire() -> None:
+            session = zk._real.session  # type: ignore[union-attr]  # the client for trio
+            generation = session.generation
+            await self.server.expire_session(session.id)
+            await self._pass_time_until(
+                lambda: (
+                    session.generation != generation and session.state.value is coord.SessionState.CONNECTED
+                )
+            )
+
+        self.portal.call(expire)
+
+    def pass_time_until(self, holds: Callable[[], bool]) -> None:
+        """Let a client reconnect, for example."""
+        self.portal.call(self._pass_time_until, holds)
+
+    async def _pass_time_until(self, holds: Callable[[], bool]) -> None:
+        while not holds():
+            await wait_all_tasks_blocked(0.001)
+            self._clock.jump(0.05)
+
+
+@pytest.fixture
+def world() -> Iterator[World]:
+    clock = MockClock()
+    with (
+        Portal(clock=clock) as portal,
+        as_default(portal),
+        hold(portal, partial(embedded_server, tick_time=1.0)) as server,
+    ):
+        yield World(portal, clock, server)
+
+
+@pytest.fixture
+def in_thread() -> Iterator[Callable[[Callable[[], object]], threading.Thread]]:
+    """Run functions in threads. The test waits for their end, and raises their exceptions."""
+    threads: list[threading.Thread] = []
+    errors: list[BaseException] = []
+
+    def start(fn: Callable[[], object]) -> threading.Thread:
+        def run() -> None:
+            try:
+                fn()
+            except BaseException as error:
+                errors.append(error)
+
+        threads.append(threading.Thread(target=run, daemon=True))
+        threads[-1].start()
+        return threads[-1]
+
+    yield start
+    for thread in threads:
+        thread.join(WAIT_SECONDS)
+        assert not thread.is_alive()
+    if errors:
+        raise errors[0]

@@ -1,0 +1,305 @@
+"""`acquire()` and `release()` in threads, without a block."""
+
+from __future__ import annotations
+
+import logging
+import queue
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+import trio
+
+from coord import blocking
+from coord.blocking import Client, Grant, Lock, LockLost, connect
+from tests.support.waiting import WAIT_SECONDS
+from tests.unit.bridge.conftest import World
+
+InThread = Callable[[Callable[[], object]], threading.Thread]
+
+
+@pytest.fixture
+def zk(world: World) -> Any:
+    with connect(world.hosts) as zk:
+        yield zk
+
+
+# -- acquiring ----------------------------------------------------------------------------------------
+
+HELD: dict[str, tuple[Callable[[Client], Any], str]] = {
+    "lock": (lambda zk: Lock(zk, "/a"), "acquire"),
+    "reader": (lambda zk: blocking.ReadWriteLock(zk, "/a").read, "acquire"),
+    "writer": (lambda zk: blocking.ReadWriteLock(zk, "/a").write, "acquire"),
+    "semaphore": (lambda zk: blocking.Semaphore(zk, "/a", 1), "acquire"),
+    "election": (lambda zk: blocking.Election(zk, "/a"), "lead"),
+    "double barrier": (lambda zk: blocking.DoubleBarrier(zk, "/a", 1), "enter"),
+}
+
+
+@pytest.mark.parametrize("name", HELD)
+def test_a_grant_is_held_until_it_is_released(world: World, zk: Client, name: str) -> None:
+    make, acquire = HELD[name]
+    recipe = make(zk)
+    for release in (recipe.release, None):
+        grant = getattr(recipe, acquire)()
+        assert grant
+        grant.ensure()
+        assert zk.exists(grant.path)
+        (release or grant.release)()
+        assert zk.exists(grant.path) is None
+        with pytest.raises(blocking.GrantLost, match="its block has ended"):
+            grant.ensure()
+    with getattr(recipe, acquire)() as grant:
+        assert isinstance(grant, Grant)
+        assert zk.exists(grant.path)
+    assert zk.exists(grant.path) is None
+
+
+def test_the_sides_of_a_read_write_lock_are_released_separately(world: World, zk: Client) -> None:
+    both = blocking.ReadWriteLock(zk, "/a")
+    writing = both.write.acquire()
+    reading = both.downgrade(writing)
+    assert [one.path for one in both.contenders()] == [reading.path]
+    both.release()
+    both.write.release()
+    assert both.contenders() == []
+
+
+def test_several_locks_are_held_and_released_together(world: World, zk: Client) -> None:
+    several, heard = blocking.MultiLock(Lock(zk, "/b"), Lock(zk, "/a")), queue.SimpleQueue[Grant]()
+    for release in (several.release, None):
+        grants = several.acquire(timeout=0)
+        assert [zk.exists(one.path) is not None for one in grants] == [True, True]
+        (release or grants.release)()
+        assert [zk.exists(one.path) for one in grants] == [None, None]
+    with Lock(zk, "/b"):
+        assert not blocking.MultiLock(Lock(zk, "/b"), Lock(zk, "/a")).acquire(wait=False)
+        assert zk.children("/a") == []
+    with pytest.raises(LockLost), several.acquire(on_lost=heard.put) as grants:  # noqa: PT012  # a block
+        zk.delete(grants[1].path)
+        assert heard.get(timeout=WAIT_SECONDS) == grants[1]
+    assert heard.empty()
+
+
+def test_if_nothing_is_acquired_the_result_is_false(world: World, zk: Client, in_thread: InThread) -> None:
+    with Lock(zk, "/a"):
+
+        def wait() -> None:
+            lock = Lock(zk, "/a")
+            tries: dict[type[Exception], Grant] = {
+                trio.WouldBlock: lock.acquire(wait=False),
+                trio.TooSlowError: lock.acquire(timeout=0),
+                TimeoutError: lock.acquire(timeout=5),
+            }
+            with pytest.raises(trio.TooSlowError, match="/a is not free"):
+                tries[trio.TooSlowError].ensure()
+            with pytest.raises(TimeoutError, match="/a was not granted within 5 s: held by session 0x"):
+                tries[TimeoutError].ensure()
+            for error, nothing in tries.items():
+                assert not nothing
+                for use in (nothing.__enter__, lambda nothing=nothing: nothing.token):
+                    with pytest.raises(error):
+                        use()
+            with pytest.raises(RuntimeError, match="acquired nothing"):
+                lock.release()
+
+        thread = in_thread(wait)
+        world.pass_time_until(lambda: not thread.is_alive())
+    assert zk.children("/a") == []
+
+
+def test_a_timeout_of_zero_acquires_a_free_lock(world: World, zk: Client) -> None:
+    lock = Lock(zk, "/a")
+    assert lock.acquire(timeout=0)
+    lock.release()
+
+
+def test_a_result_that_is_never_tested_causes_a_warning(world: World, zk: Client) -> None:
+    with (
+        Lock(zk, "/a"),
+        pytest.warns(RuntimeWarning, match="has acquired nothing") as told,
+    ):
+        Lock(zk, "/a").acquire(wait=False)
+    assert [one.filename for one in told] == [__file__]
+
+
+@pytest.mark.parametrize("name", ["lock", "semaphore"])
+def test_arguments_of_threadings_acquire_are_refused(world: World, zk: Client, name: str) -> None:
+    recipe = HELD[name][0](zk)
+    with pytest.raises(TypeError, match="`wait=`, not `blocking=`"):
+        recipe.acquire(blocking=False)
+    with pytest.raises((TypeError, ValueError)):
+        recipe.acquire(False)
+    with pytest.raises(ValueError, match="non-negative"):
+        recipe.acquire(timeout=-1)
+    assert recipe.contenders() == []
+
+
+def test_threads_take_turns(world: World, zk: Client) -> None:
+    lock, inside = Lock(zk, "/a"), []
+
+    def work(number: int) -> None:
+        assert lock.acquire()
+        try:
+            inside.append(number)
+            assert inside == [number]
+            inside.remove(number)
+        finally:
+            lock.release()
+
+    with ThreadPoolExecutor(8) as pool:
+        assert len(list(pool.map(work, range(40)))) == 40
+    assert zk.children("/a") == []
+
+
+# -- releasing ----------------------------------------------------------------------------------------
+
+
+def test_a_thread_releases_only_its_own_grants(
+    world: World, zk: Client, in_thread: InThread, caplog: pytest.LogCaptureFixture
+) -> None:
+    permits = blocking.Semaphore(zk, "/a", 3)
+    others: list[Grant] = []
+    mine = [permits.acquire(), permits.acquire()]
+    in_thread(lambda: others.append(permits.acquire())).join()
+    permits.release()
+    assert [one.path for one in permits.holders()] == [mine[0].path, others[0].path]
+    permits.release()
+    with pytest.raises(RuntimeError, match=r"acquired nothing of <Semaphore /a> .* released in any"):
+        permits.release()
+    with caplog.at_level(logging.WARNING, "coord.bridge"):
+        assert permits.acquire()
+    assert "has ended without release()" in caplog.text
+    permits.release()
+    others[0].release()
+    with pytest.raises(RuntimeError, match="cannot be released"):
+        others[0].release()
+    assert permits.holders() == ()
+
+
+def test_a_grant_can_be_entered_only_once(world: World, zk: Client) -> None:
+    lock = Lock(zk, "/a")
+    with lock.acquire(timeout=5) as grant:
+        for enter in (grant.__enter__, lock.acquire):
+            with pytest.raises(RuntimeError, match=r"can be entered only once|holds, or waits for"):
+                enter()
+        lock.release()  # before the end of the block
+        assert zk.children("/a") == []
+    with lock as grant, pytest.raises(RuntimeError, match="the end of its block does it"):
+        grant.release()
+
+
+def test_a_lost_grant_is_not_entered(world: World, zk: Client) -> None:
+    lock = Lock(zk, "/a")
+    grant = lock.acquire()
+    zk.delete(grant.path)
+    assert grant.wait_lost()
+    with pytest.raises(LockLost), grant:
+        pytest.fail("entered")
+    with lock.acquire(on_loss="move_on"):
+        pass
+
+
+def test_what_another_thread_releases_is_waited_for(world: World, zk: Client, in_thread: InThread) -> None:
+    """A thread that hands its lock to another one does not wait for itself when it wants the next one."""
+    handed_over = Lock(zk, "/a").acquire()
+
+    def release() -> None:
+        with zk.watch_children("/a") as states:
+            for names in states:
+                if len(names or ()) == 2:
+                    break
+        handed_over.release()
+
+    other = in_thread(release)
+    try:
+        with Lock(zk, "/a"), pytest.raises(RuntimeError, match="holds, or waits for"):
+            Lock(zk, "/a").acquire()
+    finally:
+        other.join(WAIT_SECONDS)
+
+
+def test_release_raises_the_loss(world: World, zk: Client) -> None:
+    lock, mine = Lock(zk, "/a"), ValueError("mine")
+
+    def work() -> None:
+        grant = lock.acquire()
+        zk.delete(grant.path)
+        assert grant.wait_lost()
+
+    work()
+    with pytest.raises(LockLost):
+        lock.release()
+    with pytest.raises(ValueError, match="mine") as caught:  # noqa: PT012  # what is under way passes
+        try:
+            work()
+            raise mine
+        finally:
+            lock.release()
+    assert "lost" in caught.value.__notes__[0]
+    try:
+        raise mine
+    except ValueError:  # an exception that was handled before does not matter
+        work()
+        with pytest.raises(LockLost):
+            lock.release()
+    assert lock.contenders() == []
+
+
+# -- grants that are never released -------------------------------------------------------------------
+
+
+def test_a_grant_that_is_no_longer_referenced_stays_held(world: World, zk: Client) -> None:
+    with connect(world.hosts) as other:
+        with pytest.warns(ResourceWarning, match="stays held until its client is closed") as told:
+            assert Lock(other, "/a").acquire()
+        assert [one.filename for one in told] == [__file__]
+        assert not Lock(zk, "/a").acquire(wait=False)
+    assert Lock(zk, "/a").acquire(wait=False).release() is None
+    with zk.watch_children("/a") as states:
+        assert next(states) == ()
+    assert len(world.portal.call_sync(list, world.portal.blocks)) == 2  # the server's block, and a client's
+
+
+# -- listeners ----------------------------------------------------------------------------------------
+
+
+def test_on_lost_is_called_once(world: World, zk: Client) -> None:
+    heard: list[tuple[Grant, threading.Thread]] = []
+    told = threading.Event()
+
+    def on_lost(grant: Grant) -> None:
+        zk.get("/")  # it may wait, because it runs in its own thread
+        heard.append((grant, threading.current_thread()))
+        told.set()
+
+    lock = Lock(zk, "/a")
+    lock.acquire(on_lost=on_lost)
+    lock.release()  # a release is no loss
+    grant = lock.acquire(on_lost=on_lost)
+    zk.delete(grant.path)
+    assert told.wait(WAIT_SECONDS)
+    with pytest.raises(LockLost):
+        lock.release()
+    assert [one for one, _ in heard] == [grant]
+    assert heard[0][0].lost
+    assert heard[0][1] is not threading.current_thread()
+
+
+def test_on_lost_works_for_a_block_too(world: World, zk: Client) -> None:
+    lost = threading.Event()
+    with pytest.raises(LockLost), Lock(zk, "/a").acquire(on_lost=lambda grant: lost.set()):  # noqa: PT012  # a block
+        world.lose_server()
+        assert lost.wait(WAIT_SECONDS)
+
+
+async def coroutine(grant: Grant) -> None: ...
+
+
+@pytest.mark.parametrize("listener", [threading.Event().set, coroutine, "print"])
+def test_an_on_lost_that_cannot_be_called_is_refused_at_once(world: World, zk: Client, listener: Any) -> None:
+    with pytest.raises(TypeError, match="on_lost is"):
+        Lock(zk, "/a").acquire(on_lost=listener)
+    assert zk.exists("/a") is None

@@ -1,0 +1,288 @@
+"""Single requests, which need no trio task, give the same results as other calls."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import signal
+import socket
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from types import FrameType
+from typing import Any
+
+import pytest
+
+import coord
+from coord import aio, blocking
+from coord.bridge.portal import Portal
+from coord.bridge.thread_call import ask
+from tests.unit.bridge.conftest import World
+
+InThread = Callable[[Callable[[], object]], threading.Thread]
+
+CALLS: dict[str, Callable[[Any], Any]] = {
+    "create": lambda zk: zk.create("/a"),
+    "exists": lambda zk: zk.exists("/a"),
+    "get": lambda zk: zk.get("/"),
+    "children": lambda zk: zk.children("/"),
+    "set": lambda zk: zk.set("/", b""),
+    "delete": lambda zk: zk.delete("/a"),
+}
+every_call = pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
+
+
+def under_way(portal: Portal) -> Callable[[], bool]:
+    """Whether anything is running in `portal` except the present blocks."""
+    before = portal.call_sync(lambda: {*portal._running, *portal.singles})
+    return lambda: bool(portal.call_sync(lambda: {*portal._running, *portal.singles} - before))
+
+
+@contextmanager
+def busy_trio_thread(portal: Portal) -> Iterator[None]:
+    """In this block, the trio thread does nothing for others."""
+    holds, release = threading.Event(), threading.Event()
+
+    async def hold() -> None:
+        holds.set()
+        release.wait()
+
+    portal.submit(hold)
+    holds.wait()
+    try:
+        yield
+    finally:
+        release.set()
+
+
+def wait_for(holds: Callable[[], bool]) -> None:
+    """Wait in real time for a condition that other threads change."""
+    pause = threading.Event()
+    while not holds():
+        pause.wait(0.001)
+
+
+def test_all_of_them_are_methods_of_the_client() -> None:
+    assert {method.__name__ for method in coord.Client.SINGLES} == set(CALLS)
+
+
+def test_the_results_are_the_same(world: World) -> None:
+    with blocking.connect(world.hosts) as zk:
+        zk.create("/a", b"one")
+        assert zk.set("/a", b"two", version=0).version == 1
+        for timeout in (None, 5):
+            data, stat = zk.get("/a", timeout=timeout)
+            assert (data, stat.version) == (b"two", 1)
+        assert zk.get("/a", linearizable=True)[0] == b"two"
+        assert "a" in zk.children("/")
+        with pytest.raises(coord.BadVersion) as caught:
+            zk.delete("/a", version=7)
+        assert (caught.value.path, caught.value.operation) == ("/a", "delete")
+        with zk.watch() as watch:
+            zk.get("/a", watch=watch)
+            zk.delete("/a")
+            assert watch.wait().type is coord.EventType.DELETED
+        with pytest.raises(coord.NoNode):
+            zk.get("/a")
+
+
+@every_call
+def test_a_waiting_call_ends_when_its_client_is_closed(
+    world: World, in_thread: InThread, call: Callable[[Any], Any]
+) -> None:
+    with blocking.connect(world.hosts) as zk:
+        busy = under_way(world.portal)
+        world.portal.call(world.server.kill)
+
+        def work() -> None:
+            with pytest.raises(coord.ClientClosed):
+                call(zk)
+
+        thread = in_thread(work)
+        wait_for(busy)
+    thread.join()
+    assert not busy()
+
+
+@every_call
+def test_ctrl_c_ends_a_waiting_call(world: World, in_thread: InThread, call: Callable[[Any], Any]) -> None:
+    with blocking.connect(world.hosts) as zk:
+        busy = under_way(world.portal)
+        world.portal.call(world.server.kill)
+
+        def interrupt() -> None:
+            wait_for(busy)
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+
+        in_thread(interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            call(zk)
+        assert not busy()
+
+
+@pytest.mark.parametrize("operation", ["get", "set"])
+def test_a_request_is_sent_while_the_trio_thread_is_busy(
+    world: World, in_thread: InThread, operation: str
+) -> None:
+    """If the connection then ends, a read is repeated, and a write raises."""
+    results: list[object] = []
+
+    def work() -> None:
+        if operation == "get":
+            results.append(zk.get("/")[0])
+        else:
+            with pytest.raises(coord.ConnectionLost):
+                zk.set("/", b"")
+
+    with blocking.connect(world.hosts) as zk:
+        zk.get("/")  # from then on, threads may send
+        connector = zk._real._connector
+        with busy_trio_thread(world.portal):
+            thread = in_thread(work)
+            wait_for(lambda: bool(connector._core.outside))
+            connector._transport._socket.shutdown(socket.SHUT_RDWR)
+        world.pass_time_until(lambda: not thread.is_alive())
+        assert results == [b""] * (operation == "get")
+
+
+def test_requests_of_tasks_are_sent_in_their_order(world: World) -> None:
+    async def main() -> None:
+        async with aio.connect(world.hosts) as zk:
+            for begin in range(0, 400, 20):
+                tasks = [asyncio.create_task(zk.set("/", b"")) for _ in range(20)]
+                versions = [stat.version for stat in await asyncio.gather(*tasks)]
+                assert versions == list(range(begin + 1, begin + 21))
+                await zk.get("/")
+
+    asyncio.run(main())
+
+
+def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
+    handled = 0
+
+    def handle(_signal: int, _frame: object) -> None:
+        nonlocal handled
+        zk.get("/")
+        handled += 1
+
+    with blocking.connect(world.hosts) as zk:
+        earlier = signal.signal(signal.SIGALRM, handle)
+        try:
+            while handled < 1000:
+                signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-6, 4e-4))
+                zk.get("/")
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            signal.signal(signal.SIGALRM, earlier)
+
+
+def test_a_deadline_applies(world: World) -> None:
+    with blocking.connect(world.hosts) as zk:
+        world.portal.call(world.server.kill)
+        with blocking.move_on_after(0) as scope:
+            zk.get("/")
+        assert scope.cancelled_caught
+        with pytest.raises(TimeoutError):
+            zk.get("/", timeout=0)
+
+
+@every_call
+def test_a_cancelled_call_leaves_nothing_behind(world: World, call: Callable[[Any], Any]) -> None:
+    async def main() -> None:
+        async with aio.connect(world.hosts) as zk:
+            busy = under_way(world.portal)
+            await asyncio.to_thread(world.portal.call, world.server.kill)
+            task = asyncio.create_task(call(zk))
+            await asyncio.sleep(0)
+            assert busy()
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            assert not busy()
+
+    asyncio.run(main())
+
+
+def test_a_waiting_call_ends_with_the_portal(in_thread: InThread) -> None:
+    with Portal() as portal:
+
+        class Silent:
+            """A request that is never answered."""
+
+            def begin(self, wake: Callable[[], object], arrivals: object) -> None:
+                began.set()
+
+            def begin_outside(self, wake: Callable[[], object], arrivals: object) -> bool:
+                return False
+
+            def abandon(self) -> None:
+                raise AssertionError("nobody has given up")
+
+            def result(self) -> object:
+                raise AssertionError("there is none")
+
+        began = threading.Event()
+
+        def work() -> None:
+            with pytest.raises(coord.ClientClosed):
+                ask(portal, Silent(), "silence")
+
+        thread = in_thread(work)
+        began.wait()
+    thread.join()
+
+
+def test_a_call_with_more_than_one_request_goes_the_general_way(world: World) -> None:
+    with blocking.connect(world.hosts + "/app") as zk:
+        zk.ensure_chroot()
+        with pytest.raises(coord.NoNode):
+            zk.create("/a/b-", sequential=True)
+        assert zk.create("/a/b-", sequential=True, make_parents=True) == "/a/b-0000000000"
+        assert zk.create("/a/b-", sequential=True) == "/a/b-0000000001"
+        assert zk.create("/c", container=True) == "/c"
+        assert zk.exists("/d", linearizable=True) is zk.exists("/d") is None
+        with pytest.raises(TypeError, match=r"\.create\(\) got an unexpected keyword argument 'ephemral'"):
+            zk.create("/d", ephemral=True)
+
+
+@every_call
+def test_waiting_in_an_event_loop_is_reported(
+    world: World,
+    in_thread: InThread,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    call: Callable[[Any], Any],
+) -> None:
+    monkeypatch.setattr("coord.bridge.threads.BLOCKED_LOOP_SECONDS", 0.01)
+
+    async def main() -> None:
+        call(zk)
+
+    def end_the_wait() -> None:
+        wait_for(lambda: "stands still" in caplog.text)
+        zk.close()
+
+    with blocking.connect(world.hosts) as zk:
+        world.portal.call(world.server.kill)
+        world.pass_time_until(lambda: not zk._real._core.connected)
+        in_thread(end_the_wait)
+        with pytest.raises(coord.ClientClosed):
+            asyncio.run(main())
+
+
+def test_a_write_whose_client_is_closed_right_before_it_is_sent_says_so(world: World) -> None:
+    def close_first(frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and frame.f_code.co_name == "send_outside":
+            zk.close()  # as a signal handler may
+
+    with blocking.connect(world.hosts) as zk:
+        zk.get("/")  # from then on, threads may send
+        before = sys.getprofile()
+        sys.setprofile(close_first)
+        try:
+            with pytest.raises(coord.ClientClosed):
+                zk.create("/a")
+        finally:
+            sys.setprofile(before)

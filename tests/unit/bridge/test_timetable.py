@@ -1,0 +1,113 @@
+"""`Timetable` for threads and for asyncio, in real time: a job is due each second."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from coord import aio, blocking
+from tests.support.running import Running
+from tests.unit.bridge.scenarios import for_threads
+
+
+@pytest.fixture
+def server() -> Iterator[str]:
+    with Running() as running:
+        yield running.address
+
+
+async def timetable(c: Any, zk: Any) -> None:
+    class Enough(BaseException):
+        """Ends the worker, as Ctrl-C does."""
+
+    async def work(run: Any) -> None:
+        assert isinstance(run, c.Run)
+        assert not run.lost
+        run.ensure()
+        await run.verify()
+        async with run.transaction() as writes:
+            writes.create("/effect", b"")
+        assert writes.results == ["/effect"]
+        raise Enough
+
+    timetable = c.Timetable(zk, "/jobs", identifier="me")
+    timetable.add("report", work, every=1, overrun=100)
+    try:
+        await timetable.run()
+    except Enough:
+        pass
+    await timetable.pause("report")
+    (status,) = await timetable.jobs()
+    assert (status.name, status.paused_by, status.run.written) == ("report", "me", True)
+    await timetable.resume("report")
+    await timetable.start("report")
+    await timetable.skip("report")
+    (record,) = await timetable.history("report")
+    assert record.worker == "me"
+    await timetable.remove("report")
+    assert await timetable.jobs() == []
+
+
+WORKER = """
+import sys, time
+from coord.blocking import Timetable, connect
+
+def work(run):
+    print(int(run.due.timestamp()), flush=True)
+    if sys.argv[2] == "doomed":
+        time.sleep(600)
+
+with connect(sys.argv[1], timeout=2) as zk:
+    timetable = Timetable(zk, "/jobs", identifier=sys.argv[2])
+    timetable.add("report", work, every=1, overrun=100)
+    timetable.run()
+"""
+
+
+def test_a_worker_that_is_killed_is_replaced(server: str) -> None:
+    def begin(name: str) -> subprocess.Popen[str]:
+        command = [sys.executable, "-c", WORKER, server, name]
+        return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+
+    with begin("doomed") as doomed:
+        assert doomed.stdout is not None
+        begun = int(doomed.stdout.readline())
+        with begin("heir") as heir:
+            doomed.kill()
+            assert heir.stdout is not None
+            due = [int(heir.stdout.readline()) for _ in range(5)]
+            heir.kill()
+    assert due == list(range(begun, begun + 5))
+    with blocking.connect(server) as zk:
+        history = blocking.Timetable(zk, "/jobs").history("report")
+    (lost,) = [one for one in history if one.worker == "doomed"]
+    assert (lost.due_s, lost.outcome) == (begun, "interrupted")
+
+
+def test_in_threads(server: str) -> None:
+    with blocking.connect(server) as zk:
+        for_threads(timetable)(blocking, zk)
+
+
+def test_in_asyncio(server: str) -> None:
+    async def main() -> None:
+        async with aio.connect(server) as zk:
+            await timetable(aio, zk)
+
+    asyncio.run(main())
+
+
+def test_a_plain_function_for_asyncio_is_named(server: str) -> None:
+    async def main() -> str:
+        async with aio.connect(server) as zk:
+            election = aio.Election(zk, "/leader")
+            with pytest.raises(TypeError) as refusal:
+                await election.run(lambda term: None)  # the mistake
+            return str(refusal.value)
+
+    assert "is not asynchronous: coord.aio calls functions with `async def`" in asyncio.run(main())

@@ -1,0 +1,156 @@
+"""The spans and metrics of a client, as received by an SDK of OpenTelemetry."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from importlib import import_module
+from typing import Any
+
+import pytest
+import trio
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+import coord
+from coord.opentelemetry import OpenTelemetry
+from coord.recipes.errors import LockLost
+from recipes import Lock
+from tests.unit.client.conftest import LiveServer
+
+
+class Sdk:
+    """An SDK that stores what it receives."""
+
+    def __init__(self) -> None:
+        self._spans = InMemorySpanExporter()
+        self._metrics = InMemoryMetricReader()
+        self.tracers = TracerProvider()
+        self.tracers.add_span_processor(SimpleSpanProcessor(self._spans))
+        self.meters = MeterProvider([self._metrics])
+
+    def observer(self, *paths: str) -> OpenTelemetry:
+        return OpenTelemetry(self.tracers, self.meters, paths=paths)
+
+    def spans(self, name: str) -> list[ReadableSpan]:
+        return [span for span in self._spans.get_finished_spans() if span.name == name]
+
+    def points(self, name: str) -> list[Any]:
+        """Return the points of the metric with this name."""
+        data: Any = self._metrics.get_metrics_data()
+        metrics = data.resource_metrics[0].scope_metrics[0].metrics
+        return [point for metric in metrics if metric.name == name for point in metric.data.data_points]
+
+
+@pytest.fixture
+def sdk() -> Iterator[Sdk]:
+    sdk = Sdk()
+    yield sdk
+    sdk.tracers.shutdown()
+    sdk.meters.shutdown()
+
+
+@pytest.mark.trio
+async def test_a_request_is_a_span_below_the_callers(server: LiveServer, sdk: Sdk) -> None:
+    async with coord.connect(server.connect_string, observer=sdk.observer()) as zk:
+        with sdk.tracers.get_tracer("test").start_as_current_span("mine") as mine:
+            await zk.create("/a")
+            with pytest.raises(coord.NoNode):
+                await zk.get("/b")
+    (create,), (get,) = sdk.spans("create"), sdk.spans("get")
+    assert create.parent is not None
+    assert create.parent.span_id == mine.get_span_context().span_id
+    assert dict(create.attributes or {}) == {
+        "db.system.name": "zookeeper",
+        "db.operation.name": "create",
+        "coord.path": "/a",
+    }
+    assert create.status.is_unset
+    assert get.attributes is not None
+    assert get.attributes["error.type"] == "NoNode"
+    assert not get.status.is_ok
+
+
+@pytest.mark.trio
+async def test_waiting_and_holding_are_spans_with_their_length(server: LiveServer, sdk: Sdk) -> None:
+    async with (
+        coord.connect(server.connect_string, timeout=30) as other,
+        coord.connect(server.connect_string, timeout=30, observer=sdk.observer()) as zk,
+        trio.open_nursery() as nursery,
+    ):
+
+        async def work() -> None:
+            async with Lock(zk, "/lock"):
+                await trio.sleep(3)
+
+        async with Lock(other, "/lock"):
+            nursery.start_soon(work)
+            await trio.sleep(2)
+    (wait,), (hold,) = sdk.spans("wait Lock"), sdk.spans("hold Lock")
+    for span, seconds in ((wait, 2), (hold, 3)):
+        assert ((span.end_time or 0) - (span.start_time or 0)) / 1e9 == pytest.approx(seconds, abs=0.5)
+        assert dict(span.attributes or {}) == {"coord.recipe": "Lock", "coord.path": "/lock"}
+
+
+@pytest.mark.trio
+async def test_a_loss_is_an_error(server: LiveServer, sdk: Sdk, zk: coord.Client) -> None:
+    async with coord.connect(server.connect_string, timeout=30, observer=sdk.observer()) as other:
+
+        async def work() -> None:
+            async with Lock(other, "/lock") as grant:
+                await zk.delete(grant.path)
+                await trio.sleep_forever()
+
+        with pytest.raises(LockLost):
+            await work()
+    (hold,) = sdk.spans("hold Lock")
+    assert "somebody deleted it" in (hold.status.description or "")
+    (point,) = sdk.points("coord.hold.duration")
+    assert point.attributes == {"coord.recipe": "Lock", "error.type": "lost"}
+
+
+@pytest.mark.trio
+async def test_metrics_tell_only_named_paths_apart(server: LiveServer, sdk: Sdk) -> None:
+    async with coord.connect(server.connect_string, observer=sdk.observer("/nightly")) as zk:
+        async with Lock(zk, "/nightly"):
+            (held,) = sdk.points("coord.active_holds")
+            assert (held.value, held.attributes) == (1, {"coord.recipe": "Lock", "coord.path": "/nightly"})
+        for user in range(5):
+            async with Lock(zk, f"/users/{user}"):
+                pass
+        assert [point.value for point in sdk.points("coord.connections")] == [1]
+    waits = sdk.points("coord.wait.duration")
+    assert {point.attributes.get("coord.path"): point.count for point in waits} == {"/nightly": 1, None: 5}
+    assert {point.value for point in sdk.points("coord.active_waits")} == {0}
+    assert {point.value for point in sdk.points("coord.active_holds")} == {0}
+    assert [point.value for point in sdk.points("coord.connections")] == [0]
+    names = {name for point in sdk.points("db.client.operation.duration") for name in point.attributes}
+    assert names <= {"db.system.name", "db.operation.name", "error.type"}
+    states = {point.attributes["coord.session.state"] for point in sdk.points("coord.session.changes")}
+    assert states == {"CONNECTED", "CLOSED"}
+
+
+@pytest.mark.trio
+async def test_a_lock_that_is_not_free_is_no_error_of_the_span(
+    server: LiveServer, sdk: Sdk, zk: coord.Client
+) -> None:
+    async with coord.connect(server.connect_string, observer=sdk.observer()) as other, Lock(zk, "/lock"):
+        with pytest.raises(trio.WouldBlock):
+            await Lock(other, "/lock").acquire(wait=False).__aenter__()
+        with pytest.raises(trio.TooSlowError):
+            await Lock(other, "/lock").acquire(timeout=1).__aenter__()
+    tried, waited = sdk.spans("wait Lock")
+    assert tried.attributes is not None
+    assert tried.attributes["error.type"] == "WouldBlock"
+    assert tried.status.is_unset
+    assert waited.status.description == "TooSlowError"
+
+
+def test_without_the_extra_it_says_what_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(sys.modules, "coord.opentelemetry")
+    monkeypatch.setitem(sys.modules, "opentelemetry.metrics", None)
+    with pytest.raises(ModuleNotFoundError, match=r"pip install opentelemetry-api"):
+        import_module("coord.opentelemetry")

@@ -1,0 +1,329 @@
+"""What is logged while no server can be reached, and names that resolve slowly or never."""
+
+from __future__ import annotations
+
+import logging
+import re
+import socket
+from itertools import pairwise
+from random import Random
+from typing import Any
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+import coord
+from coord.client.hosts import NAMES_SECONDS, Address, Addresses, Host
+from coord.client.outage import FAILURES_TOLD_MAX, SILENT_SECONDS_MAX, TIMES_ASKED, Outage
+from coord.client.read_write_search import find
+from coord.testing import embedded_server
+from tests.unit.client.scripted import client_of, open_scripted
+from tests.unit.client.test_paths_and_hosts import take
+
+ONE = Address(Host("a", 2181), "192.0.2.1")
+TWO = Address(Host("::1", 2181), "::1")
+THREE = Address(Host("c", 2181), "")
+
+
+class Resolver(trio.abc.HostnameResolver):
+    """Resolves each name to 127.0.0.1 after the given number of seconds. Names without a number do not
+    exist."""
+
+    def __init__(self, **seconds: float) -> None:
+        self.seconds = seconds
+        self.asked: list[str] = []
+        self.asking = 0
+        trio.socket.set_custom_hostname_resolver(self)
+
+    async def getaddrinfo(self, host: Any, *_: object) -> Any:
+        name = host.decode() if isinstance(host, bytes) else host
+        self.asked.append(name)
+        if name not in self.seconds:
+            raise socket.gaierror(socket.EAI_NONAME, "no such name")
+        self.asking += 1
+        try:
+            await trio.sleep(self.seconds[name])
+        finally:
+            self.asking -= 1
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", 2181))]
+
+    async def getnameinfo(self, *_: object) -> Any:
+        raise NotImplementedError
+
+
+def hosts(*names: str) -> list[Host]:
+    return [Host(name, 2181) for name in names]
+
+
+def seed(first: str, names: tuple[str, ...]) -> Random:
+    """Return a random generator with which `Addresses` tries `first` before the others."""
+    orders = {number: Addresses(hosts(*names), Random(number)).hosts for number in range(100)}
+    return Random(next(number for number, order in orders.items() if order[0].name == first))
+
+
+# -- words ----------------------------------------------------------------------------------------------
+
+
+def test_the_first_warning_comes_at_once_and_later_ones_less_often() -> None:
+    outage = Outage()
+    said: list[tuple[int, str]] = []
+    for second in range(100_000):
+        outage.failed(ONE, "refused")
+        if text := outage.end_round(second):
+            said.append((second, text))
+    assert said[0] == (0, "a:2181 (192.0.2.1): refused; still trying")
+    assert said[1] == (60, "a:2181 (192.0.2.1): refused; still trying after 60 s")
+    gaps = [later - sooner for (sooner, _), (later, _) in pairwise(said)]
+    assert gaps == sorted(gaps)
+    assert gaps[-1] == SILENT_SECONDS_MAX
+    outage.over()
+    assert not outage.end_round(100_000), "nothing has failed"
+    outage.failed(TWO, "late")
+    assert outage.end_round(100_001) == "[::1]:2181: late; still trying"
+
+
+def test_a_reason_is_logged_once_with_all_its_servers() -> None:
+    outage = Outage()
+    for address, why in ((ONE, "refused"), (TWO, "late"), (THREE, "refused")):
+        outage.failed(address, why)
+    assert outage.end_round(0) == "a:2181 (192.0.2.1), c:2181: refused; [::1]:2181: late; still trying"
+
+
+@pytest.mark.trio
+async def test_a_name_that_cannot_be_resolved_is_skipped() -> None:
+    resolver = Resolver()
+    known = Host("127.0.0.1", 2181)
+    assert {a.host for a in await take(Addresses([*hosts("unknown"), known], Random(1)), 2)} == {known}
+    assert "unknown" in resolver.asked
+
+
+@pytest.mark.trio
+async def test_a_client_warns_that_no_server_can_be_reached_and_why(
+    caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
+) -> None:
+    async with open_scripted() as server:
+        server.refusing = True
+        with trio.move_on_after(600):
+            await client_of(server, hosts=2).__aenter__()
+        assert [record.levelname for record in caplog.records] == ["WARNING"] * 4, (
+            "after 0, 1, 3 and 7 minutes"
+        )
+        first = caplog.records[0].getMessage()
+        assert first.startswith("no connection to 127.0.0.")
+        assert first.endswith(": connection refused; still trying")
+        assert "127.0.0.1:2181" in first
+        assert "127.0.0.2:2181" in first
+
+
+@pytest.mark.trio
+async def test_a_server_that_is_away_has_one_line_for_each_reason(
+    caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
+) -> None:
+    caplog.set_level(logging.INFO)
+    Resolver()
+    async with open_scripted() as server:
+        server.refusing = True
+        with trio.move_on_after(50):
+            await client_of(server, hosts=2).__aenter__()
+        with trio.move_on_after(50):
+            await coord.connect("nobody").__aenter__()
+    one, two, both, name, summary = (record.getMessage() for record in caplog.records)
+    assert {one, two} == {f"no connection to 127.0.0.{host}:2181: connection refused" for host in (1, 2)}
+    assert both.endswith("connection refused; still trying")
+    assert name.startswith("host not resolved: nobody")
+    assert summary.startswith("no connection to nobody:2181")
+
+
+def test_the_lines_of_an_outage_are_bounded() -> None:
+    outage = Outage()
+    assert sum(outage.failed(ONE, f"reason {number}") for number in range(1000)) == FAILURES_TOLD_MAX
+    outage.over()
+    assert outage.failed(ONE, "reason 1")
+
+
+@pytest.mark.trio
+async def test_nothing_is_logged_if_the_first_round_finds_a_server(
+    caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
+) -> None:
+    async with open_scripted() as server, client_of(server, hosts=3) as zk:
+        await server.drop()
+        await zk.get("/a")
+        assert caplog.records == []
+
+
+# -- data that are lost ---------------------------------------------------------------------------------
+
+
+def rounds_until_lost(
+    outage: Outage, zxids: dict[Address, int], *also_tried: Address, seconds: int = 10
+) -> int | None:
+    """Run a round per second, with the newest zxids that servers report; the client has seen 5. Return the
+    second at which the data counts as lost, or None."""
+    for second in range(100):
+        for address in (*zxids, *also_tried):
+            outage.failed(address, "closed")
+        outage.compare(zxids, seen=5)
+        outage.end_round(second)
+        if outage.all_lack_it(second, seconds):
+            return second
+    return None
+
+
+def test_data_are_lost_only_when_every_server_says_so_for_long_enough() -> None:
+    assert rounds_until_lost(Outage(), {ONE: 4, TWO: 0}) == 10
+    assert rounds_until_lost(Outage(), {ONE: 4, TWO: 0}, seconds=0) == TIMES_ASKED - 1
+    assert rounds_until_lost(Outage(), {ONE: 4, TWO: 5}) is None
+    assert rounds_until_lost(Outage(), {ONE: 4}, TWO) is None, "it is not heard"
+    assert rounds_until_lost(Outage(), {ONE: 4}, THREE) is None, "it is not resolved"
+
+
+def test_a_server_that_does_not_answer_once_restarts_the_count() -> None:
+    outage = Outage()
+    assert rounds_until_lost(outage, {ONE: 4}, seconds=100) is None
+    outage.failed(ONE, "closed")
+    outage.compare({}, seen=5)
+    outage.end_round(100)
+    assert not outage.all_lack_it(100, 10)
+    assert rounds_until_lost(outage, {ONE: 4}) == 10
+
+
+def test_a_host_may_serve_only_one_address_family() -> None:
+    host = Host("localhost", 2181)
+    v4, v6, other = Address(host, "127.0.0.1"), Address(host, "::1"), Address(host, "127.0.0.2")
+    assert rounds_until_lost(Outage(), {v4: 4}, v6) == 10
+    assert rounds_until_lost(Outage(), {v4: 4}, v6, other) is None
+
+
+@pytest.mark.trio
+async def test_a_client_continues_when_its_servers_have_lost_their_data(
+    caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
+) -> None:
+    """Calls that wait for the old session fail. The reason is logged before the session is given up."""
+    async with embedded_server() as old, coord.connect(old.connect_string, timeout=8) as zk:
+        for number in range(5):
+            await zk.create(f"/{number}")
+        await old.kill()
+        old.release()
+        async with embedded_server(port=old.port):
+            began = trio.current_time()
+            with pytest.raises(coord.SessionExpired):
+                await zk.set("/4", b"")
+            assert 8 <= trio.current_time() - began < 12
+            assert await zk.children("/") == ["zookeeper"]
+            assert zk.session.generation == 2
+    said = [record.getMessage() for record in caplog.records if record.name == "coord.client"]
+    found = re.search(r": its data ends at zxid 0x\d+, but this client has seen (0x\d+); still", said[-3])
+    assert found is not None
+    assert (
+        said[-2]
+        == f"no server has the data that this client has seen (zxid {found[1]}): continuing without it"
+    )
+    assert said[-1] == "session over: EXPIRED"
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("other", ["has it", "has no quorum", "is down"])
+async def test_a_client_waits_for_a_server_that_may_have_the_data_it_has_seen(
+    other: str, autojump_clock: MockClock
+) -> None:
+    async with open_scripted() as server, client_of(server, hosts=2) as zk:
+        await zk.get("/a")
+        first, second = "127.0.0.1", "127.0.0.2"
+        server.reaches = {first: 0, second: 100 if other == "has it" else 0}
+        server.closing_at_hello = other == "has it"
+        server.read_only = {second} if other == "has no quorum" else set()
+        server.down = {second} if other == "is down" else set()
+        await server.drop()
+        await trio.sleep(100)
+        assert zk.session.generation == 1
+        server.reaches, server.read_only, server.down, server.closing_at_hello = {}, set(), set(), False
+        await zk.get("/a")
+        assert zk.session.generation == 1
+
+
+@pytest.mark.trio
+async def test_a_server_that_lags_behind_is_waited_for(autojump_clock: MockClock) -> None:
+    async with open_scripted() as server, client_of(server) as zk:
+        await zk.get("/a")
+        server.reaches = {"127.0.0.1": 0}
+        await server.drop()
+        await trio.sleep(zk.session.timeout - 1)
+        server.reaches = {}
+        await zk.get("/a")
+        assert (zk.session.generation, zk.session.last_zxid) == (1, 2)
+
+
+# -- names ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.trio
+async def test_a_slow_name_keeps_nobody_from_the_others(autojump_clock: MockClock) -> None:
+    names = ("slow", "127.0.0.1", "quick")
+    Resolver(slow=20, quick=0.01)
+    addresses = Addresses(hosts(*names), seed("slow", names))
+    began = trio.current_time()
+    async with trio.open_nursery() as nursery:
+        first = [await addresses.next(nursery) for _ in range(2)]
+        assert {address and address.host.name for address in first} == {"127.0.0.1", "quick"}
+        assert trio.current_time() - began < 0.2
+        tried = 2
+        while (address := await addresses.next(nursery)) is None or address.host.name != "slow":
+            tried += address is not None
+        assert trio.current_time() - began == pytest.approx(20, abs=0.01), "it has its turn at once"
+        assert tried > 10, "the others were tried again meanwhile"
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_a_name_that_resolves_in_time_keeps_its_place(autojump_clock: MockClock) -> None:
+    names = ("quick", "127.0.0.1")
+    Resolver(quick=0.05)
+    assert (await take(Addresses(hosts(*names), seed("quick", names)), 1))[0].host.name == "quick"
+
+
+@pytest.mark.trio
+async def test_a_name_has_one_lookup_at_a_time(autojump_clock: MockClock) -> None:
+    resolver = Resolver(hanging=1000)
+    addresses = Addresses(hosts("hanging", "127.0.0.1"), Random(1))
+    async with trio.open_nursery() as nursery:
+        for _ in range(50):
+            if await addresses.next(nursery):
+                assert resolver.asking <= 1
+                addresses.succeeded()
+        nursery.cancel_scope.cancel()
+    assert resolver.asked == ["hanging"]
+
+
+@pytest.mark.trio
+async def test_names_that_do_not_resolve_are_logged_with_the_other_reasons(
+    caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
+) -> None:
+    Resolver(slow=1000)
+    with pytest.raises(trio.TooSlowError):
+        await coord.connect("slow,nobody", patience=30).__aenter__()
+    first, second = (record.getMessage() for record in caplog.records)
+    assert "host not resolved: nobody" in first
+    assert "nobody:2181: its name is not resolved: " in second
+    assert "slow:2181: its name is not resolved yet" in second
+
+
+@pytest.mark.trio
+async def test_a_round_ends_if_no_name_resolves(autojump_clock: MockClock) -> None:
+    Resolver(slow=1000)
+    addresses = Addresses(hosts("slow"), Random(1))
+    async with trio.open_nursery() as nursery:
+        assert await addresses.next(nursery) is None
+        assert trio.current_time() == pytest.approx(NAMES_SECONDS, abs=0.1)
+        assert [why for _, why in addresses.unresolved()] == ["its name is not resolved yet"]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_a_slow_name_does_not_hide_the_server_with_a_quorum(autojump_clock: MockClock) -> None:
+    Resolver(slow=1000)
+    async with open_scripted() as server:
+        began = trio.current_time()
+        addresses = Addresses(hosts("slow", "127.0.0.2"), Random(1))
+        assert (await find(addresses, server.open_stream, 1)).ip == "127.0.0.2"
+        assert trio.current_time() - began < 1

@@ -1,0 +1,100 @@
+"""`Client.reconfig`: a program changes the members of its ensemble, which runs in this process."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+import coord
+from coord.testing import EmbeddedEnsemble, embedded_ensemble, embedded_server
+from tests.support.waiting import WAIT_SECONDS
+
+CONFIG = "/zookeeper/config"
+SUPER = ("digest", "super:secret")
+DIGEST = f"super:{base64.b64encode(hashlib.sha1(SUPER[1].encode()).digest()).decode()}"
+
+
+def ids(members: bytes) -> list[int]:
+    return [int(one) for one in re.findall(rb"^server\.(\d+)=", members, re.MULTILINE)]
+
+
+def line(members: bytes, one: int) -> str:
+    """Return the member's line with an address for clients, which the first members' lines lack."""
+    found = re.search(rf"^server\.{one}=.*$", members.decode(), re.MULTILINE)
+    assert found is not None
+    return f"{found[0].partition(';')[0]};127.0.0.1:{2180 + one}"
+
+
+@asynccontextmanager
+async def ensemble_of_three() -> AsyncIterator[tuple[EmbeddedEnsemble, coord.Client]]:
+    """An ensemble, and a client that may change its members."""
+    with trio.fail_after(WAIT_SECONDS):
+        async with (
+            embedded_ensemble(reconfig_enabled=True, super_digest=DIGEST) as ensemble,
+            coord.connect(ensemble.connect_string, auth=[SUPER]) as zk,
+        ):
+            yield ensemble, zk
+
+
+@pytest.mark.trio
+async def test_members_leave_join_and_are_named_anew() -> None:
+    async with ensemble_of_three() as (_, zk):
+        first, _ = await zk.get(CONFIG, linearizable=True)
+        assert ids(first) == [1, 2, 3]
+        fewer, stat = await zk.reconfig(leaving="3")
+        assert ids(fewer) == [1, 2]
+        assert f"version={stat.mzxid:x}".encode() in fewer
+        assert await zk.get(CONFIG, linearizable=True) == (fewer, stat)
+        again, stat = await zk.reconfig(joining=line(first, 3), from_config=stat.mzxid)
+        assert ids(again) == [1, 2, 3]
+        assert line(first, 3).encode() in again
+        whole = ",".join(line(first, one) for one in (2, 3))
+        while True:
+            try:
+                others, _ = await zk.reconfig(None, None, whole, stat.mzxid)
+                break
+            except coord.NewConfigNoQuorum:  # a member may still be catching up
+                await trio.sleep(0.1)
+        assert ids(others) == [2, 3]
+
+
+@pytest.mark.trio
+async def test_what_is_refused_changes_nothing() -> None:
+    async with ensemble_of_three() as (ensemble, zk):
+        before, stat = await zk.get(CONFIG, linearizable=True)
+        with pytest.raises(coord.BadVersion, match="reconfig"):
+            await zk.reconfig(leaving="3", from_config=stat.mzxid - 1)
+        with pytest.raises(coord.BadArguments):
+            await zk.reconfig(joining="server.4=nobody")
+        strangers = ",".join(f"server.{one}=127.0.0.1:{one}:1{one};2{one}" for one in (4, 5, 6, 7))
+        with pytest.raises(coord.NewConfigNoQuorum):
+            await zk.reconfig(joining=strangers)
+        async with coord.connect(ensemble.connect_string) as anybody:
+            with pytest.raises(coord.NoAuth):
+                await anybody.reconfig(leaving="3")
+        for never_sent in ({"from_config": 1 << 63}, {"leaving": "\udcff"}):
+            with pytest.raises(coord.BadArguments, match=r"from_config|UTF-8"):
+                await zk.reconfig(**never_sent)
+        assert await zk.get(CONFIG, linearizable=True) == (before, stat)
+
+
+@pytest.mark.trio
+async def test_a_standalone_server_has_no_members_to_change() -> None:
+    async with embedded_server(reconfig_enabled=True) as server, coord.connect(server.connect_string) as zk:
+        with pytest.raises(coord.Unimplemented):
+            await zk.reconfig(leaving="3")
+
+
+@pytest.mark.trio
+async def test_below_a_chroot_it_is_the_same() -> None:
+    async with (
+        ensemble_of_three() as (ensemble, _),
+        coord.connect(f"{ensemble.connect_string}/app", auth=[SUPER]) as zk,
+    ):
+        assert ids((await zk.reconfig(leaving="2"))[0]) == [1, 3]

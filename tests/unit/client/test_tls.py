@@ -1,0 +1,204 @@
+"""The client over TLS: to coord's server with a TLS port in front of it, and to Apache ZooKeeper."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord import aio, blocking
+from coord.client.tls import tls_opener
+from coord.security.distinguished_names import subject_of
+from coord.security.tls_context import accepting, connecting
+from coord.security.tls_settings import ClientAuth, TlsSettings
+from coord.testing import embedded_server
+from tests.support.certificates import Authority
+from tests.support.running import Running
+from tests.support.servers import HOST
+from tests.support.tls_servers import SecureZooKeeper, TlsFront, pass_on, tls_front
+
+
+@pytest.fixture
+def authority(tmp_path: Path) -> Authority:
+    return Authority(tmp_path)
+
+
+@pytest.fixture
+async def plain() -> AsyncIterator[str]:
+    """The address of coord's server, without TLS."""
+    async with embedded_server() as server:
+        yield server.connect_string
+
+
+@pytest.mark.trio
+async def test_reads_writes_and_watches(plain: str, authority: Authority) -> None:
+    client = TlsSettings.from_files(ca=authority.file, cert=authority.issue(common_name="ann"))
+    context = accepting(authority.server_settings())
+    for tls in (client, connecting(client)):
+        async with tls_front(plain, context) as hosts, coord.connect(hosts, tls=tls) as zk:
+            with zk.watch() as watch:
+                await zk.exists("/a", watch=watch)
+                await zk.create("/a", bytes(900_000))
+                assert (await watch.wait()).type is coord.EventType.CREATED
+            assert len((await zk.get("/a"))[0]) == 900_000
+            await zk.delete("/a")
+
+
+async def reason_of_no_connection(
+    hosts: str, tls: bool | TlsSettings | None, caplog: pytest.LogCaptureFixture, patience: float = 1
+) -> str:
+    """Return the only warning while `hosts` refuse the client, without their address."""
+    caplog.set_level(logging.WARNING)
+    caplog.clear()
+    with pytest.raises(trio.TooSlowError):
+        async with coord.connect(hosts, tls=tls, patience=patience):
+            raise AssertionError("it is connected")
+    (message,) = [record.getMessage() for record in caplog.records if record.name == "coord.client"]
+    before, reason, after = message.partition(hosts)[0], message.partition(f"{hosts}: ")[2], "; still trying"
+    assert before == "no connection to "
+    assert reason.endswith(after)
+    return reason.removesuffix(after)
+
+
+@pytest.mark.trio
+async def test_why_there_is_no_connection(
+    plain: str, authority: Authority, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """One line says it, with the server's address."""
+    anybody = ClientAuth.NONE
+    expired = authority.issue(HOST, until=datetime(2020, 1, 1, tzinfo=UTC))
+    knows = TlsSettings.from_files(ca=authority.file)
+    foreign = TlsSettings.from_files(ca=authority.file, cert=Authority(tmp_path, "foreign").issue("eve"))
+    cases = [
+        (authority.server_settings(client_auth=anybody), True, "its certificate is not accepted: "),
+        (
+            authority.server_settings("zk1.example.com", client_auth=anybody),
+            knows,
+            "its certificate is not accepted: IP address mismatch",
+        ),
+        (
+            TlsSettings(key_store=TlsSettings.from_files(cert=expired).key_store, client_auth=anybody),
+            knows,
+            "its certificate is not accepted: certificate has expired",
+        ),
+        (authority.server_settings(), knows, "it demands a client certificate that it accepts"),
+        (
+            authority.server_settings(protocols=("TLSv1.2",)),
+            knows,
+            "it refused the TLS connection: handshake failure; perhaps it demands a client certificate",
+        ),
+        (authority.server_settings(), foreign, "it demands a client certificate that it accepts"),
+    ]
+    for server, client, reason in cases:
+        async with tls_front(plain, accepting(server)) as hosts:
+            assert (await reason_of_no_connection(hosts, client, caplog)).startswith(reason)
+    assert "TLS" in await reason_of_no_connection(plain, knows, caplog)
+
+
+class Ends(coord.Observer):
+    def __init__(self) -> None:
+        self.reasons: list[str] = []
+
+    def disconnected(self, server: str, why: str) -> None:
+        self.reasons.append(why)
+
+
+@pytest.mark.trio
+async def test_why_a_connection_has_ended(plain: str, authority: Authority) -> None:
+    """An empty reason would mean that the client was closed."""
+    damaged, seen = trio.Event(), Ends()
+    tls = TlsSettings.from_files(ca=authority.file)
+    context = accepting(authority.server_settings(client_auth=ClientAuth.NONE))
+
+    async def between(client: trio.SocketStream) -> None:
+        async with await trio.open_tcp_stream(HOST, port) as server, trio.open_nursery() as both:
+            both.start_soon(pass_on, client, server, both.cancel_scope)
+            both.start_soon(pass_on, server, client, both.cancel_scope)
+            if not damaged.is_set():
+                await damaged.wait()
+                await client.send_all(b"\x17\x03\x03\x00\x20" + bytes(32))
+
+    async with tls_front(plain, context) as hosts, trio.open_nursery() as nursery:
+        port = int(hosts.rpartition(":")[2])
+        (listener,) = await nursery.start(partial(trio.serve_tcp, between, 0, host=HOST))
+        address = f"{HOST}:{listener.socket.getsockname()[1]}"
+        async with coord.connect(address, tls=tls, observer=seen) as zk:
+            damaged.set()
+            await zk.session.state.wait_value(coord.SessionState.SUSPENDED)
+        nursery.cancel_scope.cancel()
+    assert seen.reasons[0].startswith("TLS failed: ")
+
+
+def test_an_expired_certificate_is_a_warning(authority: Authority, caplog: pytest.LogCaptureFixture) -> None:
+    expired = authority.issue(until=datetime(2020, 5, 1, tzinfo=UTC))
+    for file in (authority.issue(), expired):
+        tls_opener(TlsSettings.from_files(ca=authority.file, cert=file))
+    assert caplog.messages == [f"certificate expired: {expired}, on 2020-05-01 00:00 UTC"]
+
+
+def test_files_that_cannot_be_used(tmp_path: Path) -> None:
+    """They are found out before there is a connection."""
+    with pytest.raises(coord.ConfigError, match=r"none\.pem: cannot be read"):
+        coord.connect("127.0.0.1:2181", tls=TlsSettings.from_files(ca=tmp_path / "none.pem"))
+    with pytest.raises(TypeError, match=r"coord\.TlsSettings"):
+        coord.connect("127.0.0.1:2181", tls="ca.pem")
+
+
+def test_threads_and_asyncio(authority: Authority) -> None:
+    client = TlsSettings.from_files(ca=authority.file, cert=authority.issue(common_name="ann"))
+
+    async def read(hosts: str) -> bytes:
+        async with aio.connect(hosts, tls=client) as zk:
+            data: bytes = (await zk.get("/a"))[0]
+            return data
+
+    with Running() as server, TlsFront(server.address, accepting(authority.server_settings())) as hosts:
+        with blocking.connect(hosts, tls=client) as zk:
+            zk.create("/a", b"x")
+        assert asyncio.run(read(hosts)) == b"x"
+
+
+# -- Apache ZooKeeper -----------------------------------------------------------------------------------
+
+
+@pytest.mark.java
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("protocol", "suite"),
+    [
+        ("TLSv1.2", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"),
+        ("TLSv1.3", "TLS_AES_128_GCM_SHA256"),
+    ],
+)
+def test_apache_zookeeper(
+    tmp_path: Path, authority: Authority, protocol: str, suite: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """It knows the client by the name that we read in its certificate."""
+    own = authority.issue(common_name="ann")
+    subject = subject_of(
+        ssl.PEM_cert_to_DER_cert(own.read_text().partition("-----END PRIVATE KEY-----\n")[2])
+    )
+    acl = [coord.ACL(coord.Perms.ALL, coord.Id("x509", subject))]
+
+    async def use(hosts: str) -> None:
+        knows = TlsSettings.from_files(ca=authority.file)
+        async with coord.connect(
+            hosts, tls=TlsSettings.from_files(ca=authority.file, cert=own), patience=30
+        ) as zk:
+            assert coord.Id("x509", subject) in await zk.who_am_i()
+            await zk.create("/a", b"x", acl=acl)
+            assert (await zk.get("/a"))[0] == b"x"
+        reason = await reason_of_no_connection(hosts, knows, caplog, patience=2)
+        assert "it demands a client certificate that it accepts" in reason
+
+    versions = {"ssl.protocol": protocol, "ssl.enabledProtocols": protocol, "ssl.ciphersuites": suite}
+    with SecureZooKeeper(tmp_path / "server", authority, **versions) as server:
+        trio.run(use, server.secure_hosts)

@@ -1,0 +1,542 @@
+"""The HTTP ports beside a server: their pages, and that the server does without them if it must."""
+
+from __future__ import annotations
+
+import base64
+import json
+import logging
+import socket
+import ssl
+import sys
+import threading
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, closing
+from dataclasses import replace
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any, NamedTuple
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import httpx2
+import pytest
+import trio
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from starlette.requests import Request as Asked
+
+import coord
+from coord.config import Config
+from coord.config.admin import AdminSettings, MetricsSettings
+from coord.errors import how_to_install
+from coord.operating.admin.app import admin_app, metrics_app
+from coord.operating.admin.client_access import could_connect
+from coord.operating.admin.origins import why_changes_are_refused, why_refused
+from coord.operating.admin.ports import run_admin_ports
+from coord.operating.admin.snapshot import SnapshotCommand
+from coord.operating.instruments import backups_of, equipped, view_of
+from coord.operating.monitoring.inspection import Inspection
+from coord.security.distinguished_names import subject_of
+from coord.security.tls_settings import ClientAuth, TlsSettings
+from coord.server.server import Server
+from tests.support.certificates import Authority
+from tests.support.servers import HOST, free_port
+from tests.support.waiting import WAIT_SECONDS
+from tests.unit.operating.made_up_view import View
+
+ADMIN = AdminSettings(port=0)
+
+
+class Answer(NamedTuple):
+    status: int
+    text: str
+    headers: Mapping[str, str]
+
+
+class Ports:
+    """The ports of `config`, as the log names them."""
+
+    def __init__(self, log: pytest.LogCaptureFixture) -> None:
+        self._log = log
+
+    async def get(self, path: str, **headers: str) -> Answer:
+        return await trio.to_thread.run_sync(self._get, path, headers)
+
+    @property
+    def address(self) -> str:
+        opened = [record for record in self._log.records if record.message == "listening for HTTP"]
+        return str(opened[-1].fields["address"])
+
+    def _get(self, path: str, headers: Mapping[str, str]) -> Answer:
+        request = Request(f"http://{self.address}{path}", headers=dict(headers))
+        try:
+            with urlopen(request) as reply:
+                return Answer(reply.status, reply.read().decode(errors="replace"), reply.headers)
+        except HTTPError as refusal:
+            with refusal:
+                return Answer(refusal.code, refusal.read().decode(), refusal.headers)
+
+
+@asynccontextmanager
+async def opened(
+    log: pytest.LogCaptureFixture,
+    config: Config,
+    view: Inspection | None,
+    *,
+    says: str = "listening for HTTP",
+    server: Server | None = None,
+) -> AsyncIterator[Ports]:
+    """The ports, as soon as the log has this message."""
+    log.set_level(logging.INFO)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run_admin_ports, config, lambda: view, lambda: server)
+        while says not in log.text:
+            await trio.sleep(0.01)
+        yield Ports(log)
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_commands_metrics_and_probes(caplog: pytest.LogCaptureFixture) -> None:
+    view = View(watched_paths={"/a": [7]})
+    async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), view) as port:
+        listed = await port.get("/commands")
+        assert listed.text.startswith('<a href="/commands/configuration">configuration</a>\n<br/>\n')
+        watches = await port.get("/commands/wchp?x=1")
+        assert watches.headers["content-type"] == "application/json"
+        assert json.loads(watches.text)["path_to_session_ids"] == {"/a": [7]}
+        assert '"error" : null\n' in watches.text
+        mask = json.loads((await port.get("/commands/stmk?traceMask=5&traceMask=6")).text)
+        assert mask["tracemask"] == 5
+        assert "znode_count 8\n" in (await port.get("/metrics")).text
+        only = (await port.get("/metrics?name[]=znode_count&name[]=fsynctime_sum")).text
+        assert [line.split()[2] for line in only.splitlines() if line.startswith("# TYPE")] == [
+            "znode_count",
+            "fsynctime",
+        ]
+        assert (await port.get("/live"))[:2] == (200, "ok\n")
+        assert (await port.get("/ready"))[:2] == (200, "ok\n")
+        view.is_ending = True
+        assert (await port.get("/ready"))[:2] == (503, "the server is ending\n")
+        assert (await port.get("/nothing")).status == 404
+
+
+@pytest.mark.trio
+async def test_without_a_server_the_port_says_so(caplog: pytest.LogCaptureFixture) -> None:
+    async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), None) as port:
+        assert (await port.get("/live")).status == 200
+        assert (await port.get("/ready")).status == 503
+        assert (await port.get("/metrics")).status == 503
+        assert "not currently serving" in (await port.get("/commands/stat")).text
+
+
+@pytest.mark.trio
+async def test_a_fault_is_logged_and_the_port_stays_open(caplog: pytest.LogCaptureFixture) -> None:
+    view = View()
+    del view.stats
+    async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), view) as port:
+        assert (await port.get("/metrics")).status == 500
+        while "AttributeError" not in caplog.text:  # it is logged after the answer
+            await trio.sleep(0.01)
+        assert (await port.get("/live")).status == 200
+
+
+class SickDisk(View):
+    """A server whose disk answers nothing until `recovers` is set."""
+
+    recovers = threading.Event()
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "disk_bytes":
+            SickDisk.recovers.wait()
+        return super().__getattribute__(name)
+
+
+@pytest.mark.trio
+async def test_a_disk_that_hangs_holds_up_nothing_else(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.operating.admin.app.SLOW_SECONDS", 0.1)
+    async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), SickDisk()) as port:
+        for _ in range(3):  # more than there are threads
+            assert "it takes too long" in (await port.get("/commands/dirs")).text
+        assert json.loads((await port.get("/commands/mntr")).text)["error"] is None
+        SickDisk.recovers.set()
+
+
+@pytest.mark.trio
+async def test_the_port_speaks_https_with_certificates(
+    caplog: pytest.LogCaptureFixture, tmp_path: Path
+) -> None:
+    authority = Authority(tmp_path)
+    tls = authority.server_settings(HOST, client_auth=ClientAuth.NONE)
+    admin = AdminSettings(port=0, tls=tls)
+    async with opened(caplog, Config(admin_enable_server=True, admin=admin), View()) as port:
+        assert (await port.get("/live")).status == 200
+        context = ssl.create_default_context(cafile=authority.file)
+        url = f"https://{port.address}/live"
+        reply = await trio.to_thread.run_sync(lambda: urlopen(url, context=context).read())
+        assert reply == b"ok\n"
+
+
+@pytest.mark.trio
+async def test_pages_of_others_are_refused(caplog: pytest.LogCaptureFixture) -> None:
+    async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), View()) as port:
+        assert (await port.get("/metrics", Host="evil.example:8080")).status == 403
+        assert (await port.get("/commands/srst", **{"Sec-Fetch-Site": "cross-site"})).status == 403
+        assert (await port.get("/commands/srst")).status == 200
+
+
+@pytest.mark.parametrize(
+    ("headers", "changes", "refused"),
+    [
+        ({"host": "localhost:8080"}, True, False),
+        ({"host": "[::1]:8080"}, True, False),
+        ({"host": "127.0.0.1.evil.example"}, False, True),
+        ({}, True, False),
+        ({"host": "localhost", "origin": "http://localhost"}, True, False),
+        ({"host": "localhost", "origin": "http://localhost:3000"}, True, True),
+        ({"host": "localhost", "origin": "null"}, True, True),
+        ({"host": "localhost", "origin": "https://grafana.example"}, False, False),
+        ({"host": "localhost", "sec-fetch-site": "same-site"}, True, True),
+    ],
+)
+def test_who_may_ask(headers: dict[str, str], changes: bool, refused: bool) -> None:
+    found = why_refused(headers, only_local=True) or (changes and why_changes_are_refused(headers))
+    assert bool(found) == refused
+
+
+PROMETHEUS = {
+    "user-agent": "Prometheus/3.5.0",
+    "accept": "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.1",
+    "accept-encoding": "gzip",
+    "x-prometheus-scrape-timeout-seconds": "10",
+}
+
+
+@pytest.mark.parametrize(
+    ("host", "refused"),
+    [
+        ("evil.example:8080", True),
+        ("evil.zk1.example.org", True),
+        ("10.0.0.7:8080", False),
+        ("[fd00::7]:8080", False),
+        ("localhost:8080", False),
+        ("ZK1.example.org:8080", False),
+        ("zk1:8080", False),  # nobody can own a name without a dot
+        ("", True),
+    ],
+)
+def test_a_port_for_all_machines_is_closed_to_browsers_under_foreign_names(host: str, refused: bool) -> None:
+    """Their names may have been pointed at this machine, so that the pages of others can read the answers."""
+    for sent in (
+        {"user-agent": "Mozilla/5.0"},
+        {"referer": f"http://{host}/"},
+        {"accept-language": "de"},
+        {"sec-fetch-site": "none"},
+    ):
+        found = why_refused({"host": host, **sent}, only_local=False, names=["zk1.example.org"])
+        assert bool(found) == refused
+    assert not why_refused({"host": host, **PROMETHEUS}, only_local=False)
+
+
+@pytest.mark.trio
+async def test_browsers_under_foreign_names_read_nothing() -> None:
+    names = ["zk1.example.org"]
+    apps = admin_app(ADMIN, View, only_local=False, names=names), metrics_app(View, names)
+    for app, path in (apps[0], "/commands/connections"), (apps[0], "/metrics"), (apps[1], "/metrics"):
+        transport = httpx2.ASGITransport(app)
+        async with httpx2.AsyncClient(transport=transport, base_url="http://evil.example:8080") as program:
+            assert (await program.get(path)).status_code == 200
+            browser = {"user-agent": "Mozilla/5.0"}
+            assert (await program.get(path, headers=browser)).status_code == 403
+            own = {**browser, "host": "zk1.example.org:8080"}
+            assert (await program.get(path, headers=own)).status_code == 200
+
+
+@pytest.mark.trio
+async def test_the_console_is_opened_for_its_first_visitor(caplog: pytest.LogCaptureFixture) -> None:
+    config = Config(client_port=free_port(), client_port_address=HOST, admin_enable_server=True, admin=ADMIN)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(equipped(config).run)
+        async with opened(caplog, config, View()) as port:
+            assert "session opened" not in caplog.text
+            assert "<title>coord</title>" in (await port.get("/")).text
+            assert (await port.get("/console/api/children?path=/", Host="evil.example")).status == 403
+            children = json.loads((await port.get("/console/api/children?path=/")).text)["children"]
+            assert [child["name"] for child in children] == ["zookeeper"]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_the_console_of_a_server_reads_its_files(
+    caplog: pytest.LogCaptureFixture, tmp_path: Path
+) -> None:
+    config = Config(
+        data_dir=tmp_path,
+        client_port=free_port(),
+        client_port_address=HOST,
+        admin_enable_server=True,
+        admin=ADMIN,
+    )
+    async with trio.open_nursery() as nursery:
+        await nursery.start(equipped(config).run)
+        async with (
+            opened(caplog, config, View()) as port,
+            coord.connect(f"{HOST}:{config.client_port}") as zk,
+        ):
+            await zk.create("/a", b"old")
+            await zk.set("/a", b"new")
+            answer = (await port.get("/console/api/versions?path=/a")).text
+            *versions, end = map(json.loads, answer.splitlines())
+            assert [base64.b64decode(version["data"]) for version in versions] == [b"new", b"old"]
+            assert end == {"end": "all"}
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_the_console_lends_nobody_its_address(caplog: pytest.LogCaptureFixture) -> None:
+    """To the server, it is this machine."""
+
+    def status(address: str, source: str, headers: Mapping[str, str]) -> int:
+        host, _, number = address.partition(":")
+        with closing(HTTPConnection(host, int(number), source_address=(source, 0))) as visitor:
+            visitor.request("GET", "/console/api/znode?path=/", headers=dict(headers))
+            return visitor.getresponse().status
+
+    config = Config(client_port=free_port(), client_port_address=HOST, admin_enable_server=True, admin=ADMIN)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(equipped(config).run)
+        async with opened(caplog, config, View()) as port:
+            proxy = {"X-Forwarded-For": "10.0.0.7"}
+            for source, headers, expected in ((HOST, {}, 200), ("127.0.0.2", {}, 403), (HOST, proxy, 403)):
+                found = await trio.to_thread.run_sync(status, port.address, source, headers)
+                assert found == expected
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_a_snapshot_is_for_those_who_may_read_everything(caplog: pytest.LogCaptureFixture) -> None:
+    digest = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="
+    config = Config(client_port=0, client_port_address=HOST, super_digest=digest, admin_enable_server=True)
+    async with trio.open_nursery() as nursery:
+        server = await nursery.start(equipped(config).run)
+        config = replace(config, admin=ADMIN)
+        async with opened(caplog, config, view_of(server), server=server) as port:
+            assert (await port.get("/commands/snapshot")).status == 401
+            assert (await port.get("/commands/snap", Authorization="kerberos x")).status == 401
+            found = await port.get("/commands/snapshot", Authorization="ip")
+            assert found.status == 200
+            assert found.headers["last_zxid"] == f"0x{server.replica.machine.zxid:x}"
+            assert found.text.startswith("coord backup 1 ")
+            async with coord.connect(f"{HOST}:{server.port}", auth=[("digest", "ann:secret")]) as zk:
+                await zk.create("/secret", acl=coord.CREATOR_ACL)
+            assert (await port.get("/commands/snapshot", Authorization="digest ben:x")).status == 403
+            assert (await port.get("/commands/snapshot", Authorization="digest super:admin")).status == 200
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_a_connection_can_fetch_several_snapshots(caplog: pytest.LogCaptureFixture) -> None:
+    def fetch(address: str) -> None:
+        with closing(HTTPConnection(address, timeout=WAIT_SECONDS)) as visitor:
+            visitor.connect()
+            first = visitor.sock
+            for _ in range(3):
+                visitor.request("GET", "/commands/snapshot", headers={"Authorization": "ip"})
+                reply = visitor.getresponse()
+                assert (reply.status, reply.read()[:15]) == (200, b"coord backup 1 ")
+                assert visitor.sock is first
+
+    config = Config(client_port=0, client_port_address=HOST, admin_enable_server=True)
+    often = replace(config, admin=AdminSettings(port=0, interval_ms=0))
+    async with trio.open_nursery() as nursery:
+        server = await nursery.start(equipped(config).run)
+        backups_of(server).may_fork = True
+        async with opened(caplog, often, view_of(server), server=server) as port:
+            await trio.to_thread.run_sync(fetch, port.address)
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_the_next_snapshot_can_begin_when_the_last_piece_is_sent(nursery: trio.Nursery) -> None:
+    """A client may ask for it at once."""
+    server = await nursery.start(equipped(Config(client_port=0, client_port_address=HOST)).run)
+    backups = backups_of(server)
+    backups.may_fork = True
+    scope = {
+        "type": "http",
+        "client": (HOST, 5),
+        "server": (HOST, 8080),
+        "headers": [(b"authorization", b"ip")],
+        "query_string": b"",
+    }
+    under_way = []
+
+    async def send(message: Mapping[str, Any]) -> None:
+        await trio.lowlevel.checkpoint()
+        under_way.append(backups.is_under_way)
+
+    reply = await SnapshotCommand(ADMIN, lambda: server).answered(Asked(scope))
+    await reply(scope, trio.sleep_forever, send)
+    assert (under_way[0], under_way[-1]) == (True, False)
+
+
+@pytest.mark.trio
+async def test_an_address_that_a_proxy_passes_on_is_nobodys(caplog: pytest.LogCaptureFixture) -> None:
+    config = Config(client_port=0, client_port_address=HOST, admin_enable_server=True)
+    async with trio.open_nursery() as nursery:
+        server = await nursery.start(equipped(config).run)
+        async with opened(caplog, replace(config, admin=ADMIN), view_of(server), server=server) as port:
+            async with coord.connect(f"{HOST}:{server.port}") as zk:
+                await zk.create("/here", acl=[coord.ACL(coord.Perms.ALL, coord.Id("ip", HOST))])
+            proxy = {"Authorization": "ip", "X-Forwarded-For": HOST}
+            assert (await port.get("/commands/snapshot", **proxy)).status == 403
+            assert (await port.get("/commands/snapshot", Authorization="IP")).status == 200
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_who_must_authenticate_must_do_so_for_a_snapshot(caplog: pytest.LogCaptureFixture) -> None:
+    digest = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="
+    for schemes, statuses in (("digest", [401, 200, 200]), ("sasl", [401, 401, 200])):
+        config = Config(
+            client_port=0,
+            client_port_address=HOST,
+            super_digest=digest,
+            enforced_schemes=frozenset({schemes}),
+            admin_enable_server=True,
+        )
+        async with trio.open_nursery() as nursery:
+            server = await nursery.start(equipped(config).run)
+            async with opened(caplog, replace(config, admin=ADMIN), view_of(server), server=server) as port:
+                for proof, status in zip(("ip", "digest ann:x", "digest super:admin"), statuses, strict=True):
+                    assert (await port.get("/commands/snapshot", Authorization=proof)).status == status
+            nursery.cancel_scope.cancel()
+        caplog.clear()
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("settings", "place", "has_certificate", "may"),
+    [
+        ({}, "10.0.0.9", False, True),
+        ({"client_port_address": "127.0.0.1"}, "10.0.0.9", False, False),
+        ({"client_port_address": "127.0.0.1"}, "127.0.0.1", False, True),
+        ({"client_port_address": "127.0.0.1"}, "10.0.0.1", False, True),  # this machine, by its other address
+        ({"client_port_address": "10.0.0.1"}, "10.0.0.9", False, True),
+        ({"client_port_address": "10.1.0.1"}, "10.0.0.9", False, False),
+        ({"client_port": -1, "secure_client_port": 0}, "127.0.0.1", False, False),
+        ({"client_port": -1, "secure_client_port": 0}, "10.0.0.9", True, True),
+        ({"client_port_address": "127.0.0.1", "secure_client_port": 0}, "10.0.0.9", False, False),
+    ],
+)
+async def test_a_snapshot_is_for_those_who_could_connect(
+    settings: dict[str, Any], place: str, has_certificate: bool, may: bool
+) -> None:
+    config = Config(**{"tls": TlsSettings(), **settings})
+    scope: dict[str, Any] = {"client": (place, 5), "server": ("10.0.0.1", 8080), "headers": []}
+    assert await could_connect(config, scope, has_certificate=has_certificate) == may
+
+
+@pytest.mark.trio
+async def test_who_shows_no_certificate_gets_no_snapshot(
+    caplog: pytest.LogCaptureFixture, tmp_path: Path
+) -> None:
+    config = Config(
+        client_port=-1,
+        secure_client_port=0,
+        secure_client_port_address=HOST,
+        tls=Authority(tmp_path).server_settings(HOST),
+        super_digest="super:xQJmxLMiHGwaqBvst5y6rkB6HQs=",
+        admin_enable_server=True,
+    )
+    async with trio.open_nursery() as nursery:
+        server = await nursery.start(equipped(config).run)
+        async with opened(caplog, replace(config, admin=ADMIN), view_of(server), server=server) as port:
+            for proof, status in ("ip", 403), ("digest ann:x", 403), ("digest super:admin", 200):
+                assert (await port.get("/commands/snapshot", Authorization=proof)).status == status
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(("same_authority", "status"), [(True, 200), (False, 401)])
+async def test_a_certificate_proves_who_asks_for_a_snapshot(
+    caplog: pytest.LogCaptureFixture, tmp_path: Path, same_authority: bool, status: int
+) -> None:
+    """If it is of an authority that vouches for clients. The port itself trusts that of the members."""
+    members = Authority(tmp_path, "members")
+    ann = members.issue(common_name="ann")
+    subject = subject_of(x509.load_pem_x509_certificate(ann.read_bytes()).public_bytes(Encoding.DER))
+    clients = members if same_authority else Authority(tmp_path, "clients")
+    admin = AdminSettings(port=0, tls=members.server_settings(HOST), https_only=True)
+    config = Config(
+        client_port=0, client_port_address=HOST, tls=clients.server_settings(HOST), x509_super_user=subject
+    )
+    context = ssl.create_default_context(cafile=members.file)
+    context.load_cert_chain(ann)
+
+    def ask(address: str, scheme: str) -> int:
+        request = Request(f"https://{address}/commands/snapshot", headers={"Authorization": scheme})
+        try:
+            with urlopen(request, context=context) as reply:
+                return int(reply.status)
+        except HTTPError as refusal:
+            with refusal:
+                return refusal.code
+
+    async with trio.open_nursery() as nursery:
+        server = await nursery.start(equipped(config).run)
+        async with coord.connect(f"{HOST}:{server.port}", auth=[("digest", "ben:secret")]) as zk:
+            await zk.create("/secret", acl=coord.CREATOR_ACL)
+        config = replace(config, admin_enable_server=True, admin=admin)
+        async with opened(caplog, config, view_of(server), server=server) as port:
+            assert await trio.to_thread.run_sync(ask, port.address, "ip") == 403
+            assert await trio.to_thread.run_sync(ask, port.address, "x509") == status
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_prometheus_has_a_port_of_its_own(caplog: pytest.LogCaptureFixture) -> None:
+    config = Config(metrics=MetricsSettings(address="127.0.0.1", port=0))
+    async with opened(caplog, config, View()) as port:
+        assert "znode_count 8\n" in (await port.get("/metrics")).text
+        assert (await port.get("/commands/stat")).status == 404
+
+
+@pytest.mark.trio
+async def test_a_port_that_is_taken_is_opened_when_it_is_free(
+    caplog: pytest.LogCaptureFixture, autojump_clock: Any
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        config = Config(admin_enable_server=True, admin=AdminSettings(port=other.getsockname()[1]))
+        async with opened(caplog, config, View(), says="cannot be opened yet"):
+            await trio.sleep(100)
+            assert caplog.text.count("cannot be opened yet") == 1
+            other.close()
+            while "listening for HTTP" not in caplog.text:
+                await trio.sleep(1)
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("missing", "user"),
+    [
+        ("starlette.applications", "coord.operating.admin.app"),
+        ("hypercorn.app_wrappers", "coord.web.http_server"),
+    ],
+)
+async def test_without_the_extra_there_is_a_warning(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, missing: str, user: str
+) -> None:
+    monkeypatch.setitem(sys.modules, missing, None)
+    monkeypatch.delitem(sys.modules, user, raising=False)
+    await run_admin_ports(Config(admin_enable_server=True, admin=ADMIN), View)
+    assert [record.message for record in caplog.records] == [f"no HTTP port: {how_to_install('admin')}"]
+
+
+@pytest.mark.trio
+async def test_without_certificates_there_is_no_https(caplog: pytest.LogCaptureFixture) -> None:
+    admin = AdminSettings(port=0, problem="zoo.cfg:3: ssl.quorum.clientAuth: expected need, want, none")
+    await run_admin_ports(Config(admin_enable_server=True, admin=admin), View)
+    assert "no admin port, since it cannot speak HTTPS: zoo.cfg:3" in caplog.text

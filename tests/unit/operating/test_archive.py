@@ -1,0 +1,232 @@
+"""An archive has all that was committed, and a server does not suffer from it."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord.config import Config
+from coord.operating.backups import archiving
+from coord.operating.backups.archive_files import archive
+from coord.operating.backups.kept_files import NotThere, find, replay
+from coord.replica.segment_ends import SegmentEnds
+from coord.server.disk.writer import ThreadedDisk
+from coord.state.machine import Machine
+from coord.storage import snapshots
+from coord.storage.files import StorageDamaged, StorageFailed, delete_large_files
+from coord.storage.log import Log
+from coord.testing import embedded_server
+from coord.wire.log_entry import Batch
+from coord.wire.records import CreateSessionRequest, Op
+from tests.support.waiting import WAIT_SECONDS
+from tests.unit.replica.member import Member
+
+HOUR_MS = 3600_000
+
+
+def a_batch(zxid: int, time_ms: int = 0) -> Batch:
+    """One entry, which opens a session."""
+    body = CreateSessionRequest(9).encode()
+    return Batch(zxid, time_ms or zxid * 1000, [(zxid, 0, Op.CREATE_SESSION, (), body)])
+
+
+class Disk:
+    """A server's files: three entries a segment, and a snapshot at the end of each."""
+
+    def __init__(self, folder: Path) -> None:
+        self.log = Log.open(folder / "log")
+        self.snapshots = folder / "snapshots"
+        self.machine = Machine()
+
+    def write(self, segments: int) -> list[Path]:
+        """Return all segments that are closed now."""
+        for _ in range(segments):
+            for _ in range(3):
+                batch = a_batch(self.machine.zxid + 1)
+                self.log.append(batch.first_zxid, batch.last_zxid, batch.encode())
+                for zxid, session_id, _, op, identities, body in batch.entries():
+                    self.machine.apply(zxid, batch.time_ms, session_id, op, identities, body)
+            self.log.roll()
+            snapshots.save(self.snapshots, self.machine.zxid, self.machine.digest, self.machine.snapshot())
+        return [one.path for one in self.log.closed_segments()]
+
+
+def sessions_at(folder: Path, zxid: int) -> int:
+    return len(replay(find(folder), zxid)[0].sessions)
+
+
+def test_every_moment_can_be_restored(tmp_path: Path) -> None:
+    disk, folder = Disk(tmp_path), tmp_path / "archive"
+    archive(folder, disk.snapshots, disk.write(2), 0)
+    for path in disk.log.purge(6):
+        path.unlink()
+    for path in snapshots.later(disk.snapshots, 0):  # the archive has them by another name
+        assert snapshots.delete(path)
+    archive(folder, disk.snapshots, disk.write(2), 6)
+    assert [sessions_at(folder, zxid) for zxid in range(1, 13)] == list(range(1, 13))
+    assert replay(find(folder), until_ms=7999)[0].zxid == 7
+    with pytest.raises(NotThere, match="ends at zxid 0xc"):
+        sessions_at(folder, 13)
+    with pytest.raises(NotThere, match="no log from before"):
+        replay(find(folder), until_ms=999)
+
+
+def test_a_snapshot_closes_a_gap(tmp_path: Path) -> None:
+    disk, folder = Disk(tmp_path), tmp_path / "archive"
+    archive(folder, disk.snapshots, disk.write(1), 0)
+    disk.write(2)
+    for path in disk.log.purge(6):  # never archived
+        path.unlink()
+    assert archive(folder, disk.snapshots, disk.write(1), 3) == 12
+    assert sessions_at(folder, 12) == 12
+    assert sessions_at(folder, 2) == 2
+
+
+def test_segments_that_are_purged_while_the_archive_is_written(tmp_path: Path) -> None:
+    """Nothing is wrong if the archive has them. If it does not, the next snapshot ends the gap."""
+    disk, folder = Disk(tmp_path), tmp_path / "archive"
+    archive(folder, disk.snapshots, disk.write(2), 0)
+    closed = disk.write(2)
+    delete_large_files(closed[:1])
+    assert archive(folder, disk.snapshots, closed, 6) == 12
+    assert [sessions_at(folder, zxid) for zxid in range(1, 13)] == list(range(1, 13))
+    closed = disk.write(2)
+    delete_large_files(closed[1:5])
+    assert archive(folder, disk.snapshots, closed, 12) == 18
+    assert sessions_at(folder, 18) == 18
+    with pytest.raises(StorageDamaged, match="follows zxid 0xf"):
+        sessions_at(folder, 14)
+
+
+def test_a_segment_that_is_purged_while_it_is_copied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No part of it counts as the whole."""
+
+    def purge(path: Path, _: Path) -> None:
+        if path.name.startswith("log."):
+            os.truncate(path, 100)
+            path.unlink()
+        raise OSError
+
+    monkeypatch.setattr(os, "link", purge)
+    disk, folder = Disk(tmp_path), tmp_path / "archive"
+    assert archive(folder, disk.snapshots, disk.write(2), 0) == 6
+    assert [path.name for path in folder.iterdir()] == ["snapshot.0000000000000006"]
+
+
+def test_a_file_that_is_purged_while_it_is_replayed(tmp_path: Path) -> None:
+    """As by `coord restore` from the folder of a running server: what has replaced it is read."""
+    disk = Disk(tmp_path / "coord")
+    disk.write(2)
+    found = find(tmp_path)
+    disk.write(1)
+    assert snapshots.purge(disk.snapshots, keep=1) == 9
+    delete_large_files(disk.log.purge(9))
+    assert replay(found)[0].zxid == 9
+
+
+def test_the_same_file_system_gets_links(tmp_path: Path) -> None:
+    """They take no room while the server has the files, too."""
+    disk, folder = Disk(tmp_path), tmp_path / "archive"
+    closed = disk.write(2)
+    assert archive(folder, disk.snapshots, closed, 0) == 6
+    (newest,) = snapshots.later(disk.snapshots, 3)
+    for path in (*closed, newest):
+        assert path.samefile(folder / path.name)
+
+
+def test_another_file_system_gets_copies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError
+
+    monkeypatch.setattr(os, "link", refuse)
+    disk, folder = Disk(tmp_path), tmp_path / "archive"
+    archive(folder, disk.snapshots, disk.write(2), 0)
+    assert sessions_at(folder, 6) == 6
+
+
+def test_a_folder_that_is_gone_is_not_made_again(tmp_path: Path) -> None:
+    """Else the files would go to the disk below a mount point."""
+    disk = Disk(tmp_path)
+    with pytest.raises(StorageFailed, match="gone"):
+        archive(tmp_path / "archive", disk.snapshots, disk.write(1), 3)
+
+
+def test_damage_at_the_end_is_no_end(tmp_path: Path) -> None:
+    disk, folder = Disk(tmp_path), tmp_path / "archive"
+    archive(folder / "1", disk.snapshots, disk.write(1), 0)
+    archive(folder / "1", disk.snapshots, disk.write(1), 3)
+    shutil.copytree(folder / "1", folder / "2")
+    (folder / "1/snapshot.0000000000000006").unlink(missing_ok=True)
+    last = folder / "1/log.0000000000000004"
+    last.write_bytes(last.read_bytes().replace(a_batch(5).encode(), a_batch(6).encode()))
+    with pytest.raises(StorageDamaged, match="proves that it was durable"):
+        replay(find(folder / "1"))
+    assert sessions_at(folder / "1", 4) == 4
+    assert replay(find(folder))[0].zxid == 6
+    last.write_bytes(b"")
+    assert replay(find(folder))[0].zxid == 6
+
+
+def test_a_segment_ends_after_an_hour() -> None:
+    for folder, expected in (None, [False] * 3), (Path("archive"), [False, False, True]):
+        ends = SegmentEnds(Config(archive_dir=folder), ())
+        found = []
+        for zxid, time_ms in (1, 5), (2, HOUR_MS), (3, HOUR_MS + 5):
+            ends.logged(a_batch(zxid, time_ms), 1)
+            found.append(ends.due())
+        assert found == expected
+
+
+def test_a_clock_that_is_put_back_delays_the_archive_by_an_hour_at_most() -> None:
+    ends = SegmentEnds(Config(archive_dir=Path("archive")), ())
+    ends.logged(a_batch(1, 100 * HOUR_MS), 1)
+    ends.logged(a_batch(2, HOUR_MS), 1)
+    assert not ends.due()
+    ends.logged(a_batch(3, 2 * HOUR_MS), 1)
+    assert ends.due()
+
+
+@pytest.mark.trio
+async def test_a_file_that_is_deleted_while_the_free_space_is_measured(tmp_path: Path) -> None:
+    files = Disk(tmp_path)
+    files.write(1)[0].unlink()
+    replica, disk = Member().replica, ThreadedDisk(files.log, tmp_path)
+    waiting = archiving.Archive(tmp_path / "archive", Config(data_dir=tmp_path), replica, disk, tmp_path)
+    assert await waiting.purgeable(3) == 0
+
+
+@pytest.mark.trio
+async def test_a_server_goes_on_without_its_archive(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "coord.storage")
+    monkeypatch.setattr(archiving, "BETWEEN_SECONDS", 0.01)
+    folder = tmp_path / "archive"
+    folder.write_text("this is no folder")
+    often = {"snap_count": 5, "autopurge_snap_retain_count": 1}
+
+    async def logs(text: str) -> None:
+        while not re.search(text, caplog.text):
+            await trio.sleep(0.01)
+
+    with trio.fail_after(WAIT_SECONDS):
+        async with (
+            embedded_server(data_dir=tmp_path / "data", archive_dir=folder, **often) as server,
+            coord.connect(server.connect_string) as zk,
+        ):
+            for number in range(10):
+                await zk.create(f"/{number}")
+            await logs("the archive cannot be written; the server goes on")
+            await logs("snapshot made")  # the server itself does not need the log before it any more
+            await zk.create("/after")
+            folder.unlink()
+            await logs("the archive has caught up")
+        shutil.rmtree(tmp_path / "data")
+        assert "/5" in replay(find(folder))[0].tree.nodes
+        assert replay(find(folder), until_zxid=0x100000004)[0].zxid == 0x100000004

@@ -1,0 +1,191 @@
+"""A server gives its state at one zxid as a stream, to its own process and to clients."""
+
+from __future__ import annotations
+
+import itertools
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+import coord
+from coord.client.backup import BackupPull
+from coord.config import Config
+from coord.operating.backups import client_backups
+from coord.operating.backups.state_stream import BackupUnderWay
+from coord.operating.instruments import backups_of, equipped
+from coord.server.server import Server
+from coord.state.acl import digest_id
+from coord.state.machine import Machine
+from coord.storage.backup_file import BackupReader
+from tests.support.servers import Flavour, ServerProcess
+from tests.support.waiting import WAIT_SECONDS
+
+ANN = coord.Id("digest", digest_id("ann", "secret"))
+
+
+@asynccontextmanager
+async def a_server(*, may_fork: bool = True, **settings: Any) -> AsyncIterator[Server]:
+    config = Config(client_port=0, client_port_address="127.0.0.1", **settings)
+    async with trio.open_nursery() as nursery:
+        server: Server = await nursery.start(equipped(config).run)
+        backups_of(server).may_fork = may_fork
+        with trio.fail_after(WAIT_SECONDS):
+            yield server
+        nursery.cancel_scope.cancel()
+
+
+def client(server: Server, **options: Any) -> coord.Client:
+    return coord.connect(f"127.0.0.1:{server.port}", **options)
+
+
+def restored(data: bytes) -> Machine:
+    reader = BackupReader(Path("state"))
+    machine = Machine.restore(list(reader.feed(data)))
+    reader.finish()
+    assert reader.about is not None
+    assert (reader.about.zxid, reader.about.znodes) == (machine.zxid, len(machine.tree.nodes))
+    return machine
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("may_fork", [True, False])
+async def test_it_is_the_state_at_one_zxid(may_fork: bool) -> None:
+    async with a_server(may_fork=may_fork) as server, client(server) as zk:
+        await zk.create("/before", b"x" * 100_000, ephemeral=True)
+        live = server.replica.machine
+        async with backups_of(server).open() as backup:
+            zxid, digest = live.zxid, live.digest
+            await zk.create("/after")
+            data = b"".join([part async for part in backup])
+        machine = restored(data)
+        assert (machine.zxid, machine.digest) == (zxid, digest)
+        assert machine.sessions.timeouts.keys() == live.sessions.timeouts.keys()
+        assert (live.secret != b"", machine.secret) == (True, b"")
+
+
+@pytest.mark.trio
+async def test_it_begins_while_long_entries_come_without_a_gap() -> None:
+    async with a_server(may_fork=False) as server, client(server) as zk:
+        server.replica.machine.tree.step = 1
+
+        async def load(name: str) -> None:
+            for number in itertools.count():
+                async with zk.transaction() as many:
+                    for each in range(20):
+                        many.create(f"/{name}-{number}-{each}")
+
+        async with trio.open_nursery() as nursery:
+            for name in "abc":
+                nursery.start_soon(load, name)
+            while server.replica.is_whole:
+                await trio.lowlevel.checkpoint()
+            async with backups_of(server).open() as backup:
+                restored(b"".join([part async for part in backup]))
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_there_is_one_at_a_time(autojump_clock: object) -> None:
+    async with a_server(may_fork=False) as server:
+        async with backups_of(server).open():
+            with pytest.raises(BackupUnderWay):
+                async with backups_of(server).open():
+                    pass
+        async with backups_of(server).open():
+            pass
+
+
+async def pull(zk: coord.Client) -> bytes:
+    found, pulled = b"", BackupPull(zk)
+    while data := await pulled.receive():
+        assert len(data) <= client_backups.PIECE_BYTES
+        found += data
+    return found
+
+
+@pytest.mark.trio
+async def test_a_client_pulls_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_backups, "PIECE_BYTES", 1000)
+    async with a_server() as server, client(server) as zk:
+        for number in range(100):
+            await zk.create(f"/{number}", bytes(range(number)))
+        assert "/99" in restored(await pull(zk)).tree.nodes
+
+
+@pytest.mark.trio
+async def test_only_who_may_read_everything_gets_one() -> None:
+    private, readable = [coord.ACL(31, ANN)], [coord.ACL(31, ANN), coord.ACL(1, coord.Id("world", "anyone"))]
+    async with a_server(may_fork=False) as server, client(server) as zk:
+        for acl in private, readable:  # the second one has the hash of a password, which others do not see
+            await zk.create("/a", acl=acl)
+            with pytest.raises(coord.NoAuth):
+                await pull(zk)
+            async with client(server, auth=[("digest", "ann:secret")]) as ann:
+                assert ANN in restored(await pull(ann)).tree.nodes["/a"].acl.entries[0]
+                await ann.delete("/a")
+        assert await pull(zk)
+
+
+@pytest.mark.trio
+async def test_a_secret_that_came_while_it_waited_for_its_turn() -> None:
+    async def refused() -> None:
+        with pytest.raises(coord.NoAuth):
+            await pull(zk)
+
+    async with (
+        a_server() as server,
+        client(server) as zk,
+        trio.open_nursery() as nursery,
+        backups_of(server).open(),
+    ):
+        nursery.start_soon(refused)
+        await trio.testing.wait_all_tasks_blocked()  # the request is on its way, before the next one
+        await zk.create("/a", acl=[coord.ACL(31, ANN)])
+
+
+@pytest.mark.trio
+async def test_a_client_that_goes_away_ends_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_backups, "PIECE_BYTES", 1000)
+    monkeypatch.setattr(client_backups, "AHEAD_BYTES", 1000)
+    async with a_server() as server:
+        async with client(server) as zk:
+            await zk.create("/a", os.urandom(500_000))
+            assert await BackupPull(zk).receive()
+            assert backups_of(server).is_under_way
+        async with backups_of(server).open():
+            pass
+
+
+@pytest.mark.trio
+async def test_a_server_under_load(tmp_path: Path) -> None:
+    """Every write up to the backup's zxid is in it, and none after."""
+    written: dict[str, int] = {}
+
+    async def write(zk: coord.Client, writer: int) -> None:
+        for number in itertools.count():
+            path, stat = await zk.create_with_stat(f"/{writer}-{number}", b"x" * 100)
+            written[path] = stat.czxid
+
+    async def until_written(count: int) -> None:
+        while len(written) < count:
+            await trio.sleep(0.01)
+
+    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server, trio.fail_after(WAIT_SECONDS):
+        async with coord.connect(server.hosts) as zk, trio.open_nursery() as nursery:
+            for writer in range(20):
+                nursery.start_soon(write, zk, writer)
+            await until_written(1000)
+            machine = restored(await pull(zk))
+            await until_written(len(written) + 100)
+            nursery.cancel_scope.cancel()
+    assert {path for path, zxid in written.items() if zxid <= machine.zxid} == {
+        path for path in machine.tree.nodes if "-" in path
+    }
+    assert len(machine.tree.nodes) > 1000
+    assert max(written.values()) > machine.zxid

@@ -1,0 +1,85 @@
+"""`coord inspect` shows what files contain, and names what is damaged."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import coord
+from coord.__main__ import main
+from coord.testing import embedded_server
+from tests.unit.operating.test_archive import Disk
+from tests.unit.operating.test_restore import a_backup
+
+
+def inspect(capsys: pytest.CaptureFixture[str], *arguments: object) -> tuple[int, list[dict[str, Any]]]:
+    code = main(["inspect", "--json", *map(str, arguments)])
+    return code, [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+
+
+@pytest.mark.trio
+async def test_who_wrote_what(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    async with (
+        embedded_server(data_dir=tmp_path, snap_count=5) as server,
+        coord.connect(server.connect_string, auth=[("digest", "ann:secret")]) as zk,
+    ):
+        for number in range(12):
+            await zk.create(f"/{number}", b"data")
+        async with zk.transaction() as transaction:
+            transaction.set("/1", b"more")
+            transaction.delete("/11")
+        code, lines = inspect(capsys, tmp_path, "--log", "--path", "/1")
+        assert (code, [(one["operation"], one["path"], one["data_bytes"]) for one in lines]) == (
+            0,
+            [("create", "/1", 4), ("setData", "/1", 4)],
+        )
+        assert lines[0]["who"] == ["127.0.0.1", "ann"]
+        code, lines = inspect(capsys, tmp_path, "--log")
+        assert {"createSession", "delete", "setSecret"} <= {one["operation"] for one in lines}
+        assert inspect(capsys, tmp_path)[0] == 0
+        assert "log from 0x100000001 to" in text(capsys, tmp_path)
+
+
+def text(capsys: pytest.CaptureFixture[str], *arguments: object) -> str:
+    main(["inspect", *map(str, arguments)])
+    return capsys.readouterr().out
+
+
+def test_sizes_by_subtree(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    state = a_backup(tmp_path / "state")
+    state.create("/kept/below", b"12345")
+    state.create("/kept/below/it", b"1")
+    a_backup(tmp_path / "state", state)
+    lines = inspect(capsys, tmp_path / "state", "--depth", 2)[1]
+    sizes = {one["path"]: (one["znodes"], one["data_bytes"]) for one in lines if "path" in one}
+    assert sizes["/"] == (8, 10)
+    assert sizes["/kept"] == (3, 10)
+    assert sizes["/kept/below"] == (2, 6)
+    assert "/kept/below/it" not in sizes
+
+
+def test_damage_has_a_place(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    path = tmp_path / "state"
+    a_backup(path)
+    path.write_bytes(path.read_bytes()[:-3] + b"xxx")
+    code, lines = inspect(capsys, path)
+    assert (code, lines[-1]["file"]) == (1, str(path))
+    assert lines[-1]["offset"] > 100
+    assert main(["inspect", str(tmp_path / "nothing")]) == 1
+    assert "nothing: No such file" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("number", [0, 1])
+def test_the_log_goes_on_behind_a_file_that_cannot_be_read(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], number: int
+) -> None:
+    segments = Disk(tmp_path / "coord").write(3)
+    segments[number].write_bytes(b"")
+    code, lines = inspect(capsys, tmp_path, "--log")
+    assert (code, {one["file"] for one in lines if "file" in one}) == (1, {str(segments[number])})
+    assert [int(one["zxid"], 16) for one in lines if "zxid" in one] == [
+        zxid for zxid in range(1, 10) if (zxid - 1) // 3 != number
+    ]

@@ -1,0 +1,145 @@
+"""`coord restore` makes a new ensemble from a backup, or from files as they were at any moment."""
+
+from __future__ import annotations
+
+import gzip
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord.__main__ import main
+from coord.operating.commands.restore import read_moment
+from coord.storage.backup_file import About, encode
+from coord.testing import embedded_ensemble, embedded_server
+from coord.wire.records import CreateMode, CreateSessionRequest, Op
+from tests.support.waiting import WAIT_SECONDS
+from tests.unit.state.applier import Applier
+
+MEMBERS = "".join(f"server.{number}=127.0.0.1:{number}:1{number};1\n" for number in (1, 2, 3))
+
+
+def a_backup(path: Path, state: Applier | None = None) -> Applier:
+    """Write a backup of the state, or of two znodes in epoch 5. The ephemeral one is of a session whose
+    timeout is short."""
+    state = state or a_state()
+    machine = state.machine
+    about = About(machine.zxid, 1766224800000, len(machine.tree.nodes), machine.ensemble, "0.1.0")
+    path.write_bytes(b"".join(encode(about, machine.snapshot())))
+    return state
+
+
+def a_state() -> Applier:
+    state = Applier(zxid=5 << 32)
+    state.create("/kept", b"data")
+    state.apply(Op.CREATE_SESSION, CreateSessionRequest(500).encode(), 7)
+    state.create("/lock", flags=CreateMode.EPHEMERAL, session_id=7)
+    return state
+
+
+def zoo_cfg(folder: Path, my_id: int = 0) -> str:
+    """The configuration of a member, or of a standalone server."""
+    data = folder / str(my_id)
+    data.mkdir(exist_ok=True)
+    (data / "myid").write_text(str(my_id))
+    path = folder / f"{my_id}.cfg"
+    path.write_text(f"dataDir={data}\nclientPort=1\n{MEMBERS if my_id else ''}")
+    return str(path)
+
+
+def test_a_folder_with_data_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    a_backup(tmp_path / "state")
+    arguments = ["restore", str(tmp_path / "state"), zoo_cfg(tmp_path)]
+    assert main(arguments) == 0
+    assert "restored: 6 znodes, as they were at zxid 0x500000005 (2025-12-20 " in capsys.readouterr().out
+    assert main(arguments) == 1
+    assert re.search(r"0/coord has data: move it away", capsys.readouterr().err)
+
+
+def test_a_damaged_backup_leaves_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    a_backup(tmp_path / "state")
+    (tmp_path / "state").write_bytes((tmp_path / "state").read_bytes()[:-1])
+    assert main(["restore", str(tmp_path / "state"), zoo_cfg(tmp_path)]) == 1
+    assert "state is damaged at byte" in capsys.readouterr().err
+    assert not (tmp_path / "0" / "coord").exists()
+
+
+def test_a_compressed_backup_is_to_be_unpacked(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    a_backup(tmp_path / "state")
+    (tmp_path / "state.gz").write_bytes(gzip.compress((tmp_path / "state").read_bytes()))
+    assert main(["restore", str(tmp_path / "state.gz"), zoo_cfg(tmp_path)]) == 1
+    assert "state.gz: is compressed with gzip: unpack it first" in capsys.readouterr().err
+
+
+def test_a_time_may_be_written_with_a_dot() -> None:
+    assert read_moment("2026-12-20 10.30") == read_moment("2026-12-20 10:30")
+    assert read_moment("2026-12-20 10.30.05") == read_moment("2026-12-20 10:30:05")
+    assert read_moment("2026-12-20 10:30:05.250") != read_moment("2026-12-20 10:30:05")
+
+
+@pytest.mark.trio
+async def test_a_new_ensemble_begins_with_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    a_backup(tmp_path / "state")
+    assert main(["restore", str(tmp_path / "state"), zoo_cfg(tmp_path, 1)]) == 0
+    token = re.findall(r"--token (\w+)", capsys.readouterr().out)[0]
+    assert main(["restore", "--token", token, str(tmp_path / "state"), zoo_cfg(tmp_path, 2)]) == 0
+    with trio.fail_after(WAIT_SECONDS):  # the third begins with an empty folder
+        async with (
+            embedded_ensemble(data_dir=tmp_path) as ensemble,
+            coord.connect(ensemble.connect_string) as zk,
+        ):
+            data, stat = await zk.get("/kept")
+            assert (data, stat.czxid) == (b"data", 0x500000003)
+            assert (await zk.create_with_stat("/new"))[1].czxid >> 32 > 5 + 65536
+            async with zk.watch_data("/zookeeper/config") as configs:  # the leader lists the members
+                async for node in configs:
+                    if node is not None and node.data.count(b"server.") == 3:
+                        break
+            async with zk.watch_exists("/lock") as states:  # nobody resumes its session
+                async for state in states:
+                    if state is None:
+                        break
+            states_of_all = [
+                member.server.replica.machine.ensemble for member in ensemble.members if member.server
+            ]
+            assert len(set(states_of_all)) == 1
+
+
+def ensembles_of(folder: Path, tokens: Sequence[str]) -> list[str]:
+    """The id of the ensemble that a restore with each token makes."""
+    found = []
+    for number, token in enumerate(tokens):
+        place = folder / str(number)
+        place.mkdir()
+        assert main(["restore", str(folder / "state"), zoo_cfg(place, 1), "--token", token]) == 0
+        found += re.findall("ensemble=([0-9a-f]+)", (place / "1" / "coord" / "owner").read_text())
+    return found
+
+
+def test_each_token_makes_another_ensemble(tmp_path: Path) -> None:
+    a_backup(tmp_path / "state")
+    one, same, other = ensembles_of(tmp_path, ["a" * 16, "a" * 16, "b" * 16])
+    assert one == same != other
+
+
+@pytest.mark.trio
+async def test_a_state_of_the_past(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """From the data folder of a server that goes on."""
+    async with (
+        embedded_server(data_dir=tmp_path / "live", snap_count=5) as server,
+        coord.connect(server.connect_string) as zk,
+    ):
+        zxids = [(await zk.create_with_stat(f"/{number}"))[1].czxid for number in range(12)]
+
+        def restored(until: int) -> int:
+            place = tmp_path / f"{until:x}"
+            place.mkdir()
+            code = main(["restore", str(tmp_path / "live"), zoo_cfg(place), "--until", f"0x{until:x}"])
+            found = re.findall(r"restored: (\d+) znodes", capsys.readouterr().out)
+            return int(found[0]) - 4 if code == 0 else -1
+
+        assert [restored(zxid) for zxid in zxids] == list(range(1, 13))
+        assert restored(zxids[-1] + 100) == -1

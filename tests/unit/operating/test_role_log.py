@@ -1,0 +1,254 @@
+"""The log of a member's role: one message with the right fields for each change."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from coord.config import Member as ServerLine
+from coord.operating.monitoring.role_log import RoleLog, why_stepped_down
+from coord.state.machine import Machine
+from coord.wire.peer_messages import (
+    Append,
+    Commit,
+    HandOver,
+    Install,
+    LinkMessage,
+    MemberRole,
+    NewEpoch,
+    NewLeader,
+    Proposal,
+    Truncate,
+    Vote,
+)
+from coord.zab.history import COUNTER_MAX
+from coord.zab.leading import Leading
+from coord.zab.links import Link
+from coord.zab.quorum import Majority
+from coord.zab.roster import Roster, Rosters
+from tests.unit.replica.member import Member
+
+MEMBERS = {one: ServerLine("127.0.0.1", 3000 + one, 4000 + one) for one in (1, 2, 3)}
+
+
+class Watched:
+    """A member of three, and the events that its role log has written since the last update."""
+
+    def __init__(
+        self,
+        caplog: pytest.LogCaptureFixture,
+        log: list[bytes] | None = None,
+        members: Mapping[int, ServerLine] = MEMBERS,
+    ) -> None:
+        caplog.set_level(logging.INFO)
+        self._caplog = caplog
+        self.member = Member(log, alone=False, members=members, my_id=1)
+        self.peer = self.member.replica.peer
+        self.peer.rosters = Rosters(Roster(Majority({1, 2, 3})), [], 0)
+        self.parted: dict[int, str] = {}
+        self._log = RoleLog(self.member.replica, self.parted)
+        self.link = Link(3, 1)
+
+    def said(self) -> list[tuple[str, dict[str, Any]]]:
+        self._turn()
+        self._log.update()
+        self._log.update()
+        records, self._caplog.records[:] = list(self._caplog.records), []
+        return [
+            (record.getMessage(), getattr(record, "fields", {}))
+            for record in records
+            if record.name == "coord.peers"
+        ]
+
+    def receive(self, *messages: LinkMessage) -> None:
+        for message in messages:
+            self._turn()
+            self.peer.receive(self.link, message)
+        self._turn()
+
+    def _turn(self) -> None:
+        self.member.replica.exchange()
+        self.member.settle()
+
+    def elect(self, leader: int) -> None:
+        for other in (2, 3):
+            self.peer.hear(other, Vote(self.peer.round, leader, 9, 9, MemberRole.LOOKING))
+
+    def follow(self) -> None:
+        """Follow member 3 in epoch 1, whose history is empty."""
+        self.elect(3)
+        self.peer.linked(self.link)
+        self.receive(NewEpoch(1), NewLeader(1, 0), Commit(0))
+
+
+def test_a_member_looks_joins_follows_and_loses_its_leader(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+    vote = {"vote_epoch": 0, "vote_zxid": "0x0"}
+    assert watched.said() == [("looking for a leader", {"round": 1, **vote})]
+    assert watched.said() == []
+    watched.elect(3)
+    assert watched.said() == [("joining a leader", {"leader": 3, "round": 1})]
+    watched.peer.linked(watched.link)
+    watched.receive(NewEpoch(1), NewLeader(1, 0), Commit(0))
+    following = {"leader": 3, "epoch": 1, "zxid": "0x0", "synchronised_by": "diff"}
+    assert watched.said() == [("following", following)]
+    watched.receive(Append(Proposal(1 << 32 | 1, 1 << 32 | 1, Member().log[0])), Commit(1 << 32 | 1))
+    assert watched.said() == []
+    watched.peer.unlinked(watched.link)
+    lost = {"leader": 3, "epoch": 1, "reason": "the connection has closed"}
+    vote = {"vote_epoch": 1, "vote_zxid": "0x100000001"}
+    assert watched.said() == [("lost the leader, looking for one", {**lost, "round": 2, **vote})]
+
+
+def test_the_reason_is_that_of_the_link(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+    watched.follow()
+    watched.said()
+    watched.parted[3] = "it does not take what it is sent"
+    watched.peer.unlinked(watched.link)
+    [(_, what)] = watched.said()
+    assert what["reason"] == "it does not take what it is sent"
+
+
+def test_silence_and_slowness_are_different_reasons(caplog: pytest.LogCaptureFixture) -> None:
+    reasons = []
+    for known in range(3):
+        watched = Watched(caplog)
+        watched.said()
+        watched.elect(3)
+        if known:
+            watched.peer.linked(watched.link)
+            watched.receive(NewEpoch(known))
+        if known == 2:
+            watched.receive(NewLeader(2, 0), Commit(0))
+        watched.said()
+        while watched.peer.leader == 3:
+            watched.peer.tick()
+        [(message, what)] = watched.said()
+        reasons.append((message, what["reason"]))
+    assert reasons == [
+        ("gave up joining a leader, looking for one", "it did not begin to lead in time"),
+        ("gave up joining a leader, looking for one", "synchronisation did not end in time"),
+        ("lost the leader, looking for one", "it was silent for too long"),
+    ]
+
+
+def test_a_leader_that_does_not_fit_is_left(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+    watched.follow()
+    watched.said()
+    watched.receive(Commit(7 << 32))
+    [(_, what)] = watched.said()
+    assert what["reason"] == "its history or its epoch does not go together with this member's"
+
+
+def test_how_it_was_synchronised(caplog: pytest.LogCaptureFixture) -> None:
+    before = Member()
+    before.talker()
+    watched = Watched(caplog, before.log)
+    watched.said()
+    end = watched.peer.history.logged
+    watched.elect(3)
+    watched.peer.linked(watched.link)
+    watched.receive(NewEpoch(2), Truncate(end - 1), NewLeader(2, end - 1), Commit(end - 1))
+    assert watched.said()[-1] == (
+        "following",
+        {"leader": 3, "epoch": 2, "zxid": f"0x{end - 1:x}", "synchronised_by": "trunc"},
+    )
+    assert counted(watched) == (1, 0)
+
+
+def counted(watched: Watched) -> tuple[int, int]:
+    totals = watched.member.replica.totals
+    return totals.diff_count, totals.snap_count
+
+
+def test_joins_by_a_snapshot_are_counted(caplog: pytest.LogCaptureFixture) -> None:
+    watched, state = Watched(caplog), Machine()
+    state.zxid = 1 << 32 | 5
+    watched.elect(3)
+    watched.peer.linked(watched.link)
+    snapshot = Install(state.zxid, tuple(state.snapshot()))
+    watched.receive(NewEpoch(2), snapshot, NewLeader(2, state.zxid), Commit(state.zxid))
+    assert watched.said()[-1][1]["synchronised_by"] == "snap"
+    assert counted(watched) == (0, 1)
+
+
+def test_a_leader_that_hands_over_says_so(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+    watched.follow()
+    watched.said()
+    watched.receive(HandOver(2))
+    reason = {"reason": "member 3 hands over"}
+    assert watched.said() == [("joining a leader", {"leader": 2, "round": 1, **reason})]
+    watched = Watched(caplog)
+    watched.follow()
+    watched.said()
+    watched.receive(HandOver(1))
+    assert watched.said() == [("elected to lead", {"round": 1, **reason})]
+
+
+def test_a_member_is_elected_leads_and_steps_down(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+    watched.said()
+    watched.peer.rosters = Rosters(Roster(Majority({1})), [], 0)
+    watched.peer.tick()
+    assert watched.said() == [
+        ("elected to lead", {"round": 1}),
+        ("leading", {"epoch": 1, "zxid": "0x0", "members": "1"}),
+        ("the members", {"ids": "1,2,3", "version": "100000002"}),
+    ]
+    watched.peer.rosters = Rosters(Roster(Majority({1, 2, 3})), [], 0)
+    watched.peer.tick()
+    [(message, what)] = watched.said()
+    assert message == "stepped down, looking for a leader"
+    assert (
+        what.items() >= {"epoch": 1, "reason": "no quorum is in touch", "round": 2, "vote_epoch": 1}.items()
+    )
+
+
+def test_a_port_that_is_open_wider_than_its_line_says_is_named(caplog: pytest.LogCaptureFixture) -> None:
+    narrow = MEMBERS[1]._replace(client_address=("127.0.0.1", 2181))
+    watched = Watched(caplog, members={**MEMBERS, 1: narrow})
+    watched.peer.rosters = Rosters(Roster(Majority({1})), [], 0)
+    watched.peer.tick()
+    message, what = watched.said()[-1]
+    assert message.startswith("zoo.cfg opens other addresses to clients")
+    assert what == {"right_line": f"server.1={narrow}"}
+
+
+def test_a_leader_without_followers_gives_up(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+    for other in (2, 3):
+        watched.peer.hear(other, Vote(1, 1, 0, 0, MemberRole.LOOKING))
+    assert watched.said()[-1] == ("elected to lead", {"round": 1})
+    while watched.peer.leader == 1:
+        watched.peer.tick()
+    [(message, what)] = watched.said()
+    assert message == "gave up leading, looking for a leader"
+    assert what["reason"] == "no quorum followed in time, or a member has more history"
+
+
+@pytest.mark.parametrize(
+    ("why", "reason"),
+    [
+        ("heard", "a member has accepted epoch 9"),
+        ("used", "the epoch's zxids are used up"),
+        ("leaves", "it hands over"),
+        ("stood still", "this process stood still"),
+    ],
+)
+def test_why_a_leader_steps_down(why: str, reason: str) -> None:
+    peer = Member().replica.peer
+    role = peer.role
+    assert isinstance(role, Leading)
+    if why == "heard":
+        peer.epoch_heard = 9
+    elif why == "used":
+        role._last_zxid |= COUNTER_MAX
+    elif why == "leaves":
+        peer.leave()
+    assert why_stepped_down(role, peer) == reason

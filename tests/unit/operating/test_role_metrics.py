@@ -1,0 +1,160 @@
+"""The metrics of a member's role, under ZooKeeper's names."""
+
+from __future__ import annotations
+
+from itertools import combinations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from coord.config import Member as ServerLine
+from coord.operating.monitoring.four_letter_words import answer
+from coord.operating.monitoring.inspection import Inspection
+from coord.operating.monitoring.metrics import Value
+from coord.operating.monitoring.role_metrics import phase_of, role_metrics_of
+from coord.replica.members.voters import spare_voters
+from coord.wire.peer_messages import AckEpoch, AckNewLeader, Hello
+from coord.wire.records import Op, SetDataRequest
+from coord.wire.server_status import read_mntr
+from coord.zab.leading import Leading
+from coord.zab.links import Link
+from coord.zab.quorum import Hierarchical, Majority, Quorum
+from coord.zab.roster import Roster, Rosters
+from tests.unit.replica.member import Member
+
+MEMBERS = {one: ServerLine("127.0.0.1", 3000 + one, 4000 + one) for one in (1, 2, 3)}
+
+
+def a_member() -> Member:
+    return Member(members=MEMBERS, my_id=1, four_letter_whitelist=frozenset("*"))
+
+
+def numbers(member: Member, now_ms: int = 0) -> dict[str, Value]:
+    return {metric.name: metric.values[""] for metric in role_metrics_of(member.replica, now_ms)}
+
+
+def sizes(member: Member) -> list[int]:
+    """The last, smallest and largest proposal, as srvr shows them."""
+    line = answer("srvr", Inspection(member.replica)).splitlines()[-1]
+    assert line.startswith("Proposal sizes last/min/max: ")
+    return list(map(int, line.rpartition(" ")[2].split("/")))
+
+
+def join(member: Member, other: int, *, observer: bool = False, until: str = "active") -> None:
+    """Another member connects, and goes through the phases of a follower."""
+    peer = member.replica.peer
+    role = peer.role
+    assert isinstance(role, Leading)
+    link = Link(other, other)
+    peer.linked(link)
+    peer.receive(link, Hello(0, observer))
+    if until == "active":
+        peer.receive(link, AckEpoch(role.epoch, role.epoch, peer.history.ends))
+        peer.receive(link, AckNewLeader(role.epoch, peer.history.logged))
+
+
+def test_a_leader_counts_its_followers() -> None:
+    member = a_member()
+    member.replica.peer.rosters = Rosters(Roster(Majority({1, 2, 3})), [], 0)
+    join(member, 2)
+    join(member, 3, until="greeted")
+    join(member, 4, observer=True)
+    metrics = numbers(member, now_ms=member.replica.leader_change.joined_ms + 1234)
+    assert phase_of(member.replica.peer) == "leading - broadcast"
+    assert {key: metrics[key] for key in metrics if not key.endswith(("_size", "_count"))} == {
+        "leader_id": 1,
+        "learners": 3,
+        "synced_followers": 1,
+        "spare_voters": 0,
+        "synced_non_voting_followers": 0,
+        "synced_observers": 1,
+        "pending_syncs": 0,
+        "leader_uptime": 1234,
+        "time_without_leader": 0,
+        "missing_guards": 0,
+    }
+    assert metrics["quorum_size"] == 3
+
+
+def test_a_sync_pends_until_the_quorum_has_answered() -> None:
+    member = a_member()
+    ann = member.talker()
+    member.replica.peer.rosters = Rosters(Roster(Majority({1, 2, 3})), [], 0)
+    join(member, 2)
+    ann.say(Op.SYNC)
+    assert numbers(member)["pending_syncs"] == 1
+
+
+def test_proposal_sizes_are_those_of_the_proposals() -> None:
+    member = a_member()
+    member.talker()
+    answer("srst", Inspection(member.replica))
+    assert sizes(member) == [-1, -1, -1]
+    ann = member.talker()
+    lengths = []
+    for length in (10, 1000, 100):
+        ann.say(Op.SET_DATA, SetDataRequest("/zookeeper", bytes(length), -1))
+        member.settle()
+        lengths.append(len(member.log[-1]))
+    assert lengths[1] > 1000 > lengths[2] > 100 > lengths[0] > 10
+    answer("srst", Inspection(member.replica))
+    ann.say(Op.SET_DATA, SetDataRequest("/zookeeper", bytes(10), -1))
+    ann.say(Op.SET_DATA, SetDataRequest("/zookeeper", bytes(10), -1))
+    member.settle()
+    only = len(member.log[-1])
+    assert sizes(member) == [only, only, only], "two requests of one turn are one proposal"
+    ann.say(Op.SET_DATA, SetDataRequest("/zookeeper", bytes(5000), -1))
+    member.settle()
+    assert sizes(member) == [len(member.log[-1]), only, len(member.log[-1])]
+
+
+@given(
+    st.dictionaries(st.integers(1, 9), st.tuples(st.integers(1, 3), st.integers(0, 3)), min_size=1),
+    st.sets(st.integers(1, 9)),
+)
+def test_how_many_voters_may_fail(members: dict[int, tuple[int, int]], present: set[int]) -> None:
+    """`members`: group and weight by id. Compared with every way in which some of them can fail."""
+    groups = {group: [one for one in members if members[one][0] == group] for group, _ in members.values()}
+    quorums: list[Quorum] = [Majority(members)]
+    if any(weight for _, weight in members.values()):
+        quorums.append(Hierarchical(groups, {one: weight for one, (_, weight) in members.items()}))
+    for quorum in quorums:
+        here = present & quorum.voters
+        survived = [
+            count
+            for count in range(len(here) + 1)
+            if all(quorum.reached(here - {*lost}) for lost in combinations(here, count))
+        ]
+        assert spare_voters(quorum, present) == max(survived, default=0)
+
+
+def test_a_member_without_a_leader_reports_none() -> None:
+    member = a_member()
+    member.lose_quorum()
+    now_ms = member.replica.turn_ms + 5000
+    assert numbers(member, now_ms) == {
+        "quorum_size": 3,
+        "time_without_leader": 5000,
+        "missing_guards": 0,
+    }
+    assert phase_of(member.replica.peer) == "looking"
+    member.regain_quorum()
+    assert numbers(member)["time_without_leader"] == 0
+
+
+def test_a_member_that_waits_says_for_whom() -> None:
+    member = a_member()
+    view = Inspection(member.replica)
+    refused = "This ZooKeeper instance is not currently serving requests\n"
+    member.lose_quorum()
+    view.unreachable = lambda: {3: "Connection refused", 9: "no answer"}
+    assert answer("srvr", view) == refused
+    assert answer("mntr", view).startswith(refused)
+    told = read_mntr(answer("mntr", view))
+    assert told["zk_waiting_reason"] == "it looks for a leader; it cannot reach 3 (Connection refused)"
+    assert (told["zk_peer_state"], told["zk_quorum_size"]) == ("looking", "3")
+    assert told["zk_ensemble_id"] == member.replica.machine.ensemble
+    view.unreachable = lambda: {3: "Connection refused", 2: "it has no secret"}
+    assert read_mntr(answer("mntr", view))["zk_waiting_reason"] == (
+        "no quorum; it cannot reach 2 (it has no secret), 3 (Connection refused)"
+    )

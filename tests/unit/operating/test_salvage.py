@@ -1,0 +1,89 @@
+"""`coord salvage` makes a new ensemble from one disk, and reports what is lost."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from coord.__main__ import main
+from coord.config import Config
+from coord.server.disk.recovery import recover
+from coord.storage.files import StorageDamaged
+from coord.wire.peer_messages import Proposal
+from coord.zab.peer import Epochs
+from tests.unit.server.test_recovery import Log, Task, Work, write
+from tests.unit.storage.test_scenarios import proposal, zxids
+
+
+def alone(folder: Path) -> Path:
+    file = folder / "zoo.cfg"
+    file.write_text(f"dataDir={folder}/data\nclientPort=0\n")
+    return file
+
+
+def write_segments(folder: Path, *segments: list[int]) -> list[Path]:
+    home = folder / "data" / "coord"
+    journal = Log.open(home / "log")
+    for numbers in segments:
+        proposals: list[Proposal] = [proposal(number) for number in numbers]
+        write(journal, home, Task(Work(1, proposals=proposals, epochs=Epochs(1, 1)), True))
+    journal.close()
+    return sorted((home / "log").iterdir())
+
+
+def test_a_server_that_refuses_to_start_is_salvaged(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = alone(tmp_path)
+    _, middle, _ = write_segments(tmp_path, zxids(1, 1, 3), zxids(1, 4, 6), zxids(1, 7, 9))
+    middle.unlink()
+    config = Config.from_file(file)
+    with pytest.raises(StorageDamaged), recover(config):
+        pass
+    assert main(["salvage", str(file)]) == 1
+    said = capsys.readouterr().out
+    assert "as they were at zxid 0x100000003" in said
+    assert re.search(
+        r"lost: .* follows zxid 0x100000006, .* ends at 0x100000003: everything from there on", said
+    )
+    assert "Nothing was changed" in said
+    with pytest.raises(StorageDamaged), recover(config):
+        pass
+    assert main(["salvage", str(file), "--write"]) == 0
+    aside = tmp_path / "data" / "coord" / "salvaged-1"
+    assert str(aside) in capsys.readouterr().out
+    assert len(list((aside / "log").iterdir())) == 2
+    with recover(config) as recovered:
+        assert recovered.peer.epochs.current >= 2
+        paths = recovered.machine.tree.nodes.keys()
+        assert {f"/{number:x}" for number in zxids(1, 2, 3)} <= paths
+        assert f"/{zxids(1, 7, 7)[0]:x}" not in paths
+        assert not recovered.machine.sessions.timeouts
+
+
+def test_a_member_becomes_an_ensemble_of_one_with_another_id(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = alone(tmp_path)
+    lines = "".join(f"server.{one}=127.0.0.1:{1000 + one}:{2000 + one}\n" for one in (1, 2, 3))
+    file.write_text(file.read_text().replace("clientPort=0", "clientPort=2181") + lines)
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data" / "myid").write_text("2")
+    write_segments(tmp_path, zxids(1, 1, 3))
+    config = Config.from_file(file)
+    assert main(["salvage", str(file), "--write"]) == 0
+    assert "what other members had acknowledged" in capsys.readouterr().out
+    with recover(config) as recovered:
+        assert recovered.peer.quorum.voters == {2}
+        assert recovered.peer.may_lead
+        assert recovered.ensemble == recovered.machine.ensemble != ""
+
+
+def test_a_healthy_disk_is_not_changed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    file = alone(tmp_path)
+    write_segments(tmp_path, zxids(1, 1, 3))
+    assert main(["salvage", str(file)]) == 0
+    assert "lost" not in capsys.readouterr().out
+    assert main(["salvage", str(tmp_path / "nothing.cfg")]) == 2

@@ -1,0 +1,267 @@
+"""Fault injection for recipes in virtual time: cancellation at any step, lost sessions and replies, crashes.
+
+Everything, including the server, runs in one process with trio's autojump clock. So waiting for a second
+takes no time, and every deadline is met at its exact moment.
+
+To cancel at every checkpoint in turn, in tests with the fixtures `autojump_clock` and `zk`::
+
+    async def attempt() -> None:
+        async with Lock(zk, PATH):
+            pass
+
+
+    async def nothing_stays() -> None:
+        await zk.janitor.idle()
+        assert await zk.children(PATH) == []
+
+
+    assert await cancel_everywhere(attempt, nothing_stays) > 10
+
+Random histories, which hypothesis draws and shrinks. A step is an action of the recipe, or one of `FAULTS`
+(or `EXPIRE`). It belongs to one of the members, and has a number for choices::
+
+    @stateful("enter", "leave", *FAULTS, members=3)
+    async def test_lock(world: World, steps: list[Step]) -> None:
+        for step in steps:
+            member = world.members[step.member]
+            if step.action == "enter":
+                member.start(contend, member)  # a task that ends with the member
+            else:
+                await world.inflict(step)
+            await world.settle()
+            assert len(holders) <= 1  # an invariant
+        await world.heal()  # connections work again, dead sessions have expired
+        assert ...  # what must hold in the end
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+from typing import Final, NamedTuple, TypeVarTuple
+
+import trio
+import trio.testing
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+import coord
+from coord.testing import EmbeddedServer, embedded_server
+from coord.wire.records import Op
+from tests.support.extent import extent
+from tests.support.proxy import Proxy, open_proxy
+
+Args = TypeVarTuple("Args")
+
+TIMEOUT: Final = 10.0
+"""the timeout of every member's session, in (virtual) seconds"""
+
+FAULTS: Final = ("cut", "suspend", "resume", "lose_reply", "lose_reply_and_session", "crash", "pass")
+"""cut: the connection breaks. suspend, resume: no connection is possible in between. lose_reply: loses the
+next reply to some kind of request. crash: the process is gone, its session expires after its timeout, and a
+new process replaces it. pass: time passes."""
+
+EXPIRE: Final = "expire"
+"""An additional fault: another client that knows the session's password closes it. A server never expires a
+session early like this, so holders may overlap for a moment, and tokens show which of them is late."""
+
+LOSABLE: Final = (Op.CREATE2, Op.DELETE, Op.MULTI, Op.SET_DATA, Op.CREATE)
+"""the requests whose replies `lose_reply` loses, chosen by the step's number"""
+
+PASSING: Final = (1.0, 3.0, 6.0, 11.0)
+"""the seconds that `pass` takes, chosen by the step's number"""
+
+
+# -- cancelling at every step ---------------------------------------------------------------------------
+
+
+class _Countdown(trio.abc.Instrument):
+    """Cancels `scope` after a number of steps of any tasks, including the server's: at every moment at which
+    something can have changed."""
+
+    def __init__(self, steps: int, scope: trio.CancelScope) -> None:
+        self.done = 0
+        self._steps = steps
+        self._scope = scope
+
+    def after_task_step(self, task: trio.lowlevel.Task) -> None:
+        self.done += 1
+        if self.done == self._steps:
+            self._scope.cancel(reason="cancelled by the test")
+
+
+STRIDE: Final = 11 // extent(11) or 1
+"""`make quick` cancels only at every eleventh step."""
+
+
+async def cancel_everywhere(
+    attempt: Callable[[], Awaitable[object]], check: Callable[[], Awaitable[object]], stride: int = STRIDE
+) -> int:
+    """Run `attempt` repeatedly, and cancel it `stride` steps later each time, until it ends by itself. Call
+    `check` after each run. Returns the number of steps."""
+    steps = 1 - stride
+    while True:
+        steps += stride
+        with trio.CancelScope() as scope:
+            countdown = _Countdown(steps, scope)
+            trio.lowlevel.add_instrument(countdown)
+            try:
+                await attempt()
+            finally:
+                trio.lowlevel.remove_instrument(countdown)
+        await check()
+        if not scope.cancelled_caught:
+            return countdown.done
+
+
+# -- members with faults --------------------------------------------------------------------------------
+
+
+class Step(NamedTuple):
+    action: str
+    member: int
+    number: int
+
+
+class Member:
+    """One process: a client behind its own proxy, and the tasks that use it."""
+
+    def __init__(self, index: int, incarnation: int) -> None:
+        self.index = index
+        self.incarnation = incarnation
+        self.scope = trio.CancelScope()
+        self.ended = trio.Event()
+        self.zk: coord.Client
+        self.proxy: Proxy
+        self.tasks: trio.Nursery
+
+    def __repr__(self) -> str:
+        return f"<member {self.index}.{self.incarnation}>"
+
+    def start(self, fn: Callable[[*Args], Awaitable[object]], *args: *Args) -> None:
+        """Run ``fn(*args)`` in this process. Its exceptions fail the test, unless the process has crashed."""
+        self.tasks.start_soon(fn, *args)
+
+    async def live(self, hosts: str, task_status: trio.TaskStatus[None]) -> None:
+        try:
+            with self.scope:
+                async with (
+                    open_proxy(hosts) as self.proxy,
+                    coord.connect(self.proxy.hosts, timeout=TIMEOUT) as self.zk,
+                    trio.open_nursery() as self.tasks,
+                ):
+                    task_status.started()
+                    await trio.sleep_forever()
+        finally:
+            self.ended.set()
+
+    async def die(self) -> None:
+        """Crash, as with SIGKILL: nothing that the tasks do while they are cancelled reaches the server."""
+        self.proxy.close()
+        self.scope.cancel()
+        await self.ended.wait()
+
+
+@dataclass
+class World:
+    """A server, its `members`, and `zk`: a client without faults, for the test itself."""
+
+    server: EmbeddedServer
+    zk: coord.Client
+    members: list[Member]
+    _nursery: trio.Nursery
+
+    async def inflict(self, step: Step) -> None:
+        """Inject one of `FAULTS`, or `EXPIRE`, into the step's member."""
+        member = self.members[step.member]
+        match step.action:
+            case "cut":
+                member.proxy.cut()
+            case "suspend":
+                member.proxy.close()
+            case "resume":
+                member.proxy.reopen()
+            case "lose_reply":
+                member.proxy.swallow_reply(LOSABLE[step.number % len(LOSABLE)])
+            case "lose_reply_and_session":
+                member.proxy.swallow_reply(LOSABLE[step.number % len(LOSABLE)], then_closed=True)
+            case _ if step.action == EXPIRE:
+                await self.expire(member)
+            case "crash":
+                await self.crash(member)
+            case "pass":
+                await trio.sleep(PASSING[step.number % len(PASSING)])
+            case other:
+                raise ValueError(f"{other} is not a fault")
+
+    async def expire(self, member: Member) -> None:
+        """End the member's session at the server: resume it from another connection, and close it there."""
+        if member.zk.session.id and member.zk.session.state.value is coord.SessionState.CONNECTED:
+            with trio.move_on_after(1):
+                async with coord.connect(self.server.connect_string, session=member.zk.session.handle):
+                    pass
+
+    async def crash(self, member: Member) -> Member:
+        """Let the member crash; returns the one that replaces it in `members`."""
+        await member.die()
+        return await self.join(Member(member.index, member.incarnation + 1))
+
+    async def join(self, member: Member) -> Member:
+        await self._nursery.start(member.live, self.server.connect_string)
+        self.members[member.index : member.index + 1] = [member]
+        return member
+
+    async def settle(self) -> None:
+        """Wait until all tasks wait for something that takes time."""
+        await trio.testing.wait_all_tasks_blocked()
+
+    async def heal(self) -> None:
+        """Allow all connections again; returns when the sessions of crashed members have expired, and all is
+        quiet."""
+        for member in self.members:
+            member.proxy.heal()
+        await trio.sleep(3 * TIMEOUT)
+        await self.settle()
+
+
+@asynccontextmanager
+async def open_world(members: int) -> AsyncIterator[World]:
+    """Create a `World`. Needs an autojump clock."""
+    async with AsyncExitStack() as stack:
+        server = await stack.enter_async_context(embedded_server(tick_time=5.0))
+        zk = await stack.enter_async_context(coord.connect(server.connect_string, timeout=TIMEOUT))
+        nursery = await stack.enter_async_context(trio.open_nursery())
+        world = World(server, zk, [], nursery)
+        for index in range(members):
+            await world.join(Member(index, 0))
+        yield world
+        for member in world.members:
+            member.scope.cancel()
+
+
+def stateful(
+    *actions: str, members: int = 3, steps: int = 30, examples: int = 20
+) -> Callable[[Callable[[World, list[Step]], Awaitable[None]]], Callable[[], None]]:
+    """Make a test of ``fn(world, steps)``: `examples` histories of up to `steps` steps each."""
+    step = st.builds(Step, st.sampled_from(actions), st.integers(0, members - 1), st.integers(0, 7))
+
+    def decorate(fn: Callable[[World, list[Step]], Awaitable[None]]) -> Callable[[], None]:
+        @settings(
+            max_examples=extent(examples),
+            suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
+        )
+        # (Without a minimum, hypothesis draws five steps on average, too few for interesting faults.)
+        @given(steps=st.lists(step, min_size=min(10, steps), max_size=steps))
+        def test(steps: list[Step]) -> None:
+            async def play() -> None:
+                async with open_world(members) as world:
+                    await fn(world, steps)
+
+            trio.run(play, clock=trio.testing.MockClock(autojump_threshold=0), strict_exception_groups=True)
+
+        test.__name__ = fn.__name__
+        test.__doc__ = fn.__doc__
+        return test
+
+    return decorate

@@ -1,0 +1,55 @@
+"""A cache with a server that forgets its watch: it notices by itself."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord import EventType, WatchEvent
+from coord.recipes.caches.staleness import LEAST_SECONDS, MOST_SECONDS, SHARE, Staleness
+from recipes import Cache
+from tests.support.servers import Flavour, ServerProcess
+from tests.support.waiting import WAIT_SECONDS
+
+
+def test_the_pause_grows_while_nothing_is_missed() -> None:
+    doubt = Staleness()
+    pauses = []
+    for _ in range(10):
+        pauses.append(doubt.seconds)
+        doubt.note_read(took=0, missed=False)
+    assert pauses[:3] == [LEAST_SECONDS, 2 * LEAST_SECONDS, 4 * LEAST_SECONDS]
+    assert pauses[-1] == MOST_SECONDS
+    doubt.note_read(took=0, missed=True)
+    assert doubt.seconds == LEAST_SECONDS
+    doubt.note_read(took=10, missed=True)
+    assert doubt.seconds == 10 * SHARE
+
+
+def test_a_server_that_sends_zxids_is_relied_on() -> None:
+    doubt = Staleness()
+    doubt.note_event(WatchEvent(EventType.CREATED, "/a"))
+    assert doubt.seconds == LEAST_SECONDS
+    doubt.note_event(WatchEvent(EventType.CREATED, "/a", 17))
+    assert doubt.seconds == math.inf
+
+
+@pytest.mark.java
+@pytest.mark.trio(run=trio.run)  # the server uses real time
+async def test_another_watch_on_its_path_does_not_stop_the_cache(tmp_path: Path) -> None:
+    """ZOOKEEPER-4466: the server forgets the cache's watch."""
+    with ServerProcess(tmp_path / "zookeeper", flavour=Flavour.ZOOKEEPER) as server:
+        async with coord.connect(server.hosts) as zk, coord.connect(server.hosts) as other:
+            await zk.create("/services/a", make_parents=True)
+            async with Cache(zk, "/services") as cache:
+                async with zk.watch_data("/services") as states:
+                    await states.receive()
+                    await other.set("/services", b"changed")
+                    await states.receive()
+                await other.create("/services/b")
+                with trio.fail_after(WAIT_SECONDS):
+                    await cache.until(lambda cache: "/services/b" in cache)

@@ -1,0 +1,649 @@
+"""A timetable on several workers: each due time is done by one of them, whatever happens to them."""
+
+# ruff: noqa: PT012 (the whole `async with` block is expected to raise)
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+import trio
+
+import coord
+import coord.aio
+from coord import Client
+from coord.recipes.timetables.worker_clock import time_of_day
+from coord.testing import embedded_server
+from coord.wire.records import Op
+from recipes import LockLost, Once, Run, RunRecord, Timetable
+from tests.support.proxy import Proxy, open_proxy
+from tests.support.servers import Flavour, chosen_flavour
+from tests.unit.recipes.faults import cancel_everywhere
+
+pytestmark = pytest.mark.skipif(
+    chosen_flavour() is not Flavour.COORD, reason="hours pass, which only virtual time can do quickly"
+)
+
+PATH = "/jobs"
+MINUTE = timedelta(minutes=1)
+BY_HAND = {"every": 10**9}
+"""for a job that is due only when somebody starts it"""
+
+
+class Log:
+    """What the workers of a test have done."""
+
+    def __init__(self) -> None:
+        self.done: list[tuple[str, datetime]] = []
+
+    def work(self, worker: str, seconds: float = 0) -> Callable[[Run], Awaitable[None]]:
+        async def work(run: Run) -> None:
+            await trio.sleep(seconds)
+            self.done.append((worker, run.due))
+
+        return work
+
+    @property
+    def due(self) -> list[datetime]:
+        return [due for _, due in self.done]
+
+    def assert_each_once(self, interval: timedelta = MINUTE) -> None:
+        assert self.due == [self.due[0] + number * interval for number in range(len(self.due))]
+
+
+@asynccontextmanager
+async def working(*timetables: Timetable) -> AsyncIterator[trio.Nursery]:
+    async with trio.open_nursery() as nursery:
+        for one in timetables:
+            nursery.start_soon(one.run)
+        await trio.sleep(0.5)
+        yield nursery
+        nursery.cancel_scope.cancel()
+
+
+def timetable(zk: Client, work: Callable[[Run], Awaitable[object]], **options: Any) -> Timetable:
+    """With one job, which is due each minute unless `options` say something else."""
+    clock = options.pop("clock", time_of_day)
+    made = Timetable(zk, PATH, identifier=options.pop("name", "me"), clock=clock)
+    made.add("report", work, **{"every": 60, **options})
+    return made
+
+
+async def outcomes(zk: Client) -> list[tuple[str, str, int]]:
+    """The oldest first."""
+    history = await Timetable(zk, PATH).history("report")
+    return [(one.worker, one.outcome, one.attempt) for one in reversed(history)]
+
+
+@pytest.mark.trio
+async def test_several_workers_share_the_due_times(hosts: str) -> None:
+    log = Log()
+    async with trio.open_nursery() as nursery:
+
+        async def worker(name: str) -> None:
+            async with coord.connect(hosts, timeout=30) as zk:
+                await timetable(zk, log.work(name), name=name, every=1).run()
+
+        for name in "abc":
+            nursery.start_soon(worker, name)
+        await trio.sleep(60)
+        nursery.cancel_scope.cancel()
+    assert len(log.done) > 50
+    log.assert_each_once(timedelta(seconds=1))
+    assert {name for name, _ in log.done} == set("abc")
+
+
+@pytest.mark.trio
+async def test_the_history_says_who_did_it_when_and_for_how_long(zk: Client) -> None:
+    async def work(run: Run) -> None:
+        await trio.sleep(7)
+        if run.due.minute % 2:
+            raise ValueError("no disk")
+
+    mine = timetable(zk, work)
+    async with working(mine):
+        while len(await mine.history("report")) < 2:
+            await trio.sleep(1)
+    last, first = await mine.history("report", 2)
+    odd, even = (last, first) if last.due.minute % 2 else (first, last)
+    assert (odd.outcome, odd.error, even.outcome, even.error) == ("failed", "ValueError: no disk", "done", "")
+    for one in (last, first):
+        assert one.worker == "me"
+        assert one.seconds == pytest.approx(7, abs=0.1)
+        assert one.due <= one.began < one.due + timedelta(seconds=1)
+    (status,) = await mine.jobs()
+    assert (status.name, status.schedules, status.last) == ("report", ("every 60",), last)
+    assert status.next_due == last.due + MINUTE
+    assert status.run is None
+
+
+@pytest.mark.trio
+async def test_the_history_has_a_hundred_runs(zk: Client) -> None:
+    log = Log()
+    mine = timetable(zk, log.work("me"), every=1)
+    async with working(mine):
+        await trio.sleep(250)
+    history = await mine.history("report")
+    assert [one.due for one in history] == log.due[:-101:-1]
+    assert await mine.history("report", 0) == []
+
+
+@pytest.mark.trio
+async def test_after_a_crash_the_next_worker_does_it_again_and_the_history_names_it(
+    hosts: str, zk: Client
+) -> None:
+    began = trio.Event()
+
+    async def work(run: Run) -> None:
+        began.set()
+        await trio.sleep_forever()
+
+    log = Log()
+    async with open_proxy(hosts) as proxy, trio.open_nursery() as nursery:
+
+        async def doomed() -> None:
+            async with coord.connect(proxy.hosts, timeout=10) as other:
+                await timetable(other, work, name="doomed", **BY_HAND).run()
+
+        nursery.start_soon(doomed)
+        await trio.sleep(1)
+        await Timetable(zk, PATH).start("report")
+        await began.wait()
+        proxy.close()
+        nursery.cancel_scope.cancel()
+    async with working(timetable(zk, log.work("heir"), name="heir", **BY_HAND)):
+        await trio.sleep(30)
+    assert await outcomes(zk) == [("doomed", "interrupted", 1), ("heir", "done", 2)]
+
+
+@pytest.mark.trio
+async def test_a_worker_that_loses_the_right_is_stopped(zk: Client) -> None:
+    stopped = 0
+
+    async def work(run: Run) -> None:
+        nonlocal stopped
+        if run.attempt == 1:
+            try:
+                await zk.delete(run.grant.path)
+                await trio.sleep_forever()
+            finally:
+                stopped += 1
+                assert run.lost
+                with pytest.raises(LockLost):
+                    run.ensure()
+
+    async with working(mine := timetable(zk, work, **BY_HAND)):
+        await mine.start("report")
+        await trio.sleep(70)
+    assert stopped == 1
+    assert await outcomes(zk) == [("me", "interrupted", 1), ("me", "done", 2)]
+
+
+@pytest.mark.trio
+async def test_a_worker_that_stops_in_good_order_leaves_the_run_to_the_next_at_once(zk: Client) -> None:
+    async def work(run: Run) -> None:
+        await trio.sleep_forever()
+
+    async with working(mine := timetable(zk, work, name="old", **BY_HAND)):
+        await mine.start("report")
+        await trio.sleep(60)
+    log = Log()
+    async with working(timetable(zk, log.work("new"), name="new", **BY_HAND)):
+        await trio.sleep(1)
+    assert len(log.done) == 1
+
+
+@pytest.mark.trio
+async def test_a_function_that_fails_because_it_is_stopped_ends_nothing_else(zk: Client) -> None:
+    async def work(run: Run) -> None:
+        if run.attempt == 1:
+            try:
+                await zk.delete(run.grant.path)
+                await trio.sleep_forever()
+            finally:
+                raise ValueError("while it was stopped")
+
+    async with working(mine := timetable(zk, work, **BY_HAND)):
+        await mine.start("report")
+        await trio.sleep(10)
+    assert await outcomes(zk) == [("me", "interrupted", 1), ("me", "done", 2)]
+
+
+@pytest.mark.trio
+async def test_a_job_that_the_server_refuses_stops_no_other(
+    zk: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    log = Log()
+    mine = timetable(zk, log.work("me"), **BY_HAND)
+    mine.add("other", log.work("other"), every=60)
+    await zk.create(PATH)
+    await zk.create("/jobs/report", acl=coord.READ_ACL)
+    async with working(mine):
+        await trio.sleep(130)
+    assert {name for name, _ in log.done} == {"other"}
+    assert "/jobs/report is not started here: " in caplog.text
+
+
+@pytest.mark.trio
+async def test_wherever_it_is_cancelled_the_next_worker_does_it_at_once(zk: Client) -> None:
+    log = Log()
+
+    async def attempt() -> None:
+        with trio.move_on_after(3):
+            await timetable(zk, log.work("me"), **BY_HAND).run()
+
+    async def nothing_stays() -> None:
+        await zk.janitor.idle()
+        assert await zk.exists("/jobs/report/timetable/running") is None
+        await Timetable(zk, PATH).start("report")
+
+    await attempt()
+    await nothing_stays()
+    assert await cancel_everywhere(attempt, nothing_stays) > 10
+    assert log.done
+
+
+@pytest.mark.trio
+async def test_an_observer_hears_of_runs(hosts: str) -> None:
+    heard: list[tuple[str, str, str]] = []
+
+    class Ears(coord.Observer):
+        def granted(self, recipe: str, path: str, waited: float) -> None:
+            heard.append(("granted", recipe, path))
+
+        def released(self, recipe: str, path: str, held: float) -> None:
+            heard.append(("released", recipe, path))
+
+    async with (
+        coord.connect(hosts, observer=Ears()) as zk,
+        working(mine := timetable(zk, Log().work("me"), **BY_HAND)),
+    ):
+        heard.clear()  # the new schedule was written
+        await mine.start("report")
+        await trio.sleep(1)
+    assert heard == [("granted", "Timetable", "/jobs/report"), ("released", "Timetable", "/jobs/report")]
+
+
+# -- what is written exactly once -------------------------------------------------------------------------
+
+
+@pytest.mark.trio
+async def test_the_transaction_of_a_run_marks_it_as_done(zk: Client) -> None:
+    async def work(run: Run) -> None:
+        async with run.transaction() as writes:
+            writes.create("/effect-", sequential=True)
+            writes.check("/")
+        assert str(writes.results[0]).startswith("/effect-")
+        with pytest.raises(RuntimeError, match="has had its transaction"):
+            run.transaction()
+        await zk.delete(run.grant.path)  # as if it had died here
+        await trio.sleep_forever()
+
+    async with working(mine := timetable(zk, work, **BY_HAND)):
+        await mine.start("report")
+        await trio.sleep(100)
+    assert len([one for one in await zk.children("/") if one.startswith("effect")]) == 1
+    assert await outcomes(zk) == [("me", "done", 1)]
+
+
+@pytest.mark.trio
+async def test_a_failed_write_leaves_the_run_as_it_was(zk: Client) -> None:
+    async def work(run: Run) -> None:
+        with pytest.raises(coord.NoNode):
+            async with run.transaction() as writes:
+                writes.create("/effect")
+                writes.delete("/nothing")
+        with pytest.raises(ZeroDivisionError):
+            async with run.transaction() as writes:
+                writes.create("/effect")
+                raise ZeroDivisionError
+        async with run.transaction() as writes:
+            writes.create("/effect")
+
+    async with working(mine := timetable(zk, work, **BY_HAND)):
+        await mine.start("report")
+        await trio.sleep(60)
+    assert await zk.exists("/effect")
+    assert await outcomes(zk) == [("me", "done", 1)]
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("op", [Op.CREATE2, Op.MULTI])
+@pytest.mark.parametrize("number", [1, 2, 3])
+async def test_after_a_lost_reply_nothing_is_done_twice(hosts: str, zk: Client, op: Op, number: int) -> None:
+    """The claim, the begin, the run's transaction, the end."""
+    seen = 0
+
+    def watch(proxy: Proxy) -> None:
+        proxy.swallow_reply(op)
+
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=10) as client:
+
+        async def work(run: Run) -> None:
+            nonlocal seen
+            seen += 1
+            if number == 2:
+                watch(proxy)
+            async with run.transaction() as writes:
+                writes.create("/effect-", sequential=True)
+            if number == 3:
+                watch(proxy)
+
+        async with working(timetable(client, work, **BY_HAND)):
+            if number == 1:
+                watch(proxy)
+            await Timetable(zk, PATH).start("report")
+            await trio.sleep(80)
+            if op is Op.MULTI or number == 1:
+                assert proxy.lost.is_set()
+    assert seen == 1
+    assert len([one for one in await zk.children("/") if one.startswith("effect")]) == 1
+    assert await outcomes(zk) == [("me", "done", 1)]
+
+
+# -- failures ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.trio
+async def test_a_failure_is_tried_again_if_the_job_says_so(
+    zk: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def work(run: Run) -> None:
+        raise ValueError("no disk")
+
+    async with working(mine := timetable(zk, work, tries=3, **BY_HAND)):
+        await mine.start("report")
+        await trio.sleep(100)
+    assert await outcomes(zk) == [("me", "failed", 1), ("me", "failed", 2), ("me", "failed", 3)]
+    assert "/jobs/report has failed (due " in caplog.text
+    assert "no disk" in caplog.text
+
+
+@pytest.mark.trio
+async def test_an_exit_ends_the_run_and_not_the_worker(zk: Client) -> None:
+    async def work(run: Run) -> None:
+        raise SystemExit(3 if run.due.minute % 2 else 0)
+
+    mine = timetable(zk, work)
+    async with working(mine):
+        await trio.sleep(130)
+    assert {one.error for one in await mine.history("report")} == {"", "exit status 3"}
+
+
+@pytest.mark.trio
+async def test_an_interruption_ends_the_worker(zk: Client) -> None:
+    async def work(run: Run) -> None:
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        await timetable(zk, work).run()
+
+
+# -- by hand ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.trio
+async def test_by_hand(zk: Client) -> None:
+    log = Log()
+    mine, boss = timetable(zk, log.work("me")), Timetable(zk, PATH, identifier="boss")
+    async with working(mine):
+        await boss.pause("report")
+        (status,) = await boss.jobs()
+        assert (status.paused_by, status.next_due) == ("boss", None)
+        before = len(log.done)
+        await trio.sleep(130)
+        assert len(log.done) == before
+        await boss.start("report")
+        await trio.sleep(1)
+        assert len(log.done) == before + 1
+        started = (await boss.history("report"))[0]
+        assert (started.by, started.worker) == ("boss", "me")
+        resumed = time_of_day()
+        await boss.resume("report")
+        await trio.sleep(130)
+    assert len(log.done) >= before + 3
+    assert all(due > resumed for due in log.due[before + 1 :]), "it has missed nothing"
+    for order in (boss.start, boss.pause, boss.resume, boss.history):
+        with pytest.raises(coord.NoNode):
+            await order("nothing")
+
+
+@pytest.mark.trio
+async def test_an_order_during_a_run_is_kept(zk: Client) -> None:
+    async def work(run: Run) -> None:
+        await trio.sleep(5)
+
+    async with working(mine := timetable(zk, work, **BY_HAND)):
+        await mine.start("report")
+        await trio.sleep(1)
+        await mine.pause("report")
+        await trio.sleep(10)
+        (status,) = await mine.jobs()
+    assert status.paused_by == "me"
+    assert status.last is not None
+    assert status.last.outcome == "done"
+
+
+@pytest.mark.trio
+async def test_an_order_whose_reply_is_lost_is_given_once(hosts: str, zk: Client) -> None:
+    log = Log()
+    async with (
+        open_proxy(hosts) as proxy,
+        coord.connect(proxy.hosts, timeout=10) as client,
+        working(timetable(zk, log.work("me"), **BY_HAND)),
+    ):
+        proxy.swallow_reply(Op.MULTI)
+        await Timetable(client, PATH).start("report")
+        assert proxy.lost.is_set()
+        await trio.sleep(60)
+    assert len(log.done) == 1
+
+
+@pytest.mark.trio
+async def test_a_run_that_is_skipped_ends_at_once(zk: Client) -> None:
+    ended = trio.Event()
+
+    async def work(run: Run) -> None:
+        try:
+            await trio.sleep_forever()
+        finally:
+            ended.set()
+
+    async with working(mine := timetable(zk, work, **BY_HAND)):
+        await mine.start("report")
+        await trio.sleep(1)
+        await Timetable(zk, PATH, identifier="boss").skip("report")
+        await ended.wait()
+        await trio.sleep(100)
+    (record,) = await mine.history("report")
+    assert (record.outcome, record.error) == ("skipped", "skipped by boss")
+
+
+@pytest.mark.trio
+async def test_a_job_is_removed(zk: Client) -> None:
+    async with working(mine := timetable(zk, Log().work("me"))):
+        pass
+    assert len(await mine.jobs()) == 1
+    await mine.remove("report")
+    assert await mine.jobs() == []
+    assert await zk.exists("/jobs/report") is None
+
+
+@pytest.mark.trio
+async def test_troubles_are_remembered_for_longer(zk: Client) -> None:
+    log = Log()
+
+    async def work(run: Run) -> None:
+        await log.work("me")(run)
+        if len(log.done) == 1:
+            raise ValueError("no disk")
+
+    async with working(mine := timetable(zk, work, every=1)):
+        await trio.sleep(150)
+    history = await mine.history("report")
+    assert len(history) == 101
+    assert history[-1].outcome == "failed"
+
+
+@pytest.mark.trio
+async def test_the_due_time_is_in_the_zone_of_the_job(zk: Client) -> None:
+    seen: list[Run] = []
+
+    async def work(run: Run) -> None:
+        seen.append(run)
+
+    async with working(mine := timetable(zk, work, every=None, at="00:30", zone="Asia/Kathmandu")):
+        await mine.start("report")
+        await trio.sleep(1)
+    assert seen[0].due.utcoffset() == timedelta(hours=5, minutes=45)
+    assert repr(seen[0]).startswith("<Run report 20")
+
+
+# -- clocks -----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("seconds", "says"), [(45, "45 s ahead of"), (-45, "45 s behind"), (20, ""), (-20, "")]
+)
+async def test_a_worker_with_a_wrong_clock_starts_nothing_and_says_so(
+    zk: Client, caplog: pytest.LogCaptureFixture, seconds: float, says: str
+) -> None:
+    log = Log()
+    mine = timetable(zk, log.work("me"), clock=lambda: time_of_day() + timedelta(seconds=seconds))
+    async with working(mine):
+        await trio.sleep(600)
+    if says:
+        assert log.done == []
+        said = f"/jobs/report is not started here: this worker's clock is {says} the server's"
+        assert caplog.text.count(said) == 1
+    else:
+        assert len(log.done) in (9, 10)
+        assert "not started" not in caplog.text
+        for one in await mine.history("report"):
+            assert one.began >= one.due, "the server's clock decides"
+
+
+@pytest.mark.trio
+async def test_a_clock_that_is_set(zk: Client) -> None:
+    log, ahead = Log(), timedelta()
+    async with working(timetable(zk, log.work("me"), clock=lambda: time_of_day() + ahead)):
+        for hours in (0, 1, 0, -1, 0):
+            ahead = timedelta(hours=hours)
+            await trio.sleep(60 * 5)
+    assert len(log.done) > 10
+    assert len(set(log.due)) == len(log.due)
+
+
+# -- deployments ------------------------------------------------------------------------------------------
+
+
+@pytest.mark.trio
+async def test_workers_with_an_old_and_a_new_list(zk: Client) -> None:
+    log = Log()
+    old, new = (
+        timetable(zk, log.work("old"), name="old"),
+        timetable(zk, log.work("new"), name="new", every=90),
+    )
+    new.add("second", log.work("second"), every=600)
+    async with working(old, new):
+        await trio.sleep(900)
+    due = sorted(due.timestamp() for worker, due in log.done if worker != "second")
+    assert len(due) == len(set(due))
+    begin, end = due[0], due[-1]
+    assert due == [one for one in range(int(begin), int(end) + 1) if one % 60 == 0 or one % 90 == 0]
+    assert [worker for worker, _ in log.done].count("second") in (1, 2)
+
+
+@pytest.mark.trio
+async def test_a_server_that_restarts() -> None:
+    log = Log()
+    async with (
+        embedded_server(tick_time=1.0) as server,
+        coord.connect(server.connect_string) as zk,
+        working(timetable(zk, log.work("me", 20))),
+    ):
+        for _ in range(10):
+            await trio.sleep(47)
+            await server.restart()
+        await trio.sleep(60)
+    log.assert_each_once()
+    assert len(log.due) >= 8
+
+
+# -- bad input --------------------------------------------------------------------------------------------
+
+
+@pytest.mark.trio
+async def test_bad_input_is_an_error_at_once(zk: Client) -> None:
+    async def work(run: Run) -> None:
+        pass
+
+    with pytest.raises(ValueError, match="a path begins with a slash"):
+        Timetable(zk, "jobs")
+    with pytest.raises(TypeError, match=r"take both from `coord\.aio`"):
+        Timetable(coord.aio.connect("127.0.0.1:1"), PATH)
+    mine = Timetable(zk, PATH)
+    with pytest.raises(ValueError, match="/jobs has no jobs yet"):
+        await mine.run()
+    for name in ("", "a/b", "..", ".orders"):
+        with pytest.raises(ValueError, match="cannot be the name of a job"):
+            mine.add(name, work, every=5)
+    for options, message in (
+        ({}, "a job has one of every=, at= and cron=, not none"),
+        ({"every": 5, "tries": 0}, "at least once, not 0 times"),
+        ({"every": 5, "missed": -1}, "missed= of report is from 0 to 100, not -1"),
+        ({"every": 5, "overrun": 101}, "overrun= of report is from 0 to 100, not 101"),
+    ):
+        with pytest.raises(ValueError, match=message):
+            mine.add("report", work, **options)
+    mine.add("report", work, every=5)
+    with pytest.raises(ValueError, match="/jobs has a job 'report' already"):
+        mine.add("report", work, every=6)
+
+
+@pytest.mark.trio
+async def test_a_state_that_cannot_be_read_stops_only_its_job(
+    zk: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    log = Log()
+    await zk.create("/jobs/report/timetable", b'{"done": []}', make_parents=True)
+    mine = timetable(zk, log.work("me"))
+    mine.add("other", log.work("other"), every=60)
+    async with working(mine):
+        await trio.sleep(130)
+    assert {name for name, _ in log.done} == {"other"}
+    assert "/jobs/report/timetable does not contain the state of a job" in caplog.text
+    assert [one.name for one in await mine.jobs()] == ["other"]
+    assert await Timetable(zk, "/nothing").jobs() == []
+
+
+@pytest.mark.trio
+async def test_once_and_a_timetable_have_the_same_path_side_by_side(zk: Client) -> None:
+    log = Log()
+    async with Once(zk, "/jobs/report").turn("monday") as grant:
+        assert grant
+    async with working(mine := timetable(zk, log.work("me"), **BY_HAND)):
+        await mine.start("report")
+        await trio.sleep(1)
+    async with Once(zk, "/jobs/report").turn("monday") as grant:
+        assert grant is None
+    assert len(log.done) == 1
+    await mine.remove("report")
+    assert await zk.exists("/jobs/report")
+
+
+@pytest.mark.trio
+async def test_the_data_of_the_path_are_the_users(zk: Client) -> None:
+    await zk.create(PATH, b"dsn=db1")
+    async with working(mine := timetable(zk, Log().work("me"))):
+        await mine.pause("report")
+    assert (await zk.get(PATH))[0] == b"dsn=db1"
+
+
+def test_a_record_that_has_no_end() -> None:
+    assert RunRecord(1, 60).seconds is None
+    assert RunRecord(1, 60).due == datetime(1970, 1, 1, 0, 1, tzinfo=UTC)

@@ -1,0 +1,466 @@
+"""Which due time of a job is done next: without a server, and without waiting."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from coord.recipes.timetables.rules import (
+    Idle,
+    Job,
+    Step,
+    asked,
+    begun,
+    ended,
+    next_step,
+    paused,
+    resumed,
+    skipped,
+    written,
+)
+from coord.recipes.timetables.schedules import schedule_from
+from coord.recipes.znode_layouts.timetable import JobState, Order, Place, RunRecord
+from tests.support.extent import extent
+
+NOON = 1798027200
+EVERY_MINUTE = schedule_from(every=60)
+
+
+def order(server: Server) -> Order:
+    return Order("ann", server.now_ms)
+
+
+def job(**options: Any) -> Job:
+    return Job("report", options.pop("schedule", EVERY_MINUTE), **options)
+
+
+class Server:
+    """A job's state and the time, with a worker that does what is due."""
+
+    def __init__(self, mine: Job | None = None) -> None:
+        self.mine = mine or job()
+        self.state = JobState()
+        self.now = float(NOON)
+        self.history: list[RunRecord] = []
+        self.look()
+
+    def look(self, by: Job | None = None) -> RunRecord | None:
+        """Begin what is due, and return it."""
+        while isinstance(step := next_step(self.state, by or self.mine, self.now_ms), Step):
+            self.history += [step.ended] if step.ended else []
+            self.state = JobState.decode(step.state.encode(), "/jobs/report")
+            if step.run is not None:
+                self.state = begun(self.state, "me", self.now_ms)
+                return self.state.run
+        return None
+
+    @property
+    def now_ms(self) -> int:
+        return int(self.now * 1000)
+
+    def end(self, error: str | None = None) -> None:
+        step = ended(self.state, self.mine, self.now_ms, error)
+        assert step.ended is not None
+        self.history.append(step.ended)
+        self.state = step.state
+
+    def do_all(self, by: Job | None = None) -> list[int]:
+        """The due times that are done at once, in minutes since noon."""
+        done = []
+        while (run := self.look(by)) is not None:
+            done.append((run.due_s - NOON) // 60)
+            self.end()
+        return done
+
+
+def test_each_due_time_is_done_once() -> None:
+    server, done = Server(), []
+    for _ in range(100):
+        server.now += 7
+        done += server.do_all()
+    assert done == list(range(1, 12))
+
+
+def test_a_new_job_has_missed_nothing() -> None:
+    assert Server().do_all() == []
+    run = Server(job(since=NOON - 1)).state.run
+    assert run is not None
+    assert run.due_s == NOON
+
+
+@pytest.mark.parametrize("missed", [0, 1, 9])
+@pytest.mark.parametrize(
+    ("overrun", "followers"), [(0, [6]), (1, [5, 6]), (3, [3, 4, 5, 6]), (9, [2, 3, 4, 5, 6])]
+)
+def test_a_run_that_outlasts_its_interval(overrun: int, missed: int, followers: list[int]) -> None:
+    server = Server(job(overrun=overrun, missed=missed))
+    server.now += 60
+    assert server.look()
+    server.now += 4 * 60 + 30
+    server.end()
+    done = server.do_all()
+    server.now += 30
+    assert done + server.do_all() == followers
+
+
+@pytest.mark.parametrize(("missed", "made_up"), [(0, []), (1, [9]), (3, [7, 8, 9]), (99, list(range(1, 10)))])
+def test_what_was_missed_while_nobody_ran(missed: int, made_up: list[int]) -> None:
+    server = Server(job(missed=missed, schedule=schedule_from(every=180)))
+    server.now += 3 * 60
+    assert server.do_all() == [3]
+    server.now += 28 * 60
+    assert server.do_all() == [3 * one + 3 for one in made_up]
+
+
+def test_what_is_a_moment_late_is_not_missed() -> None:
+    """Else a server that restarts would skip what is due every second."""
+    server = Server(job(missed=0, schedule=schedule_from(every=10)))
+    for seconds, times in ((10, 1), (50, 5), (601, 1)):
+        server.now += seconds
+        assert len(server.do_all()) == times
+
+
+def test_a_long_outage_is_made_up_for_by_overrun_and_missed() -> None:
+    """Whenever somebody looks: in between, or only at the end."""
+    for looks in (1, 10):
+        server = Server(job(overrun=0, missed=2, schedule=schedule_from(every=3600)))
+        server.now += 3600
+        server.look()
+        server.now += 2 * 3600 + 600
+        server.end()
+        for _ in range(looks):
+            assert isinstance(next_step(server.state, server.mine, server.now_ms), Idle)
+            server.now += 3000 / looks
+        assert server.do_all() == [4 * 60]
+
+
+def test_a_job_that_always_takes_too_long_has_no_endless_queue() -> None:
+    server = Server(job(overrun=3))
+    server.now += 60
+    for _ in range(300):
+        assert server.look()
+        server.now += 330
+        server.end()
+    (place,) = server.state.schedules.values()
+    assert len(place.owed) <= 100
+    assert len(server.state.encode()) < 3000
+
+
+def test_a_run_that_nobody_is_at_is_done_again_and_named() -> None:
+    server = Server()
+    server.now += 60
+    first = server.look()
+    assert first is not None
+    assert next_step(server.state, server.mine, server.now_ms) == Idle(server.now_ms + 1000)
+    server.now += 10
+    second = server.look()
+    assert second is not None
+    assert (second.due_s, second.attempt, second.number) == (first.due_s, 2, 1)
+    server.end()
+    assert [one.outcome for one in server.history] == ["interrupted", "done"]
+
+
+def test_a_job_that_kills_its_workers_does_not_kill_them_in_a_row() -> None:
+    server, times = Server(), []
+    server.now += 60
+    for _ in range(14):
+        while server.look() is None:
+            server.now += 0.5
+        times.append(server.now)
+    pauses = [after - before for before, after in itertools.pairwise(times)]
+    assert pauses == [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600, 600]
+
+
+def test_what_is_written_is_not_done_again() -> None:
+    server = Server(job(tries=3))
+    server.now += 60
+    server.look()
+    server.state = written(server.state)
+    assert server.do_all() == []
+    assert [(one.outcome, one.seconds) for one in server.history] == [("done", None)]
+    server.now += 60
+    server.look()
+    server.state = written(server.state)
+    server.end("it has failed after its transaction")
+    assert server.do_all() == []
+    assert server.history[-1].outcome == "failed"
+
+
+def test_a_failure_counts_as_done_unless_there_are_tries() -> None:
+    for tries in (1, 3):
+        server = Server(job(tries=tries))
+        server.now += 60
+        for _ in range(tries):
+            assert server.look()
+            server.end("no disk")
+            server.now += 5
+        assert server.look() is None
+        assert [(one.attempt, one.outcome, one.error) for one in server.history] == [
+            (one + 1, "failed", "no disk") for one in range(tries)
+        ]
+
+
+def test_an_interruption_is_no_failure() -> None:
+    server = Server(job(tries=2))
+    server.now += 60
+    for _ in range(3):
+        assert server.look()
+        server.now += 10
+    assert server.look()
+    server.end("no disk")
+    server.now += 10
+    assert server.look()
+
+
+def test_by_hand() -> None:
+    server = Server()
+    server.now += 30
+    server.state = asked(server.state, order(server)).state
+    run = server.look()
+    assert run is not None
+    assert (run.by, run.due_s) == ("ann", NOON + 30)
+    server.end()
+    server.now += 30
+    assert server.do_all() == [1]
+
+
+def test_a_paused_job_has_missed_nothing_and_is_done_by_hand() -> None:
+    server = Server(job(missed=9))
+    server.state = paused(server.state, order(server)).state
+    server.now += 600
+    assert server.do_all() == []
+    server.state = asked(server.state, order(server)).state
+    assert server.do_all() == [10]
+    server.state = resumed(server.state, order(server)).state
+    assert server.do_all() == []
+    server.now += 60
+    assert server.do_all() == [11]
+
+
+def test_an_interrupted_run_waits_while_the_job_is_paused() -> None:
+    server = Server()
+    server.now += 60
+    assert server.look()
+    server.state = paused(server.state, order(server)).state
+    server.now += 600
+    assert server.look() is None
+    server.state = asked(server.state, order(server)).state
+    assert server.do_all() == [1]
+    assert server.state.asked is None
+
+
+def test_a_clock_that_is_put_back_doubles_nothing() -> None:
+    server = Server()
+    server.now += 3600
+    assert server.do_all() == [60]
+    server.now -= 1800
+    assert server.do_all() == []
+    server.now += 1860
+    assert server.do_all() == [61]
+    assert server.look() is None
+    server.now += 60
+    server.look()
+    server.now -= 86400
+    assert server.do_all() == [62], "an interrupted run does not wait for tomorrow"
+
+
+def test_a_clock_that_is_put_back_while_due_times_wait() -> None:
+    server, done = Server(job(overrun=9)), []
+    server.now += 60
+    assert server.look()
+    server.now += 5 * 60
+    server.end()
+    server.now -= 4 * 60
+    for _ in range(10):
+        done += server.do_all()
+        server.now += 60
+    assert done == list(range(2, 12))
+
+
+def test_a_clock_that_is_put_back_before_what_is_owed() -> None:
+    server = Server(job(missed=9))
+    server.now += 6 * 60
+    run = server.look()
+    assert run is not None
+    server.end()
+    server.now -= 4 * 60
+    done = [(run.due_s - NOON) // 60]
+    for _ in range(10):
+        done += server.do_all()
+        server.now += 60
+    assert done == list(range(1, 12))
+
+
+def test_a_clock_that_was_years_ahead() -> None:
+    server = Server()
+    server.now += 1e9
+    server.do_all()
+    server.now -= 1e9
+    server.now += 60
+    assert server.do_all() == []
+    server.state = resumed(server.state, order(server)).state
+    assert server.do_all() == []
+    server.now += 60
+    assert server.do_all() == [2]
+
+
+def test_a_run_by_hand_is_repeated_although_the_job_is_paused() -> None:
+    server = Server()
+    server.state = paused(server.state, order(server)).state
+    server.state = asked(server.state, order(server)).state
+    assert server.look()
+    server.now += 10
+    run = server.look()
+    assert run is not None
+    assert (run.by, run.attempt) == ("ann", 2)
+
+
+def test_resuming_counts_from_the_order() -> None:
+    server = Server(job(schedule=schedule_from(every=3600)))
+    server.now += 3600
+    server.look()
+    server.state = paused(server.state, order(server)).state
+    server.now += 600
+    server.state = resumed(server.state, order(server)).state
+    server.now += 2 * 3600
+    server.end()
+    assert server.do_all() == [3 * 60]
+
+
+def test_a_run_that_is_given_up_is_not_repeated() -> None:
+    server = Server()
+    server.now += 60
+    assert server.look()
+    step = skipped(server.state, order(server))
+    assert step.ended is not None
+    assert (step.ended.outcome, step.ended.error) == ("skipped", "skipped by ann")
+    server.state = step.state
+    assert server.do_all() == []
+    assert skipped(server.state, order(server)) == Step(server.state)
+
+
+# -- two lists ------------------------------------------------------------------------------------------
+
+OLD, NEW = job(), job(schedule=schedule_from(every=90))
+
+
+def test_what_two_lists_have_in_common_is_done_once() -> None:
+    server, done = Server(OLD), []
+    server.look(NEW)
+    for _ in range(60):
+        server.now += 10
+        for one in (NEW, OLD, NEW):
+            while (run := server.look(one)) is not None:
+                done.append(run.due_s - NOON)
+                server.end()
+    assert sorted(done) == sorted({*range(60, 601, 60), *range(90, 601, 90)})
+
+
+def test_an_old_worker_need_not_understand_the_new_schedule() -> None:
+    server = Server(OLD)
+    server.now += 60
+    assert server.do_all(OLD) == [1]
+    place = server.state.schedules["every 60"]
+    server.state = server.state._replace(
+        schedules={"every 60": place._replace(decided_s=NOON), "at each minute": place}
+    )
+    assert server.do_all(OLD) == []
+
+
+def test_a_late_worker_with_the_new_list_misses_nothing_because_of_the_old_one() -> None:
+    server = Server(OLD)
+    server.look(NEW)
+    server.now += 121
+    assert server.do_all(OLD) == [2]
+    run = server.look(NEW)
+    assert run is not None
+    assert run.due_s == NOON + 90
+
+
+def test_a_new_schedule_has_not_done_what_was_due_before_it() -> None:
+    server = Server(OLD)
+    server.now += 180  # both schedules have this moment
+    server.look(NEW)
+    assert server.do_all(OLD) == [3]
+    assert server.do_all(NEW) == []
+
+
+def test_a_schedule_that_returns_by_a_rollback_is_new() -> None:
+    server = Server(OLD)
+    server.now += 60
+    assert server.do_all(OLD) == [1]
+    server.look(NEW)
+    for _ in range(100):
+        server.now += 90
+        server.do_all(NEW)
+    assert list(server.state.schedules) == ["every 90"]
+    assert server.do_all(OLD) == []
+    server.now += 60
+    assert len(server.do_all(OLD)) == 1
+
+
+def test_a_schedule_of_a_later_version_is_kept_for_an_hour() -> None:
+    server = Server(OLD)
+    server.state = server.state._replace(
+        schedules={**server.state.schedules, "at full moon": server.state.schedules["every 60"]}
+    )
+    for minutes, kept in ((59, True), (2, False)):
+        server.now += minutes * 60
+        server.do_all()
+        assert ("at full moon" in server.state.schedules) == kept
+
+
+# -- whatever happens -----------------------------------------------------------------------------------
+
+
+@settings(max_examples=extent(500), deadline=None)
+@given(
+    st.lists(st.tuples(st.sampled_from(["work", "work", "crash", "fail"]), st.integers(1, 400)), max_size=40),
+    st.integers(0, 3),
+    st.integers(0, 3),
+)
+def test_due_times_are_done_in_order_and_once(
+    steps: list[tuple[str, int]], overrun: int, missed: int
+) -> None:
+    server = Server(job(overrun=overrun, missed=missed))
+    done: list[int] = []
+    for action, seconds in steps:
+        run = server.look()
+        if run is not None and action != "crash":
+            done.append(run.due_s)
+            server.now += seconds / 3
+            server.end("x" if action == "fail" else None)
+        server.now += seconds
+    assert done == sorted(set(done))
+    assert all(due % 60 == 0 and due <= server.now for due in done)
+
+
+# -- the format -----------------------------------------------------------------------------------------
+
+
+def test_fields_of_later_versions_are_kept() -> None:
+    data = JobState().encode()[:-1] + b', "colour": "red"}'
+    assert b'"colour": "red"' in JobState.decode(data, "/jobs/report")._replace(runs=2).encode()
+
+
+def test_places_of_other_versions_are_read() -> None:
+    data = JobState(schedules={"every 60": Place(9, (8,), since_s=7)}).encode()
+    assert b"[9, [8], 7]" in data
+    for stored, since in ((b"[9, [8]]", 0), (b'[9, [8], 7, "later"]', 7)):
+        found = JobState.decode(data.replace(b"[9, [8], 7]", stored), "/jobs/report")
+        assert found.schedules == {"every 60": Place(9, (8,), since)}
+
+
+@pytest.mark.parametrize(
+    "data",
+    [b"x", b"{}", b"[]", b'{"done": []}', b'{"runs": "1"}', JobState().encode().replace(b"0", b"true")],
+)
+def test_other_data_are_an_error(data: bytes) -> None:
+    with pytest.raises(ValueError, match="/jobs/report does not contain the state of a job, but"):
+        JobState.decode(data, "/jobs/report")
+    with pytest.raises(ValueError, match="/x does not contain the record of a run, but"):
+        RunRecord.decode(data, "/x")

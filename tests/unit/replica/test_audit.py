@@ -1,0 +1,147 @@
+"""The audit log: one line for each change, with ZooKeeper's fields, that nobody can forge."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from threading import Thread
+
+import pytest
+import trio
+import trio.testing
+
+from coord import ACL, CoordError, Id, Perms, connect
+from coord.config import Config
+from coord.operating.instruments import equipped
+from coord.operating.monitoring.audit_file import audit_file
+from coord.replica.audit import Audit
+from coord.server.server import Server
+from coord.state.acl import OPEN_UNSAFE
+from coord.wire.records import CreateRequest, Op
+from tests.unit.replica.member import Member
+
+pytestmark = pytest.mark.trio
+
+
+async def test_who_did_what(tmp_path: Path, nursery: trio.Nursery) -> None:
+    config = Config(client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path, audit_enable=True)
+    async with trio.open_nursery() as serving:
+        server: Server = await serving.start(equipped(config).run)
+        async with connect(f"127.0.0.1:{server.port}", auth=[("digest", b"ann:secret")]) as zk:
+            session = f"0x{zk.session.id:x}"
+            await zk.create("/a")
+            await zk.create("/a/line\u2028here-", ephemeral=True, sequential=True)
+            await zk.set("/a", b"secret data")
+            await zk.set_acl(
+                "/a",
+                [
+                    ACL(Perms.READ | Perms.CREATE, Id("world", "anyone")),
+                    ACL(Perms.ALL, Id("digest", "ann:hash")),
+                ],
+            )
+            for wrong in zk.create("/a"), zk.delete("/none"), zk.set("/none", b""):
+                with pytest.raises(CoordError):
+                    await wrong
+            async with zk.transaction() as both:
+                both.create("/t")
+                both.check("/t", 0)
+                both.delete("/t")
+            failing = zk.transaction()
+            failing.create("/t")
+            failing.delete("/none")
+            with pytest.raises(CoordError):
+                await failing.commit()
+        async with connect(f"127.0.0.1:{server.port}") as zk:
+            with pytest.raises(CoordError):
+                await zk.add_auth("sasl", b"x")
+        serving.cancel_scope.cancel()
+    lines = [
+        line.partition(" coord.audit: ")[2] for line in (tmp_path / "audit.log").read_text().splitlines()
+    ]
+    ann = f"session={session}\tuser=127.0.0.1,ann\tip=127.0.0.1\toperation="
+    own = lines[0].partition("\t")[0]
+    assert lines[0] == f"{own}\toperation=serverStart\tresult=success"
+    assert lines[1].endswith("operation=createSession\tresult=success")
+    assert [line.removeprefix(ann) for line in lines[2:15]] == [
+        "create\tznode=/a\tznode_type=persistent\tresult=success",
+        "create\tznode=/a/line\\u2028here-0000000000\tznode_type=ephemeral_sequential\tresult=success",
+        "setData\tznode=/a\tresult=success",
+        "setAcl\tznode=/a\tacl=world:anyone:cr,digest:ann:x:cdrwa\tresult=success",
+        "create\tznode=/a\tznode_type=persistent\tresult=failure",
+        "delete\tznode=/none\tresult=failure",
+        "setData\tznode=/none\tresult=failure",
+        "create\tznode=/t\tznode_type=persistent\tresult=success",
+        "delete\tznode=/t\tresult=success",
+        "multiOperation\tresult=failure",
+        (
+            f"session={session}\t{own}\toperation=ephemeralZNodeDeletionOnSessionCloseOrExpire\t"
+            "znode=/a/line\\u2028here-0000000000\tresult=success"
+        ),
+        "closeSession\tresult=success",
+        lines[14],
+    ]
+    assert [line.partition("operation=")[2] for line in lines[14:]] == [
+        "createSession\tresult=success",
+        "authenticate\tresult=failure",
+        "serverStop\tresult=success",
+    ]
+    assert "secret" not in "".join(lines)
+
+
+async def test_a_client_that_is_turned_away_may_be_gone_when_its_request_is_applied() -> None:
+    member = Member(large_request_threshold=50, large_request_max_bytes=80)
+    lines: list[str] = []
+    member.replica.audit_by(Audit(lambda line, _failed: lines.append(line), "coord"))
+    ann = member.talker()
+    ann.say(Op.CREATE, CreateRequest("/a", bytes(20_000), OPEN_UNSAFE, 0))
+    member.flush()
+    assert ann.wire.is_closed
+    member.settle()
+    assert lines[-1].endswith("result=failure")
+
+
+async def test_files_that_cannot_be_written(tmp_path: Path, monkeypatch, caplog) -> None:
+    """That is no reason to fill another log. Only the server's user can read those that can be written."""
+    monkeypatch.setattr("coord.operating.monitoring.audit_file.FILE_BYTES_MAX", 1000)
+    with audit_file(tmp_path / "audit.log") as write:
+        for _ in range(100):
+            write("x" * 100, False)
+    modes = [file.stat().st_mode & 0o777 for file in os.scandir(tmp_path)]
+    assert len(modes) > 2
+    assert set(modes) == {0o600}
+    with audit_file(Path("/dev/full")) as write:
+        for _ in range(100):
+            write("x", False)
+    assert [record.getMessage() for record in caplog.records] == [
+        "cannot write the audit log, which loses lines: [Errno 28] No space left on device"
+    ]
+
+
+async def test_a_log_that_cannot_keep_up_says_what_it_has_lost(tmp_path: Path) -> None:
+    with audit_file(tmp_path / "audit.log", waiting_max=1) as write:
+        for _ in range(20_000):
+            write("x", False)
+    lines = (tmp_path / "audit.log").read_text().splitlines()
+    assert lost_in(lines) > 0
+    assert sum(line.endswith(": x") for line in lines) + lost_in(lines) == 20_000
+
+
+async def test_long_lines_do_not_fill_the_memory_while_the_disk_hangs(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("coord.operating.monitoring.audit_file.WAITING_CHARACTERS_MAX", 200_000)
+    pipe = tmp_path / "audit.log"
+    os.mkfifo(pipe)
+    lines: list[str] = []
+    with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)) as reader:
+        with audit_file(pipe) as write:
+            for _ in range(100):
+                write("x" * 100_000, False)
+            os.set_blocking(reader.fileno(), True)
+            disk = Thread(target=lambda: lines.extend(reader))
+            disk.start()
+        disk.join()
+    assert lost_in(lines) > 90
+    assert len(lines) - 1 + lost_in(lines) == 100
+
+
+def lost_in(lines: list[str]) -> int:
+    return sum(int(line.partition("lost=")[2] or 0) for line in lines)

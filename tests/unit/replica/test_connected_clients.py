@@ -1,0 +1,259 @@
+"""Clients that come from other members: they may have seen more than this one, or than its leader knows."""
+
+from __future__ import annotations
+
+import pytest
+
+from coord.config.throttles import ThrottleSettings
+from coord.limits import CATCH_UP_SECONDS, COMING, HANDSHAKE_SECONDS, IDENTITIES_BYTES_MAX, SERVED_PER_TURN
+from coord.replica.clients.connected_clients import READER_MS
+from coord.replica.clients.passwords import password_of
+from coord.replica.clients.session_tracker import new_session_id
+from coord.replica.interfaces import ConnectionPhase
+from coord.replica.members.replica_messages import Alive, Forward, Serve, Served, encode
+from coord.state.acl import SUPER
+from coord.wire.peer_messages import Payload
+from coord.wire.records import (
+    ACKS_ASKED,
+    ACKS_COUNT,
+    CreateSessionRequest,
+    Op,
+    PathReply,
+    PathRequest,
+    PathWatchRequest,
+    SetDataRequest,
+    Xid,
+)
+from tests.unit.replica.member import Member, Talker
+from tests.unit.replica.voter import FOUNDING, Voter, batch
+
+
+def test_a_client_that_is_slightly_ahead_waits_until_this_member_has_caught_up() -> None:
+    voter = Voter(connect_throttle=ThrottleSettings(tokens=1, fill_ms=3_600_000))  # it counts once
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    ann = Talker(voter)
+    ann.greet(zxid=FOUNDING.last_zxid + 1)
+    voter.settle()
+    assert ann.connection.phase is ConnectionPhase.OPENING
+    assert ann.hear() == []
+    voter.commit(link, batch(1, 3, (0, 0, Op.NOTHING, b"")))
+    voter.commit(link, voter.proposed(link))
+    assert ann.greeted().session_id
+
+
+def test_a_client_that_is_too_far_ahead_is_disconnected() -> None:
+    voter = Voter()
+    voter.follow(3, epoch=1, history=[FOUNDING])
+    ann = Talker(voter)
+    ann.greet(zxid=FOUNDING.last_zxid + 1)
+    for _ in range(int(CATCH_UP_SECONDS * 1000 / voter.replica.beat_ms) + 1):
+        voter.replica.beat()
+        voter.settle()
+    assert ann.connection.phase is ConnectionPhase.CLOSED
+    assert "this server did not reach in time" in ann.connection.close_reason
+
+
+def test_a_session_is_resumed_once_the_leader_knows() -> None:
+    """Otherwise its old requests from another member could take effect after its new ones."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    session_id = voter.talker().connection.session_id
+    again = Talker(voter)
+    again.greet(session_id, password_of(session_id, voter.replica.machine.secret))
+    voter.settle()
+    assert again.connection.phase is ConnectionPhase.OPENING
+    assert Payload(encode(Serve((session_id,)))) in voter.said(link)
+    voter.hear(link, Payload(encode(Served((session_id,)))))
+    assert again.greeted().session_id == session_id
+
+
+def test_nobody_is_told_that_a_session_is_over_before_its_last_writes() -> None:
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    ann = voter.talker()
+    session_id = ann.connection.session_id
+    ann.say(Op.SET_DATA, SetDataRequest("/", b"last", -1))
+    ann.say(Op.CLOSE_SESSION)
+    again = Talker(voter)
+    again.greet(session_id, password_of(session_id, voter.replica.machine.secret))
+    voter.settle()
+    assert again.connection.phase is ConnectionPhase.OPENING
+    voter.commit(link, voter.proposed(link))
+    assert voter.replica.machine.tree.nodes["/"].data == b"last"
+    assert again.greeted().session_id == 0
+
+
+def test_a_session_that_this_member_does_not_know_yet_is_no_stranger() -> None:
+    """Its client has come from a member that is ahead, with a session that was just created."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    session_id = new_session_id(3, 1 << 32 | 3)
+    created = batch(1, 3, (session_id, 0, Op.CREATE_SESSION, CreateSessionRequest(5000).encode()))
+    ann = Talker(voter)
+    ann.greet(session_id, password_of(session_id, voter.replica.machine.secret))
+    voter.settle()
+    assert ann.connection.phase is ConnectionPhase.OPENING
+    voter.commit(link, created)
+    voter.commit(link, voter.proposed(link))
+    voter.hear(link, Payload(encode(Served((session_id,)))))
+    assert ann.greeted().session_id == session_id
+
+
+def test_a_wrong_password_changes_nothing_for_the_sessions_client() -> None:
+    """Every Stat of an ephemeral znode has a session's id, so all can name it. Its client may be connected,
+    or about to be."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    ann = voter.talker()
+    session_id = ann.connection.session_id
+
+    def tries() -> None:
+        thief = Talker(voter)
+        thief.greet(session_id, b"x" * 16)
+        assert thief.greeted().session_id == 0
+
+    tries()
+    assert ann.connection.phase is ConnectionPhase.OPEN
+    again = Talker(voter)
+    again.greet(session_id, password_of(session_id, voter.replica.machine.secret))
+    voter.settle()
+    assert ann.connection.phase is ConnectionPhase.CLOSED
+    tries()
+    voter.hear(link, Payload(encode(Served((session_id,)))))
+    assert again.greeted().session_id == session_id
+
+
+@pytest.mark.parametrize("reported", [False, True])
+def test_requests_and_reports_from_other_members_keep_a_session_alive(reported: bool) -> None:
+    """Whether another member forwards a request, or reports the session as alive."""
+    voter = Voter()
+    voter.follow(3, epoch=1, history=[FOUNDING])
+    session_id = voter.talker(timeout_ms=4000).connection.session_id
+    links = voter.lead()
+    touched = voter.replica.sessions
+    left = 0
+    while touched.beat() == []:
+        left += 1
+    touched.lead({session_id: 4000})
+    for _ in range(left):
+        assert touched.beat() == []
+    write = session_id, 1 << 33, int(Op.SET_DATA), (), SetDataRequest("/", b"", -1).encode()
+    voter.peer.receive(links[2], Payload(encode(Alive((session_id,)) if reported else Forward([write]))))
+    voter.settle()
+    assert touched.beat() == []
+
+
+def test_a_resumed_session_has_at_most_the_timeout_in_the_log() -> None:
+    """A new leader uses the timeout in the log, and would end a session with a longer one too early."""
+    member = Member()
+    ann = Talker(member)
+    ann.greet(timeout_ms=5000)
+    member.settle()
+    session = ann.greeted()
+    for asked, granted in ((20_000, 5000), (4000, 4000), (20_000, 5000)):
+        again = Talker(member)
+        again.greet(session.session_id, session.password or b"", timeout_ms=asked)
+        assert again.greeted().timeout_ms == granted
+
+
+def test_a_client_is_told_that_acknowledgements_prove_its_session() -> None:
+    ann = Member().talker()
+    for path, answer in ((ACKS_ASKED, ACKS_COUNT), ("/a", "/a")):
+        ann.say(Op.SYNC, PathRequest(path))
+        ann.member.settle()
+        [(header, body)] = ann.hear()
+        assert (header.err, PathReply.from_bytes(body).path) == (0, answer)
+
+
+def test_a_leader_uses_the_timeout_in_the_log_when_a_session_moves() -> None:
+    """The session was connected to the leader with a shorter timeout, and has its own again at another
+    member."""
+    voter = Voter()
+    voter.follow(3, epoch=1, history=[FOUNDING])
+    session_id = voter.talker(timeout_ms=16_000).connection.session_id
+    links = voter.lead()
+    password = password_of(session_id, voter.replica.machine.secret)
+    again = Talker(voter)
+    again.greet(session_id, password, timeout_ms=4000)
+    assert again.greeted().timeout_ms == 4000
+    voter.peer.receive(links[2], Payload(encode(Serve((session_id,)))))
+    voter.settle()
+    silent_beats = 0
+    while not voter.replica.sessions.beat():
+        silent_beats += 1
+    assert silent_beats * voter.replica.beat_ms >= 16_000
+
+
+@pytest.mark.parametrize(("super_user", "subject"), [("", ""), ("", "CN=ann"), ("CN=root", "CN=ann")])
+def test_only_the_certificate_that_is_named_makes_a_super_user(super_user: str, subject: str) -> None:
+    voter = Voter(x509_super_user=super_user)
+    ann = Talker(voter).connection
+    ann.certified(subject)
+    assert SUPER not in ann.identities
+    ann.certified("CN=root")
+    assert (SUPER in ann.identities) == (super_user == "CN=root")
+
+
+def test_a_certificate_with_an_enormous_subject_is_refused() -> None:
+    """Each write has it with it, in the log."""
+    voter = Voter()
+    ann = Talker(voter).connection
+    ann.certified("CN=" + "x" * IDENTITIES_BYTES_MAX)
+    assert ann.phase is ConnectionPhase.CLOSING
+
+
+class InLine:
+    was_served = False
+
+    def take_turn(self) -> int:
+        self.was_served = True
+        return COMING
+
+
+def test_a_crowd_is_served_a_few_at_a_time() -> None:
+    member = Member()
+    service, count = member.replica.service, SERVED_PER_TURN // COMING
+    assert [service.has_room(COMING) for _ in range(count + 1)] == [True] * count + [False]
+    crowd = [InLine() for _ in range(count + 1)]
+    service.line.extend(crowd)
+    service.turn_ms += 1
+    assert not service.has_room(1), "nobody overtakes those in line"
+    member.replica.resume_stalled()
+    assert [one.was_served for one in crowd] == [True] * count + [False]
+    member.replica.resume_stalled()
+    assert crowd[-1].was_served
+    assert service.has_room(1)
+
+
+def test_nobody_is_late_while_others_are_in_line() -> None:
+    member = Member()
+    talker = Talker(member)
+    member.replica.service.line.append(InLine())
+    for _ in range(int(HANDSHAKE_SECONDS * 1000 / member.replica.beat_ms) + 1):
+        member.replica.clients.beat()
+    assert talker.connection.phase is ConnectionPhase.GREETING
+    member.replica.resume_stalled()
+    member.beats(int(HANDSHAKE_SECONDS * 1000 / member.replica.beat_ms) + 1)
+    assert talker.connection.phase is ConnectionPhase.CLOSED
+
+
+def test_it_is_known_whether_anybody_reads() -> None:
+    member = Member()
+    ann, bob, idle = member.talker(), member.talker(), member.talker()
+    write, read = SetDataRequest("/", b"", -1), PathWatchRequest("/", False)
+    for writer in (ann, bob):
+        writer.say(Op.SET_DATA, write)
+    idle.say(Op.PING, xid=Xid.PING)
+    member.settle()
+    clients = member.replica.clients
+    assert clients.nobody_reads()
+    bob.say(Op.GET_DATA, read)
+    member.settle()
+    assert not clients.nobody_reads()
+    member.beats(1)
+    assert not clients.nobody_reads(), "it may read again"
+    member.replica.service.turn_ms += READER_MS + 1
+    assert clients.nobody_reads()
+    lone = Member()
+    lone.talker().say(Op.GET_DATA, read)
+    assert lone.replica.clients.nobody_reads(), "no other client is there that could wait"

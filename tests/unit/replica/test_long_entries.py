@@ -1,0 +1,211 @@
+"""A member goes on with its duties while it applies a long entry, and shows nobody a state in between."""
+
+from __future__ import annotations
+
+from coord.errors import ErrorCode
+from coord.replica import turn
+from coord.replica.members.introduction import About
+from coord.replica.members.replica_messages import Alive, Forward, Heard, decode, encode
+from coord.server.disk.writer import MemoryDisk
+from coord.storage.memory_log import MemoryLog
+from coord.wire.jute import pack_ustring, pack_vector
+from coord.wire.peer_messages import Ack, Append, Commit, NewEpoch, NewLeader, Payload, Ping
+from coord.wire.records import (
+    ACL,
+    CreateRequest,
+    CreateSessionRequest,
+    DeleteRequest,
+    Id,
+    Op,
+    PathWatchRequest,
+    Record,
+    SetDataRequest,
+    decode_multi_reply,
+    encode_multi,
+)
+from coord.zab.following import Following
+from coord.zab.links import Link
+from tests.unit.replica.member import Talker
+from tests.unit.replica.test_request_limits import Encoded
+from tests.unit.replica.voter import FOUNDING, Voter, batch
+
+OPEN = [ACL(31, Id("world", "anyone"))]
+COUNT, STEP = 100, 10
+EPHEMERALS = [(Op.CREATE, CreateRequest(f"/e{number}", b"", OPEN, 1)) for number in range(COUNT)]
+
+
+class Leader:
+    """One of three members; the two others acknowledge everything at once."""
+
+    def __init__(self) -> None:
+        self.voter = Voter()
+        self.voter.follow(3, epoch=1, history=[FOUNDING])
+        self.ann, self.bob = self.voter.talker(), self.voter.talker()
+        self.links = self.voter.lead()
+        self.replica = self.voter.replica
+        self.replica.machine.tree.step = STEP
+        self._disk = MemoryDisk(MemoryLog(after_zxid=self.voter.journal.last_zxid))
+        self.ask(self.ann, Op.MULTI, Encoded(encode_multi([*EPHEMERALS])))
+        while self.replica.is_behind:
+            self.play()
+        assert [header.err for header, _ in self.ann.hear()] == [0]
+
+    def play(self) -> list[object]:
+        """Play one turn, and return what was sent to the others."""
+        turn.play(self.replica, self._disk)
+        return [message for _, message in self.voter.peer.take_messages()]
+
+    def ask(self, talker: Talker, op: Op, request: Record | Encoded | None = None) -> None:
+        """Send a write, and have it committed. It is not applied yet, or not completely."""
+        talker.say(op, request)  # type: ignore[arg-type]  # `Encoded` is a record as far as it is used
+        zxid = max(one.proposal.last_zxid for one in self.play() if isinstance(one, Append))
+        for link in self.links.values():
+            self.voter.peer.receive(link, Ack(zxid))
+
+    def begin_to_end_session(self) -> None:
+        self.ask(self.ann, Op.CLOSE_SESSION)
+        self.play()
+        assert self.znodes_left == COUNT - STEP
+
+    @property
+    def znodes_left(self) -> int:
+        return sum(path.startswith("/e") for path in self.replica.machine.tree.nodes)
+
+
+def test_heartbeats_go_on_while_a_session_with_many_ephemerals_ends() -> None:
+    leader = Leader()
+    leader.begin_to_end_session()
+    pings = 0
+    while leader.replica.is_behind:
+        before = leader.znodes_left
+        leader.voter.peer.tick()
+        pings += any(isinstance(message, Ping) for message in leader.play())
+        assert before - leader.znodes_left <= STEP
+    assert pings >= 2
+    assert leader.znodes_left == 0
+    assert leader.ann.wire.is_closed
+
+
+def test_nobody_sees_a_state_in_between() -> None:
+    leader = Leader()
+    bob, children = leader.bob, PathWatchRequest("/", watch=True)
+    bob.say(Op.EXISTS, PathWatchRequest("/e99", watch=True))
+    leader.play()
+    assert len(bob.hear()) == 1
+    leader.begin_to_end_session()
+    bob.say(Op.PING, xid=-2)
+    assert [header.xid for header, _ in bob.hear()] == [-2], "the session lives"
+    read = bob.say(Op.GET_CHILDREN, children)
+    leader.play()
+    assert bob.hear() == [], "the read waits"
+    bob.say(Op.PING, xid=-2)
+    ((pong, _),) = bob.hear()
+    assert pong.xid == -2, "the session lives, whatever waits"
+    assert pong.zxid == 0, "it would hide the event, if the connection broke before that"
+    while leader.replica.is_behind:
+        leader.play()
+    (event, _), (reply, body) = bob.hear()
+    assert (event.xid, reply.xid) == (-1, read), "the event comes first"
+    assert body == pack_vector([pack_ustring("zookeeper")])
+
+
+def test_a_later_write_is_proposed_meanwhile_and_applied_afterwards() -> None:
+    leader = Leader()
+    leader.begin_to_end_session()
+    leader.bob.say(Op.SET_DATA, SetDataRequest("/", b"new", -1))
+    (first, *_) = [message for message in leader.play() if isinstance(message, Append)]
+    for link in leader.links.values():
+        leader.voter.peer.receive(link, Ack(first.proposal.last_zxid))
+    while leader.znodes_left:
+        assert leader.replica.machine.tree.nodes["/"].data == b""
+        leader.play()
+    while leader.replica.is_behind:
+        leader.play()
+    assert leader.replica.machine.tree.nodes["/"].data == b"new"
+    assert [header.err for header, _ in leader.bob.hear()] == [0]
+
+
+def test_a_transaction_that_fails_after_many_operations_is_undone_in_steps() -> None:
+    leader = Leader()
+    before = leader.replica.machine.fingerprint
+    parts = [(Op.DELETE, DeleteRequest(f"/e{number}", -1)) for number in range(COUNT)]
+    leader.ask(leader.bob, Op.MULTI, Encoded(encode_multi([*parts, (Op.DELETE, DeleteRequest("/none", -1))])))
+    fewest, turns = COUNT, 0
+    while leader.replica.is_behind or not turns:
+        leader.play()
+        fewest, turns = min(fewest, leader.znodes_left), turns + 1
+    assert fewest == 0
+    assert turns > 2 * COUNT / STEP
+    assert leader.znodes_left == COUNT
+    ((_, body),) = leader.bob.hear()
+    assert decode_multi_reply(body)[-1][1] == ErrorCode.NO_NODE
+    assert leader.replica.machine.fingerprint == before
+
+
+# -- long entries without a gap ---------------------------------------------------------------------------
+
+FAR = 2 << 56 | 5
+"""a session of another member"""
+
+
+def load(number: int) -> bytes:
+    """The body of a transaction that creates many znodes."""
+    creates = [(Op.CREATE, CreateRequest(f"/x{number}-{one}", b"", OPEN, 0)) for one in range(COUNT)]
+    return encode_multi([*creates])
+
+
+def test_a_leader_hears_the_others_while_long_entries_come_without_a_gap() -> None:
+    leader = Leader()
+    replica, receive, link = leader.replica, leader.voter.peer.receive, leader.links[2]
+    replica.members.abouts = {member: About(speaks=2) for member in leader.links}
+    write = FAR, 2 << 56 | 1, int(Op.SET_DATA), (), SetDataRequest("/", b"far", -1).encode()
+    replica.sessions.track(FAR, 1000)
+    for number in range(3):
+        leader.bob.say(Op.MULTI, Encoded(load(number)))
+    heard = reports = 0
+    for number in range(3, 33):
+        leader.bob.say(Op.MULTI, Encoded(load(number)))
+        replica.beat()
+        receive(link, Payload(encode(Alive((FAR,)))))
+        reports += 1
+        if number == 10:
+            receive(link, Payload(encode(Forward([write]))))
+        while not leader.bob.hear():
+            for message in leader.play():
+                if isinstance(message, Append):
+                    for each in leader.links.values():
+                        receive(each, Ack(message.proposal.last_zxid))
+                heard += isinstance(message, Payload) and isinstance(decode(message.data), Heard)
+        assert replica.is_behind
+    assert heard == reports
+    assert FAR not in replica.sessions.closing
+    assert not replica._messages, "the write is proposed, too"
+
+
+def test_a_follower_joins_while_long_entries_come_without_a_gap() -> None:
+    voter = Voter()
+    replica, peer, link = voter.replica, voter.peer, Link(3, 1)
+    replica.machine.tree.step = STEP
+    peer.become(Following(peer, 3))
+    assert peer.linked(link)
+    opened = batch(1, 3, (FAR, 0, Op.CREATE_SESSION, CreateSessionRequest(5000).encode()))
+    more = [batch(1, 4 + number, (FAR, 0, Op.MULTI, load(number))) for number in range(3)]
+    history = [NewEpoch(1), Append(FOUNDING), Append(opened), NewLeader(1, opened.last_zxid)]
+    disk = MemoryDisk(MemoryLog())
+    for message in [*history, *map(Append, more), Commit(more[-1].last_zxid)]:
+        peer.receive(link, message)
+        turn.play(replica, disk)
+    assert replica.is_behind
+    assert replica.serving
+
+
+def test_what_waited_for_a_long_entry_is_proposed_in_the_turn_of_its_last_step() -> None:
+    """Not in the next turn, which may come much later."""
+    leader = Leader()
+    leader.begin_to_end_session()
+    leader.ann.wire.close("")  # else its connection must be closed in that turn, which then goes on anyway
+    write = 0, 2 << 56 | 1, int(Op.SET_DATA), (), SetDataRequest("/", b"new", -1).encode()
+    leader.voter.peer.receive(leader.links[2], Payload(encode(Forward([write]))))
+    while leader.replica.is_behind:
+        sent = leader.play()
+    assert any(isinstance(message, Append) for message in sent)

@@ -1,0 +1,475 @@
+"""The members of the ensemble, what they tell about themselves, and how they are changed.
+
+With real servers: `tests/integration/ensemble/test_changing_members.py`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+import trio
+import trio.testing
+
+from coord.config import Config, Member
+from coord.config.membership import Membership, votes_alike
+from coord.errors import ConfigError, ErrorCode, ProtocolError
+from coord.limits import RULES_KNOWN
+from coord.replica.members.introduction import About, Stranger, refuse_strangers
+from coord.replica.members.membership import TAKE_OVER
+from coord.replica.members.membership_changes import (
+    decide,
+    in_file,
+    is_outdated,
+    is_served_at,
+    narrower_line,
+    own_change,
+)
+from coord.replica.members.replica_messages import Come, Differs, Held, decode, encode
+from coord.replica.members.rules_log import RulesLog
+from coord.replica.members.state_comparison import StateDiverged
+from coord.replica.members.voters import membership_in, roster_in
+from coord.security.sasl_settings import SaslSettings
+from coord.security.tls_settings import ClientAuth, TlsSettings
+from coord.server.network.handshake import Identity, Purpose, introduce, meet
+from coord.state.acl import SUPER
+from coord.state.machine import Machine, Refused, members_in
+from coord.state.rules import SINCE
+from coord.wire.jute import pack_int
+from coord.wire.log_entry import RAISES_RULES, Batch
+from coord.wire.peer_messages import Adopt, Install, Payload, Proposal, Relayed
+from coord.wire.records import Op, ReconfigRequest
+from tests.unit.replica.member import Member as Alone
+from tests.unit.replica.voter import FOUNDING, Voter
+
+TEXT = """\
+server.1=a:2888:3888:participant;0.0.0.0:2181
+server.2=b:2888:3888:participant
+server.3=c:2888:3888:observer;c:2181
+version=100000005"""
+MEMBERS = Membership.from_text(TEXT)
+CONFIG = Config(
+    members=MEMBERS.members, my_id=1, reconfig_enabled=True, standalone_enabled=False, client_port=2181
+)
+
+
+def ask(
+    joining: str | None = None,
+    leaving: str | None = None,
+    new_members: str | None = None,
+    version: int = -1,
+    *,
+    config: Config = CONFIG,
+    present: Membership = MEMBERS,
+    in_step: tuple[int, ...] = (1, 2, 3),
+    as_super: bool = True,
+) -> Membership | ErrorCode:
+    body = ReconfigRequest(joining, leaving, new_members, version).encode()
+    try:
+        return decide(body, (SUPER,) if as_super else (), Machine(), config, present, in_step)
+    except Refused as refused:
+        return refused.code
+
+
+# -- the text ---------------------------------------------------------------------------------------------
+
+
+def test_a_membership_is_its_text() -> None:
+    assert str(MEMBERS) == TEXT
+    assert MEMBERS.voters == {1, 2}
+    grouped = "server.1=a:1:2:participant\nserver.2=b:1:2:participant\ngroup.1=1:2\nweight.1=3\nversion=0"
+    assert str(Membership.from_text(grouped)) == grouped
+    for wrong in ("tickTime=2000", "server.1=a", "nonsense"):
+        with pytest.raises(ConfigError):
+            Membership.from_text(wrong)
+
+
+def test_votes_are_compared_and_addresses_are_not() -> None:
+    moved = Membership.from_text(TEXT.replace("server.2=b", "server.2=elsewhere"))
+    assert votes_alike(MEMBERS, moved)
+    assert not votes_alike(MEMBERS, Membership.from_text(TEXT.replace("observer", "participant")))
+
+
+# -- a change ---------------------------------------------------------------------------------------------
+
+
+def test_an_ensemble_with_a_member_0_can_be_changed() -> None:
+    first = Membership.from_text(TEXT.replace("server.1", "server.0"))
+    changed = ask(
+        leaving="3", config=replace(CONFIG, members=first.members, my_id=0), present=first, in_step=(0, 2)
+    )
+    assert isinstance(changed, Membership)
+    assert changed.members.keys() == {0, 2}
+
+
+def test_members_join_leave_move_and_are_replaced() -> None:
+    joining = "server.4=d:2888:3888;2181,server.2=bb:2888:3888:observer;2181"
+    joined = ask(joining=joining, leaving="3,9", in_step=(1, 4))
+    assert isinstance(joined, Membership)
+    assert joined.lines() == [
+        "server.1=a:2888:3888:participant;0.0.0.0:2181",
+        "server.2=bb:2888:3888:observer;0.0.0.0:2181",
+        "server.4=d:2888:3888:participant;0.0.0.0:2181",
+    ]
+    whole = ask("server.9=x:1:2;3", new_members="server.1=a:2888:3888;2181\nserver.2=b:2888:3888;2181")
+    assert isinstance(whole, Membership)
+    assert whole.members.keys() == {1, 2}
+
+
+@pytest.mark.parametrize(
+    ("expected", "asked"),
+    [
+        (ErrorCode.RECONFIG_DISABLED, {"config": replace(CONFIG, reconfig_enabled=False), "version": 1}),
+        (ErrorCode.UNIMPLEMENTED, {"config": Config(reconfig_enabled=True), "version": 1}),
+        (ErrorCode.BAD_VERSION, {"version": 0x100000004, "joining": "nonsense"}),
+        (ErrorCode.BAD_ARGUMENTS, {"joining": "nonsense", "in_step": ()}),
+        (ErrorCode.BAD_ARGUMENTS, {"leaving": "one"}),
+        (ErrorCode.BAD_ARGUMENTS, {"leaving": "1,2"}),
+        (ErrorCode.BAD_ARGUMENTS, {"leaving": "2", "config": replace(CONFIG, standalone_enabled=True)}),
+        (ErrorCode.BAD_ARGUMENTS, {"joining": "server.4=d:2888:3888"}),
+        (ErrorCode.BAD_ARGUMENTS, {"joining": "server.4=a:2888:3888;2181"}),
+        (ErrorCode.BAD_ARGUMENTS, {"joining": "server.256=d:2888:3888;2181"}),
+        (ErrorCode.NEW_CONFIG_NO_QUORUM, {"joining": "server.4=d:1:2;3", "in_step": (1,), "as_super": False}),
+        (ErrorCode.NO_AUTH, {"leaving": "3", "as_super": False}),
+        (ErrorCode.NO_AUTH, {"joining": "server.999=d:2888:3888:observer;2181", "as_super": False}),
+        (ErrorCode.NO_AUTH, {"joining": "server.4=d:2888:3888", "as_super": False}),
+    ],
+)
+def test_invalid_changes_are_refused_in_zookeepers_order(
+    expected: ErrorCode, asked: dict[str, object]
+) -> None:
+    assert ask(**asked) == expected
+
+
+def test_only_a_change_of_the_own_line_is_proposed() -> None:
+    """What others have in their files may be older than the members."""
+    file = Membership.from_text("server.1=a:2888:3888\nserver.4=d:2888:3888;2181\nserver.3=c:2888:3888")
+    assert own_change(file, MEMBERS, 4) == "server.4=d:2888:3888:participant;0.0.0.0:2181"
+    assert own_change(file, MEMBERS, 3) == "server.3=c:2888:3888:participant"
+    assert own_change(file, MEMBERS, 1) == ""
+    assert is_outdated(file, MEMBERS)
+    assert not is_outdated(MEMBERS, MEMBERS)
+
+
+def test_a_port_that_the_ensemble_wants_narrower_is_named() -> None:
+    present = Membership.from_text("server.1=a:2888:3888;127.0.0.1:2181\nserver.2=b:2888:3888;2181")
+    right = "server.1=a:2888:3888:participant;127.0.0.1:2181"
+    assert narrower_line(CONFIG, present) == right
+    assert not narrower_line(replace(CONFIG, client_port_address="127.0.0.1"), present)
+    assert not narrower_line(CONFIG, MEMBERS)
+    secure = replace(CONFIG, client_port=-1, secure_client_port=2181, tls=TlsSettings())
+    assert narrower_line(secure, present) == right
+
+
+def test_a_line_for_this_machine_alone_turns_others_away() -> None:
+    def served(address: str, line: str, config: Config = CONFIG) -> bool:
+        return is_served_at(address, config, Membership.from_text(f"server.1=a:2888:3888;{line}"))
+
+    here = [served(one, "127.0.0.1:2181") for one in ("127.0.0.1", "::ffff:127.0.0.1", "::1")]
+    assert here == [True, True, True]
+    outside = "10.0.0.1", "::ffff:10.0.0.1", "fe80::1%eth0"
+    for line in "127.0.0.1:2181", "localhost:2181":
+        assert [served(one, line) for one in outside] == [False, False, False]
+    assert not served("10.0.0.1", "127.0.0.1:2181", replace(CONFIG, my_id=17, reader_of=1))
+    assert served("10.0.0.1", "2181")
+    assert served("172.17.0.2", "10.0.0.1:2181"), "a container has addresses that it does not know"
+    assert served("10.0.0.1", "127.0.0.1:2181", replace(CONFIG, client_port_address="127.0.0.1"))
+
+
+def test_the_ensemble_knows_the_address_of_a_member_that_listens_on_all_interfaces() -> None:
+    """As usual in containers: for others, the address in that member's own line would be their own."""
+    file = Membership.from_text(TEXT.replace("server.1=a", "server.1=0.0.0.0"))
+    assert not own_change(file, MEMBERS, 1)
+    assert not is_outdated(file, MEMBERS)
+    file = Membership.from_text("server.4=[::]:2888:3888\n" + TEXT.replace("server.3=c", "server.3=0.0.0.0"))
+    assert own_change(file, MEMBERS, 4) == "server.4=ADDRESS:2888:3888:participant"
+    file = Membership.from_text(TEXT.replace("server.3=c:2888:3888:observer", "server.3=0.0.0.0:2888:3888"))
+    assert own_change(file, MEMBERS, 3) == "server.3=c:2888:3888:participant;c:2181"
+
+
+def test_the_line_of_a_new_member_has_its_client_address() -> None:
+    """It is required there, and most files give it as clientPort."""
+    members = {1: MEMBERS.members[1], 4: Member("d", 2888, 3888)}
+    file = in_file(Config(members=members, my_id=4, client_port=2184, client_port_address="d"))
+    assert own_change(file, Membership({1: members[1]}), 4) == "server.4=d:2888:3888:participant;d:2184"
+    assert in_file(CONFIG) == CONFIG.membership
+
+
+def test_a_new_member_may_have_a_port_with_tls_only() -> None:
+    members = {4: Member("d", 2888, 3888)}
+    tls = TlsSettings(client_auth=ClientAuth.NONE)
+    config = Config(members=members, my_id=4, client_port=-1, secure_client_port=2281, tls=tls)
+    assert in_file(config).members[4].client_address == ("0.0.0.0", 2281)
+
+
+# -- in the log -------------------------------------------------------------------------------------------
+
+
+def test_older_versions_cannot_read_batches_with_newer_rules() -> None:
+    entry = (0, 0, int(Op.SET_MEMBERS), (), TEXT.encode())
+    plain, change = Batch(5, 0, [entry]), Batch(5, 0, [entry], 2)
+    assert plain.encode()[0] != RAISES_RULES == change.encode()[0]
+    assert Batch.decode(change.encode()) == change
+    assert membership_in(plain) is None
+    assert membership_in(change) == MEMBERS
+    roster = roster_in(Proposal(5, 5, change.encode()))
+    assert roster is not None
+    assert (roster.quorum.voters, roster.observers) == ({1, 2}, {3})
+    assert roster_in(Proposal(5, 5, plain.encode())) is None
+    with pytest.raises(ProtocolError, match="later version of coord: this one knows no rules"):
+        Batch.decode(replace(change, rules=RULES_KNOWN + 1).encode())
+
+
+def test_a_snapshot_has_the_members() -> None:
+    machine = Machine()
+    assert members_in(list(machine.snapshot())) == ""
+    err, reply, changes = machine.apply(7, 5, 0, Op.SET_MEMBERS, (), TEXT.encode())
+    assert (err, reply[4 : 4 + len(TEXT)], len(changes)) == (0, TEXT.encode(), 1)
+    chunks = tuple(machine.snapshot())
+    assert members_in(chunks) == TEXT
+    again = Machine.restore(chunks)
+    assert (again.members, again.rules, again.fingerprint) == (TEXT, 2, machine.fingerprint)
+    assert again.tree.nodes["/zookeeper/config"].stat()[:6] == (0, 7, 0, 5, -1, 0)
+    roster = roster_in(Install(7, chunks))
+    assert roster is not None
+    assert roster.quorum.voters == {1, 2}
+
+
+def test_a_server_that_is_alone_begins_with_the_newest_rules_that_it_may_use() -> None:
+    new = Alone(enforce_quota=True)
+    machine = new.replica.machine
+    assert (machine.rules, machine.tree.quotas_enforced, machine.tree.ttl_enabled) == (7, True, True)
+    assert [Batch.decode(payload).rules for payload in new.log].count(7) == 1
+    held_back = Alone(enforce_quota=True, rules_max=2)
+    assert (held_back.replica.machine.rules, held_back.replica.machine.tree.quotas_enforced) == (1, False)
+    upgraded = Alone(log=held_back.log, epochs=held_back.replica.peer.epochs)
+    assert upgraded.replica.machine.rules == 1, "an older version can still read its files"
+    later = Alone(log=held_back.log, epochs=held_back.replica.peer.epochs, enforce_quota=True)
+    assert (later.replica.machine.rules, later.replica.machine.tree.quotas_enforced) == (7, True)
+    switched_off = Alone(log=later.log, epochs=later.replica.peer.epochs)
+    assert (switched_off.replica.machine.rules, switched_off.replica.machine.tree.quotas_enforced) == (
+        7,
+        False,
+    )
+    assert Alone().replica.machine.rules == 3
+    assert Alone(enforce_quota=True, rules_max=6).replica.machine.rules == 3
+
+
+def test_an_ensemble_enforces_quotas_once_all_members_know_these_rules() -> None:
+    voter = Voter(enforce_quota=True)
+    listed = Batch(1 << 32 | 3, 0, [(0, 0, int(Op.SET_MEMBERS), (), TEXT.encode())], 2)
+    change = Proposal(listed.first_zxid, listed.last_zxid, listed.encode())
+    voter.follow(3, epoch=1, history=[FOUNDING, change])
+    members = voter.replica.members
+    assert not members.all_know(3), "a follower does not decide it"
+    links = voter.lead()
+    knows = {one: About(rules_known=3) for one in (2, 3)}
+    members.abouts = knows | {3: About(rules_known=2)}
+    assert not members.all_know(3)
+    members.abouts = knows
+    assert members.all_know(3)
+    voter.lose(links[3])
+    assert not members.all_know(3), "it may come back with an older version"
+
+
+UNENFORCED = "enforceQuota has no effect yet: hard quotas refuse nothing"
+
+
+def test_the_log_says_once_what_has_no_effect_yet(caplog: pytest.LogCaptureFixture) -> None:
+    Alone(enforce_quota=True).beats(4)
+    Alone(rules_max=2).beats(4)
+    assert UNENFORCED not in caplog.messages
+    Alone(enforce_quota=True, rules_max=2).beats(4)
+    assert caplog.messages.count(UNENFORCED) == 1
+    Alone(sasl=SaslSettings(), rules_max=3).beats(4)
+    assert caplog.messages.count("ACLs cannot name certificates or SASL users yet") == 1
+    Alone(enforce_quota=True, rules_max=6).beats(4)
+    assert caplog.messages.count("anybody can still set and lift hard quotas") == 1
+    caplog.clear()
+
+    voter = Voter(enforce_quota=True)
+    voter.follow(3, epoch=1, history=[FOUNDING])
+    voter.lead()
+    for seconds, times in (1, 0), (20, 1), (60, 1):
+        voter.replica.service.turn_ms = voter.replica.leader_change.joined_ms + 1000 * seconds
+        for _ in range(4):
+            voter.replica.beat()
+        assert caplog.messages.count(UNENFORCED) == times, "the members may be about to connect"
+
+
+def test_the_log_says_once_that_older_versions_cannot_read_the_data(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    closed = "older versions of coord cannot read the data any more"
+    Alone().beats(40)
+    older = Alone(rules_max=2)
+    older.beats(40)
+    assert closed not in caplog.messages, "there was no way back from new data"
+    raised = Alone(log=older.log, epochs=older.replica.peer.epochs, enforce_quota=True)
+    raised.beats(40)
+    assert caplog.messages.count(closed) == 1
+    Alone(log=raised.log, epochs=raised.replica.peer.epochs).beats(40)
+    assert caplog.messages.count(closed) == 1, "once, and not at each start"
+
+
+def test_a_new_ensemble_whose_members_come_late_has_no_way_back_to_lose(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    for had_data in False, True:
+        machine = Machine()
+        machine.rules = 1
+        machine.zxid = int(had_data)
+        told = RulesLog(Config(), machine, [])
+        for rules in 1, 1, 1, 1, 1, 1, *[RULES_KNOWN] * 9:
+            machine.rules = rules
+            told.note_raised()
+        assert len(caplog.messages) == int(had_data)
+
+
+def test_each_version_of_the_rules_has_the_version_of_coord_that_reads_it() -> None:
+    assert [*SINCE] == [*range(1, RULES_KNOWN + 1)]
+
+
+def test_a_server_with_the_newest_rules_that_becomes_an_ensemble_lists_its_members() -> None:
+    """Otherwise each zoo.cfg would go on to decide whose votes count."""
+    batches = [Batch.decode(payload) for payload in Alone().log]
+    history = [Proposal(one.first_zxid, one.last_zxid, one.encode()) for one in batches]
+    voter = Voter()
+    voter.follow(3, 2, history)
+    voter.lead()
+    members = voter.replica.members
+    assert voter.replica.machine.rules == 3
+    text = "\n".join(members.present.lines())
+    members.abouts = {one: About(rules_known=3, members=text) for one in (2, 3)}
+    assert members.are_ready_for_rules()
+    assert not members.all_know(3), "the members come first"
+
+
+# -- what they say of themselves --------------------------------------------------------------------------
+
+
+def test_members_of_other_ensembles_or_with_other_rules_are_refused() -> None:
+    mine = About(ensemble="aa", rules=2, rules_known=2)
+    refuse_strangers(mine, replace(mine, ensemble=""))
+    refuse_strangers(replace(mine, rules=1), About())
+    for other, complaint in (
+        (replace(mine, ensemble="bb"), "belongs to ensemble bb, this member's to aa"),
+        (About(), "knows rules 1; this ensemble's are 2"),
+        (replace(mine, rules=99, rules_known=99), f"has rules 99; this version of coord knows {RULES_KNOWN}"),
+    ):
+        with pytest.raises(Stranger, match=complaint):
+            refuse_strangers(mine, other)
+
+
+def test_additions_of_later_versions_are_ignored() -> None:
+    said = About(ensemble="aa", rules=2, rules_known=2)
+    assert About.decode({**said.encode(), "colour": "blue"}) == said
+    for wrong in ({"rules": "2"}, [], {"ensemble": 5}):
+        with pytest.raises(Stranger):
+            About.decode(wrong)
+
+
+@pytest.mark.trio
+async def test_guests_are_accepted_once_the_log_lists_the_members() -> None:
+    async def shake(rules: int) -> tuple[object, object]:
+        ours, theirs = trio.testing.memory_stream_pair()
+        outcomes: dict[str, object] = {}
+
+        async def open_it() -> None:
+            try:
+                about = About(ensemble="aa", rules_known=2, place="new:1:2")
+                outcomes["opener"] = await introduce(ours, Identity(9, None), Purpose.PEER, 2, lambda: about)
+            except Stranger as error:
+                outcomes["opener"] = str(error)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(open_it)
+            about = About(ensemble="aa", rules=rules, rules_known=2)
+            try:
+                outcomes["acceptor"] = await meet(
+                    theirs, Identity(2, None), Purpose.PEER, {1, 3}, lambda: about
+                )
+            except Stranger as error:
+                outcomes["acceptor"] = str(error)
+            await theirs.aclose()
+        return outcomes["acceptor"], outcomes["opener"]
+
+    member, about, _ = (await shake(rules=2))[0]
+    assert (member, about.place) == (9, "new:1:2")
+    assert (await shake(rules=1))[0] == "it claims to be member 9, which is not one of the others"
+
+
+def test_members_send_the_list_from_their_log() -> None:
+    voter = Voter()
+    members = voter.replica.members
+    assert members.about().members == "\n".join(voter.replica.config.membership.lines())
+    members.logged(Batch(5, 0, [(0, 0, int(Op.SET_MEMBERS), (), TEXT.encode())], 2))
+    assert members.about().members == "\n".join(MEMBERS.lines())
+
+
+def test_a_leader_that_listens_on_all_interfaces_is_listed_with_the_address_that_others_know() -> None:
+    own = {1: Member("0.0.0.0", 1, 2, client_address=("a", 2181)), 2: Member("b", 1, 2)}
+    members = Voter(members=own).replica.members
+    members.abouts = {
+        3: About(members="server.2=b:1:2"),
+        2: About(members="server.1=a:2888:3888\nserver.2=0.0.0.0:1:2"),
+    }
+    listed = membership_in(members.decide(TAKE_OVER, 5, 0))
+    assert listed is not None
+    assert listed.members == {1: Member("a", 2888, 3888, client_address=("a", 2181)), 2: own[2]}
+
+
+@pytest.mark.parametrize("may_change", [True, False])
+def test_observers_that_a_follower_feeds_are_called_when_a_change_relies_on_them(may_change: bool) -> None:
+    places = {one: Member("a", one, 10 + one, client_address=("a", 20 + one)) for one in (1, 2, 3)}
+    voter = Voter(members=places, reconfig_enabled=True, standalone_enabled=False, skip_acl=may_change)
+    voter.follow(3, epoch=1, history=[FOUNDING])
+    relay = voter.lead()[2]
+    voter.hear(relay, Adopt(4, 7), Adopt(5, 8))
+    voter.replica.machine.sessions.add(9, 5000)
+    change = ReconfigRequest("server.4=a:4:14;24", "2,3", None, -1).encode()
+    refusal = voter.replica.members.decide((9, 1, int(Op.RECONFIG), (), change), 5, 0)
+    assert refusal.requests == [(9, 1, int(Op.ERROR), (), pack_int(ErrorCode.NEW_CONFIG_NO_QUORUM))]
+    voter.settle()
+    passed_on = [message for message in voter.said(relay) if isinstance(message, Relayed)]
+    assert passed_on == [Relayed(4, 1, encode(Come()))] * may_change
+
+
+# -- comparing states -------------------------------------------------------------------------------------
+
+
+def test_a_member_that_differs_from_a_quorum_is_told() -> None:
+    voter = Voter()
+    voter.follow(3, epoch=1, history=[FOUNDING])
+    links = voter.lead()
+    comparing, zxid = voter.replica.comparison, voter.replica.machine.zxid
+    comparing.before_entry(5_000)
+    comparing.before_entry(6_000)
+    true = voter.replica.machine.fingerprint
+    comparing.held(3, Held(zxid, true + 1))
+    voter.settle()
+    assert Payload(encode(Differs(zxid))) not in voter.said(links[3]), "one against one tells nothing"
+    comparing.held(2, Held(zxid, true))
+    voter.settle()
+    assert Payload(encode(Differs(zxid))) in voter.said(links[3])
+
+
+def test_members_that_differ_from_a_quorum_end() -> None:
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    with pytest.raises(StateDiverged, match="a quorum holds another state at zxid 0x7"):
+        voter.hear(link, Payload(encode(Differs(7))))
+    voter.lead()
+    comparing, zxid = voter.replica.comparison, voter.replica.machine.zxid
+    comparing.before_entry(5_000)
+    comparing.before_entry(6_000)
+    comparing.held(2, Held(zxid, 1))
+    with pytest.raises(StateDiverged):
+        comparing.held(3, Held(zxid, 1))
+
+
+def test_messages_about_states_are_encoded_and_decoded() -> None:
+    for message in (Held(5, 1 << 96), Differs(7), Come()):
+        assert decode(encode(message)) == message
+    with pytest.raises(ProtocolError):
+        decode(encode(Held(5, 1)).replace(b"\x50", b"\x4f"))

@@ -1,0 +1,104 @@
+"""Sessions that leave a member without notice: their old requests must not take effect after their new ones.
+
+`tests/robustness/simulation` has whole ensembles in which this happens.
+"""
+
+from __future__ import annotations
+
+from coord import config as settings
+from coord.replica.clients.moved_sessions import MovedSessions
+from coord.replica.clients.passwords import password_of
+from coord.replica.clients.session_tracker import SessionTracker
+from coord.replica.interfaces import ConnectionPhase
+from tests.unit.replica.member import Member, Talker
+
+ELSEWHERE = 2 << 56 | 1
+HERE = 1 << 56 | 1
+
+
+def config(my_id: int) -> settings.Config:
+    members = {one: settings.Member("127.0.0.1", 1000 + one, 2000 + one) for one in (1, 2, 3)}
+    return settings.Config(members=members, my_id=my_id)
+
+
+def test_a_move_that_the_leader_knows_overrides_older_claims() -> None:
+    tracker = SessionTracker(config(1), 1)
+    tracker.lead({7: 4000, 8: 4000})
+    tracker.connected(7, 3)
+    tracker.were_connected([7, 8], 2)
+    assert tracker.may_be_at(7, 3)
+    assert not tracker.may_be_at(7, 2)
+    assert tracker.may_be_at(8, 2)
+    assert not tracker.may_be_at(8, 3)
+    tracker.connected(8, 3)
+    assert tracker.may_be_at(8, 3)
+
+
+def test_a_session_that_two_members_claim_must_reconnect() -> None:
+    """One of them has not noticed that it left. Requests from there must not take effect after later ones."""
+    tracker = SessionTracker(config(1), 1)
+    tracker.lead({7: 4000})
+    tracker.were_connected([7], 2)
+    tracker.were_connected([7], 2)
+    assert tracker.may_be_at(7, 2)
+    tracker.were_connected([7], 3)
+    assert not tracker.may_be_at(7, 2)
+    assert not tracker.may_be_at(7, 3)
+    tracker.connected(7, 3)
+    assert tracker.may_be_at(7, 3)
+    assert not tracker.may_be_at(7, 2)
+
+
+def test_a_connection_that_was_overtaken_is_closed_when_the_leader_changes() -> None:
+    member = Member()
+    gone, stays = member.talker(), member.talker()
+    moved = MovedSessions(member.replica.service.by_session, member.replica.local, 1)
+    moved.applied(gone.connection.session_id, ELSEWHERE)
+    moved.applied(stays.connection.session_id, HERE)
+    assert moved.close_overtaken() == (stays.connection.session_id,)
+    assert gone.connection.phase is ConnectionPhase.CLOSING
+    assert stays.connection.phase is ConnectionPhase.OPEN
+    assert moved.close_overtaken() == (stays.connection.session_id,)
+
+
+def test_a_client_that_came_back_is_not_disconnected() -> None:
+    member = Member()
+    first = member.talker()
+    session_id = first.connection.session_id
+    moved = MovedSessions(member.replica.service.by_session, member.replica.local, 1)
+    moved.applied(session_id, ELSEWHERE)
+    second = Talker(member)
+    second.greet(session_id, password_of(session_id, member.replica.machine.secret))
+    member.settle()
+    assert second.greeted().session_id == session_id
+    assert moved.close_overtaken() == (session_id,)
+    assert second.connection.phase is ConnectionPhase.OPEN
+
+
+def test_a_session_that_is_over_is_forgotten() -> None:
+    member = Member()
+    talker = member.talker()
+    moved = MovedSessions(member.replica.service.by_session, member.replica.local, 1)
+    moved.applied(talker.connection.session_id, ELSEWHERE)
+    moved.ended(talker.connection.session_id)
+    assert moved.close_overtaken() == (talker.connection.session_id,)
+
+
+def test_a_follower_does_not_answer_for_a_session_that_was_silent_too_long() -> None:
+    tracker = SessionTracker(config(2), 2)
+    tracker.follow([7], 1000)
+    assert tracker.touch(7, 4000, 5000)
+    assert tracker.touch(7, 4000, 9000)
+    assert not tracker.touch(7, 4000, 13_001)
+    assert 7 in tracker.reports.take(13_001)
+    tracker.reports.known_since(7, 13_001)  # it came back, and the leader knows
+    assert tracker.touch(7, 4000, 13_001)
+
+
+def test_a_leader_returns_the_sessions_that_are_not_over() -> None:
+    tracker = SessionTracker(config(1), 1)
+    tracker.lead({7: 4000, 8: 4000})
+    tracker.forget(8)
+    assert tracker.touch_reported([7, 8]) == (7,)
+    tracker.follow([], 0)
+    assert tracker.touch_reported([7]) == ()

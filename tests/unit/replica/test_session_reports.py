@@ -1,0 +1,154 @@
+"""What a follower reports about sessions, and when it may answer their clients."""
+
+from __future__ import annotations
+
+from coord.config import Config, Member
+from coord.replica.clients.session_reports import SessionReports
+from coord.replica.members.introduction import About
+from coord.replica.members.replica_messages import Alive, Counted, Heard, Keep, Message, decode, encode
+from coord.wire.peer_messages import LinkMessage, Payload
+from coord.wire.records import Op
+from coord.zab.links import Link
+from tests.unit.replica.member import Talker
+from tests.unit.replica.voter import FOUNDING, Voter
+
+TIMEOUT_MS = 9000
+CONFIG = Config(members={one: Member("127.0.0.1", 1000 + one, 2000 + one) for one in (1, 2, 3)}, my_id=1)
+PACE_MS = TIMEOUT_MS // 3 + 7 * CONFIG.beat_ms
+
+
+def following(*, answers: bool = True) -> SessionReports:
+    reports = SessionReports(CONFIG)
+    reports.known_since(7, 0)
+    reports.follow([7], 0, answers=answers)
+    return reports
+
+
+def test_a_client_that_pings_in_time_is_answered_at_once() -> None:
+    reports = following()
+    for now in range(PACE_MS, 10 * PACE_MS, PACE_MS):
+        assert reports.touch(7, TIMEOUT_MS, now)
+        assert not reports.unconfirmed
+        assert reports.take(now) == (7,)
+        assert reports.answered(()) == ()
+
+
+def test_a_late_client_waits_for_the_leader() -> None:
+    reports = following()
+    assert reports.touch(7, TIMEOUT_MS, PACE_MS + 1)
+    assert reports.unconfirmed == {7}
+    assert reports.is_due
+    assert reports.take(PACE_MS + 1) == (7,)
+    assert reports.answered(()) == ()
+    assert not reports.unconfirmed
+    assert reports.touch(7, TIMEOUT_MS, 2 * PACE_MS + 2)
+    assert reports.take(2 * PACE_MS + 2) == (7,)
+    assert reports.answered((7,)) == (7,), "it is over"
+
+
+def test_an_unanswered_report_does_not_confirm_a_session() -> None:
+    reports = following()
+    assert reports.touch(7, TIMEOUT_MS, 1000)
+    reports.take(1000)
+    assert reports.touch(7, TIMEOUT_MS, PACE_MS + 1)
+    assert reports.unconfirmed == {7}
+
+
+def test_without_a_leader_a_late_session_is_not_confirmed() -> None:
+    reports = following()
+    assert reports.touch(7, TIMEOUT_MS, PACE_MS + 1)
+    assert reports.lose_leader() == (7,)
+    assert not reports.unconfirmed
+    assert not reports.touch(7, TIMEOUT_MS, PACE_MS + 2)
+
+
+def test_unanswered_reports_are_sent_to_the_next_leader() -> None:
+    reports = following()
+    assert reports.touch(7, TIMEOUT_MS, 1000)
+    assert reports.take(1000) == (7,)
+    reports.lose_leader()
+    reports.follow([7], 1200, answers=True)
+    assert reports.take(1200) == (7,)
+
+
+def test_leaders_of_older_versions_do_not_answer() -> None:
+    reports = following(answers=False)
+    for now in (TIMEOUT_MS, 2 * TIMEOUT_MS):
+        assert reports.touch(7, TIMEOUT_MS, now)
+        assert not reports.unconfirmed
+    assert not reports.touch(7, TIMEOUT_MS, 3 * TIMEOUT_MS + 1)
+
+
+# -- in a member ------------------------------------------------------------------------------------------
+
+
+def told(messages: list[LinkMessage]) -> list[Message]:
+    return [decode(one.data) for one in messages if isinstance(one, Payload)]
+
+
+def a_voter(speaks: int) -> tuple[Voter, Link, Talker]:
+    """A voter with a client; `speaks` is the version of the other members' messages."""
+    voter = Voter()
+    voter.replica.members.abouts = {one: About(speaks=speaks) for one in (2, 3)}
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    ann = voter.talker(timeout_ms=TIMEOUT_MS)
+    return voter, link, ann
+
+
+def test_a_client_that_comes_late_is_answered_when_the_leader_knows() -> None:
+    voter, link, ann = a_voter(speaks=2)
+    ben = voter.talker(timeout_ms=TIMEOUT_MS)
+    voter.hear(link, Payload(encode(Heard(()))))  # the answer to its first report
+    voter.replica.service.turn_ms += TIMEOUT_MS - 1
+    ann.say(Op.PING, xid=-2)
+    voter.settle()
+    assert ann.hear() == []
+    assert Alive((ann.connection.session_id, ben.connection.session_id)) in told(voter.said(link))
+    voter.hear(link, Payload(encode(Heard(()))))
+    assert [header.xid for header, _ in ann.hear()] == [-2]
+    voter.replica.service.turn_ms += TIMEOUT_MS - 1
+    ann.say(Op.PING, xid=-2)
+    voter.settle()
+    voter.hear(link, Payload(encode(Heard((ann.connection.session_id,)))))
+    assert ann.wire.is_closed
+
+
+def test_a_leader_answers_reports_and_uses_the_silences_of_the_previous_one() -> None:
+    voter, _, ann = a_voter(speaks=2)
+    session_id = ann.connection.session_id
+    links = voter.lead()
+    left = 0
+    while voter.replica.sessions.beat() == []:
+        left += 1
+    voter.follow(3, epoch=voter.peer.epochs.accepted + 1)
+    before = voter.peer.epochs.current
+    links = voter.lead()
+    voter.hear(links[2], Payload(encode(Alive((99,)))))
+    assert told(voter.said(links[2])) == [Heard((99,))]
+    voter.hear(links[3], Payload(encode(Counted(before, ((session_id, 2000),)))))
+    assert sum(voter.replica.sessions.beat() == [] for _ in range(left)) == left - 1
+
+
+def test_a_former_leader_reports_how_long_sessions_were_silent() -> None:
+    voter, _, ann = a_voter(speaks=2)
+    voter.lead()
+    epoch = voter.peer.epochs.current
+    voter.beats(10)
+    link = voter.follow(3, epoch=epoch + 1)
+    session_id = ann.connection.session_id
+    said = [one for one in told(voter.said(link)) if isinstance(one, Alive | Counted | Keep)]
+    assert said == [
+        Keep((session_id,)),
+        Alive(()),
+        Counted(epoch, ((session_id, 9 * voter.replica.beat_ms),)),
+    ]
+
+
+def test_older_versions_get_only_messages_that_they_know() -> None:
+    voter, _, _ = a_voter(speaks=1)
+    links = voter.lead()
+    voter.hear(links[2], Payload(encode(Alive((99,)))))
+    assert told(voter.said(links[2])) == []
+    voter.beats(10)
+    link = voter.follow(3, epoch=voter.peer.epochs.current + 1)
+    assert not any(isinstance(one, Counted) for one in told(voter.said(link)))

@@ -1,0 +1,121 @@
+"""The log of slow requests: which one it was, and where its time went."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from coord.wire.records import (
+    CheckVersionRequest,
+    CreateRequest,
+    DeleteRequest,
+    Op,
+    PathWatchRequest,
+    encode_multi,
+)
+from tests.unit.replica.member import Member
+from tests.unit.replica.test_replica import OPEN
+
+
+def pass_time(member: Member, ms: int) -> None:
+    member.replica.service.turn_ms += ms
+    member.replica.service.wall_ms += ms
+
+
+def lines(caplog: pytest.LogCaptureFixture) -> list[dict[str, object]]:
+    return [vars(record)["fields"] for record in caplog.records if record.message == "a request was slow"]
+
+
+def test_a_slow_write_is_logged_with_where_its_time_went(caplog: pytest.LogCaptureFixture) -> None:
+    member = Member(slow_request_ms=100)
+    ann = member.talker()
+    ann.say(Op.CREATE, CreateRequest("/quick", b"", OPEN, 0))
+    member.settle()
+    member.beats(1)
+    assert lines(caplog) == []
+    ann.say(Op.CREATE, CreateRequest("/slow", b"", OPEN, 0))
+    pass_time(member, 30)
+    member.propose()
+    pass_time(member, 70)
+    member.replica.totals.fsynctime.add(65)
+    member.persist()
+    member.beats(1)
+    (line,) = lines(caplog)
+    assert line == {
+        "ms": 100,
+        "operation": "create",
+        "path": "/slow",
+        "client": ann.connection.name,
+        "session": f"{ann.connection.session_id:#x}",
+        "waited_ms": 30,
+        "agreed_ms": 70,
+        "disk_ms": 65,
+    }
+
+
+@pytest.mark.parametrize(("op", "name", "path"), [(Op.GET_DATA, "getData", "/zookeeper"), (999, "999", "")])
+def test_a_read_that_waited_for_a_leader_is_named_too(
+    caplog: pytest.LogCaptureFixture, op: int, name: str, path: str
+) -> None:
+    member = Member(slow_request_ms=100)
+    ann = member.talker()
+    member.lose_quorum()
+    member.beats(member.replica.config.fresh_beats + 1)
+    member.replica.exchange()  # it is a member's turn that notices
+    ann.say(op, PathWatchRequest("/zookeeper", False))
+    pass_time(member, 500)
+    member.regain_quorum()
+    member.beats(1)
+    (line,) = lines(caplog)
+    assert (line["operation"], line["path"], line["waited_ms"]) == (name, path, 500)
+    assert "agreed_ms" not in line
+
+
+def test_a_slow_write_keeps_its_path_if_a_read_waits_behind_it(caplog: pytest.LogCaptureFixture) -> None:
+    member = Member(slow_request_ms=100)
+    ann = member.talker()
+    ann.say(Op.CREATE, CreateRequest("/slow", b"", OPEN, 0))
+    ann.say(Op.GET_DATA, PathWatchRequest("/zookeeper", False))
+    pass_time(member, 300)
+    member.settle()
+    member.beats(1)
+    (line,) = lines(caplog)
+    assert (line["operation"], line["path"]) == ("create", "/slow")
+    assert "agreed_ms" in line
+
+
+def test_one_line_a_second_about_the_slowest(caplog: pytest.LogCaptureFixture) -> None:
+    member = Member(slow_request_ms=100)
+    ann, bob = member.talker(), member.talker()
+    for _ in range(3):
+        multi = encode_multi([(Op.CHECK, CheckVersionRequest("/a", 0)), (Op.DELETE, DeleteRequest("/b", 0))])
+        ann.say(Op.MULTI, SimpleNamespace(encode=lambda body=multi: body))
+        pass_time(member, 50)
+        bob.say(Op.DELETE, DeleteRequest("/c", 0))
+        pass_time(member, 200)
+        member.settle()
+        member.beats(1)
+    assert [(line["ms"], line["operation"], line["path"]) for line in lines(caplog)] == [(250, "multi", "/a")]
+
+
+def test_two_requests_that_were_equally_slow_are_both_logged(caplog: pytest.LogCaptureFixture) -> None:
+    member = Member(slow_request_ms=100)
+    ann = member.talker()
+    for path in ("/one", "/two"):
+        ann.say(Op.CREATE, CreateRequest(path, b"", OPEN, 0))
+        pass_time(member, 300)
+        member.settle()
+        pass_time(member, 1000)
+        member.beats(1)
+    assert [line["path"] for line in lines(caplog)] == ["/one", "/two"]
+
+
+def test_it_can_be_switched_off(caplog: pytest.LogCaptureFixture) -> None:
+    member = Member(slow_request_ms=0)
+    ann = member.talker()
+    ann.say(Op.CREATE, CreateRequest("/slow", b"", OPEN, 0))
+    pass_time(member, 100_000)
+    member.settle()
+    member.beats(1)
+    assert lines(caplog) == []

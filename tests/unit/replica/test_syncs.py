@@ -1,0 +1,162 @@
+"""Many syncs share one question to the leader, and one round; each is answered in its place."""
+
+from __future__ import annotations
+
+from coord.errors import ErrorCode
+from coord.replica.members.replica_messages import Sync, Synced, decode, encode
+from coord.wire.peer_messages import LinkMessage, Payload, Ping, Pong
+from coord.wire.records import (
+    ACL,
+    AuthPacket,
+    CreateRequest,
+    Id,
+    Op,
+    PathRequest,
+    SetDataRequest,
+    WhoAmIReply,
+    Xid,
+)
+from coord.zab.quorum import Majority
+from coord.zab.roster import Roster, Rosters
+from tests.unit.replica.member import Talker
+from tests.unit.replica.voter import FOUNDING, Voter
+
+
+def questions(messages: list[LinkMessage]) -> list[int]:
+    """The tokens that were sent to the leader."""
+    told = [decode(message.data) for message in messages if isinstance(message, Payload)]
+    return [message.token for message in told if isinstance(message, Sync)]
+
+
+def sync(talker: Talker) -> int:
+    return talker.say(Op.SYNC, PathRequest("/"))
+
+
+def test_all_syncs_of_a_turn_are_one_question() -> None:
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    talkers = [voter.talker() for _ in range(5)]
+    late = voter.talker()
+    voter.said(link)
+    xids = [sync(talker) for talker in talkers]
+    voter.settle()
+    (token,) = questions(voter.said(link))
+    later = sync(late)
+    voter.settle()
+    (another,) = questions(voter.said(link))
+    voter.hear(link, Payload(encode(Synced(token, 0))))
+    assert [[header.xid for header, _ in talker.hear()] for talker in talkers] == [[xid] for xid in xids]
+    voter.hear(link, Payload(encode(Synced(another, 0))))
+    assert [header.xid for header, _ in late.hear()] == [later]
+
+
+def answers(messages: list[LinkMessage]) -> list[int]:
+    """The tokens of the questions that the leader has answered."""
+    told = [decode(message.data) for message in messages if isinstance(message, Payload)]
+    return [message.token for message in told if isinstance(message, Synced)]
+
+
+def test_questions_of_a_turn_share_a_round() -> None:
+    voter = Voter()
+    voter.follow(3, epoch=1, history=[FOUNDING])
+    links = voter.lead()
+    voter.peer.rosters = Rosters(Roster(Majority({1, 2, 3, 4, 5})), [], 0)
+    for link in links.values():
+        voter.said(link)
+    for member, link in links.items():
+        for token in (1, 2):
+            voter.peer.receive(link, Payload(encode(Sync(10 * member + token))))
+    voter.settle()
+    for link in links.values():
+        (ping,) = [message for message in voter.said(link) if isinstance(message, Ping)]
+        voter.peer.receive(link, Pong(ping.number))
+    voter.settle()
+    for member, link in links.items():
+        assert answers(voter.said(link)) == [10 * member + 1, 10 * member + 2]
+
+
+def test_a_leader_of_three_believes_the_follower_that_asks() -> None:
+    """The two are a quorum: nobody else could have led when the question was sent."""
+    voter = Voter()
+    voter.follow(3, epoch=1, history=[FOUNDING])
+    links = voter.lead()
+    voter.said(links[2])
+    voter.hear(links[2], Payload(encode(Sync(7))))
+    said = voter.said(links[2])
+    assert answers(said) == [7]
+    assert not any(isinstance(message, Ping) for message in said)
+
+
+def test_an_answer_confirms_the_syncs_that_had_come_when_it_was_requested() -> None:
+    """Also those behind a write, but not those that came later."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    ann = voter.talker()
+    voter.said(link)
+    first, second = sync(ann), sync(ann)
+    write = ann.say(Op.SET_DATA, SetDataRequest("/", b"", -1))
+    behind = sync(ann)
+    voter.settle()
+    (token,) = questions(voter.said(link))
+    later = sync(ann)
+    voter.hear(link, Payload(encode(Synced(token, 0))))
+    assert [header.xid for header, _ in ann.hear()] == [first, second]
+    voter.commit(link, voter.proposed(link))
+    assert [header.xid for header, _ in ann.hear()] == [write, behind]
+    (another,) = questions(voter.said(link))
+    assert another != token
+    voter.hear(link, Payload(encode(Synced(another, 0))))
+    assert [header.xid for header, _ in ann.hear()] == [later]
+
+
+def test_a_sync_that_came_later_is_asked_about_when_the_one_before_it_is_answered() -> None:
+    """Not in the next turn, which may come much later."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    ann = voter.talker()
+    sync(ann)
+    voter.settle()
+    (token,) = questions(voter.said(link))
+    sync(ann)
+    voter.peer.receive(link, Payload(encode(Synced(token, 0))))
+    voter.replica.exchange()
+    messages = [message for to, message in voter.peer.take_messages() if to == link]
+    assert len([one for one in messages if isinstance(one, Payload)]) == 1
+
+
+def test_each_sync_that_comes_alone_is_asked_about() -> None:
+    """However many the connection has had before."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    ann = voter.talker()
+    voter.said(link)
+    for _ in range(4):
+        xid = sync(ann)
+        voter.settle()
+        assert ann.hear() == []
+        (token,) = questions(voter.said(link))
+        voter.hear(link, Payload(encode(Synced(token, 0))))
+        assert [header.xid for header, _ in ann.hear()] == [xid]
+
+
+def test_waiting_requests_keep_the_identities_of_their_time() -> None:
+    """Behind a sync and behind a write: an identity that is added later does not count for them."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[FOUNDING])
+    ann = voter.talker()
+    voter.said(link)
+    mine = CreateRequest("/mine", b"", [ACL(31, Id("auth", ""))], 0)
+    first, early, nobody = sync(ann), ann.say(Op.CREATE, mine), ann.say(Op.WHO_AM_I)
+    ann.say(Op.AUTH, AuthPacket(0, "digest", b"ann:secret"), xid=Xid.AUTH)
+    late, somebody = ann.say(Op.CREATE, mine), ann.say(Op.WHO_AM_I)
+    voter.settle()
+    (token,) = questions(voter.said(link))
+    voter.hear(link, Payload(encode(Synced(token, 0))))
+    voter.commit(link, voter.proposed(link))
+    told = {header.xid: (header.err, reply) for header, reply in ann.hear()}
+    errors = {xid: err for xid, (err, _) in told.items()}
+    assert errors == {first: 0, early: ErrorCode.INVALID_ACL, nobody: 0, Xid.AUTH: 0, late: 0, somebody: 0}
+    schemes = [
+        [one.scheme for one in WhoAmIReply.from_bytes(told[xid][1]).identities] for xid in (nobody, somebody)
+    ]
+    assert schemes == [["ip"], ["ip", "digest"]]

@@ -1,0 +1,79 @@
+"""Sessions that Apache ZooKeeper has opened, or is to take over, have its passwords."""
+
+from __future__ import annotations
+
+from coord.config import Config
+from coord.operating.backups.new_ensemble import renew
+from coord.replica.clients.passwords import password_of, zookeepers_password
+from coord.replica.interfaces import ConnectionPhase
+from coord.state.machine import Machine
+from tests.unit.replica.member import Member, Talker
+
+
+def resumed(member: Member, session_id: int, password: bytes) -> Talker:
+    again = Talker(member)
+    again.greet(session_id, password)
+    member.settle()
+    return again
+
+
+def test_the_password_is_the_one_that_zookeeper_computes() -> None:
+    assert zookeepers_password(0x0100004CEDF10000).hex() == "7559e68b5e66e43fdbd5e0f2d718640f"
+
+
+def test_the_option_gives_every_session_zookeepers_password() -> None:
+    before = Member()
+    [old, quiet] = [before.talker().connection.session_id for _ in range(2)]
+    secret = before.replica.machine.secret
+    member = Member(before.log, before.replica.peer.epochs, zookeeper_passwords=True)
+    machine = member.replica.machine
+    assert (machine.rules, machine.sessions.public) == (5, {old, quiet})
+    first = resumed(member, old, password_of(old, secret)).greeted()
+    assert (first.session_id, first.password) == (old, zookeepers_password(old))
+    assert resumed(member, old, zookeepers_password(old)).greeted().session_id == old
+    new = member.talker().connection.session_id
+    assert resumed(member, new, zookeepers_password(new)).greeted().session_id == new
+    again = Machine.restore(machine.snapshot())
+    assert (again.sessions.public, again.sessions.opens_public) == ({old, quiet, new}, True)
+    assert again.fingerprint == machine.fingerprint
+
+    off = Member(member.log, member.replica.peer.epochs)
+    assert resumed(off, new, zookeepers_password(new)).greeted().session_id == new
+    assert off.talker().connection.session_id not in off.replica.machine.sessions.public
+
+
+def test_clients_that_are_connected_when_it_comes_into_force_connect_again() -> None:
+    """They learn their password only then."""
+    member = Member()
+    clients = [member.talker().connection for _ in range(30)]
+    member.replica.machine.sessions.opens_public = True
+    member.beats(1)
+    assert sum(client.phase is ConnectionPhase.CLOSED for client in clients) == 20
+    member.beats(1)
+    assert all(client.phase is ConnectionPhase.CLOSED for client in clients)
+
+
+def test_other_sessions_cannot_be_resumed_with_it() -> None:
+    member = Member()
+    session_id = member.talker().connection.session_id
+    assert session_id not in member.replica.machine.sessions.public
+    thief = resumed(member, session_id, zookeepers_password(session_id))
+    assert (thief.connection.phase, thief.wire.raw) == (ConnectionPhase.CLOSED, b"")
+
+
+def test_a_public_session_is_forgotten_when_it_ends() -> None:
+    sessions = Machine().sessions
+    sessions.add(7, 4000)
+    sessions.make_public((7,))
+    sessions.remove(7)
+    assert (sessions.public, sessions.fingerprint) == (set(), 0)
+
+
+def test_sessions_of_a_restored_backup_cannot_be_resumed() -> None:
+    """Their clients may have released locks since."""
+    machine = Machine()
+    machine.sessions.add(7, 4000)
+    before = machine.sessions.fingerprint
+    machine.sessions.make_public((7,))
+    renew(machine, "token", Config())
+    assert (machine.sessions.public, machine.sessions.fingerprint) == (set(), before)

@@ -1,0 +1,302 @@
+"""Files with keys and certificates: every form is read, and what is wrong with one is said without its
+secrets."""
+
+from __future__ import annotations
+
+import ssl
+import subprocess
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from hashlib import sha1
+from pathlib import Path
+
+import pytest
+import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import (
+    BestAvailableEncryption,
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+    pkcs12,
+)
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from coord.errors import ConfigError
+from coord.security.distinguished_names import subject_of
+from coord.security.key_stores import as_pem, kind_of, trusted_by
+from coord.security.tls_context import accepting
+from coord.security.tls_settings import ClientAuth, Store, StoreKind, TlsSettings
+from tests.support.certificates import pem
+from tests.support.extent import extent
+from tests.support.tools import missing_program
+
+PASSWORD = "s3cret word"
+
+
+def der_of(text: bytes) -> bytes:
+    return ssl.PEM_cert_to_DER_cert(text.decode())
+
+
+class Issued:
+    """One key with its certificates, to be written in any form."""
+
+    def __init__(self, authority: trustme.CA) -> None:
+        below = authority.create_child_ca()
+        leaf = below.issue_cert("127.0.0.1")
+        self.key = load_pem_private_key(leaf.private_key_pem.bytes(), None)
+        self.chain = [one.bytes() for one in leaf.cert_chain_pems]  # its own, and that of `below`
+        self.root = authority.cert_pem.bytes()
+
+    def key_pem(self, form: PrivateFormat = PrivateFormat.PKCS8, password: str = "") -> bytes:
+        protection = BestAvailableEncryption(password.encode()) if password else NoEncryption()
+        return self.key.private_bytes(Encoding.PEM, form, protection)
+
+    def pkcs12(self, password: str, others: Iterable[pkcs12.PKCS12Certificate] = ()) -> bytes:
+        above = [x509.load_pem_x509_certificate(one) for one in self.chain[1:]]
+        protection = BestAvailableEncryption(password.encode()) if password else NoEncryption()
+        own = x509.load_pem_x509_certificate(self.chain[0])
+        return pkcs12.serialize_key_and_certificates(b"me", self.key, own, [*above, *others], protection)
+
+    def jks(self, password: str, key_password: str = "") -> bytes:
+        key = self.key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+        chain = [der_of(one) for one in self.chain]
+        return jks_of(key, chain, der_of(self.root), password, key_password or password)
+
+
+def jks_of(key: bytes, chain: list[bytes], trusted: bytes, password: str, key_password: str) -> bytes:
+    """A JKS file with one key and one trusted certificate, as Java writes it."""
+
+    def sized(data: bytes, size: int = 4) -> bytes:
+        return len(data).to_bytes(size, "big") + data
+
+    def der(tag: int, *parts: bytes) -> bytes:
+        content = b"".join(parts)
+        return bytes([tag, 0x82]) + sized(content, 2)
+
+    def certificate(data: bytes) -> bytes:
+        return sized(b"X.509", 2) + sized(data)
+
+    secret, link, stream = key_password.encode("utf-16-be"), bytes(range(20)), b""
+    while len(stream) < len(key):
+        link = sha1(secret + link).digest()
+        stream += link
+    hidden = bytes(one ^ other for one, other in zip(key, stream, strict=False))
+    protected = der(0x04, bytes(range(20)), hidden, sha1(secret + key).digest())
+    algorithm = bytes.fromhex("300e060a2b060104012a021101010500")  # Sun's own
+    entries = [
+        b"\0\0\0\1" + sized(b"me", 2) + bytes(8) + sized(der(0x30, algorithm, protected)),
+        len(chain).to_bytes(4, "big") + b"".join(map(certificate, chain)),
+        b"\0\0\0\2" + sized(b"ca", 2) + bytes(8) + certificate(trusted),
+    ]
+    body = b"\xfe\xed\xfe\xed\0\0\0\2\0\0\0\2" + b"".join(entries)
+    return body + sha1(password.encode("utf-16-be") + b"Mighty Aphrodite" + body).digest()
+
+
+@pytest.fixture(scope="module")
+def issued() -> Issued:
+    return Issued(trustme.CA())
+
+
+@pytest.fixture(scope="module")
+def damaged(issued: Issued) -> dict[str, bytes]:
+    """Good files, which the test damages."""
+    return {"pkcs12": issued.pkcs12(PASSWORD), "jks": issued.jks(PASSWORD)}
+
+
+def served_with(store: Store) -> ssl.SSLContext:
+    """Raises `ConfigError` unless the store's key works."""
+    return accepting(TlsSettings(key_store=store, client_auth=ClientAuth.NONE))
+
+
+def write(file: Path, *parts: bytes) -> Store:
+    file.write_bytes(b"\n".join(parts))
+    return Store(file, kind_of(file), PASSWORD)
+
+
+# -- forms ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "form", [PrivateFormat.PKCS8, PrivateFormat.TraditionalOpenSSL], ids=["pkcs8", "traditional"]
+)
+@pytest.mark.parametrize("password", ["", PASSWORD])
+@pytest.mark.parametrize("key_first", [True, False])
+def test_pem(issued: Issued, tmp_path: Path, form: PrivateFormat, password: str, key_first: bool) -> None:
+    """A password beside a key that is not encrypted does no harm."""
+    key = issued.key_pem(form, password)
+    store = write(tmp_path / "a.pem", *([key, *issued.chain] if key_first else [*issued.chain, key]))
+    served_with(store)
+
+
+def test_pem_in_two_files(issued: Issued, tmp_path: Path) -> None:
+    (tmp_path / "tls.key").write_bytes(issued.key_pem(password=PASSWORD))
+    (tmp_path / "tls.crt").write_bytes(b"".join(issued.chain))
+    settings = TlsSettings.from_files(cert=tmp_path / "tls.crt", key=tmp_path / "tls.key", password=PASSWORD)
+    assert settings.key_store is not None
+    served_with(settings.key_store)
+
+
+@pytest.mark.parametrize("name", ["a.p12", "a.PFX", "a.jks", "a.pem", "keystore"])
+@pytest.mark.parametrize("form", ["pkcs12", "jks"])
+def test_the_content_counts_more_than_the_name(issued: Issued, tmp_path: Path, name: str, form: str) -> None:
+    store = write(tmp_path / name, getattr(issued, form)(PASSWORD))
+    served_with(store)
+    with as_pem(store) as files:
+        text = files.key.read_text()
+        assert "ENCRYPTED PRIVATE KEY" in text
+        assert text.count("BEGIN CERTIFICATE") == 2, "its own, and that of its issuer"
+        assert files.password not in repr(files)
+    assert not files.key.exists()
+
+
+def test_a_pkcs12_file_without_a_password(issued: Issued, tmp_path: Path) -> None:
+    (tmp_path / "a.p12").write_bytes(issued.pkcs12(""))
+    served_with(Store(tmp_path / "a.p12", StoreKind.PKCS12))
+
+
+@pytest.mark.parametrize("form", ["{}", "{}\n", "\ufeff{}\r\n", "{}\n\n"])
+def test_a_password_in_a_file(issued: Issued, tmp_path: Path, form: str) -> None:
+    (tmp_path / "word").write_bytes(form.format(PASSWORD).encode())
+    file = write(tmp_path / "a.p12", issued.pkcs12(PASSWORD)).file
+    served_with(Store(file, StoreKind.PKCS12, "another", password_file=tmp_path / "word"))
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [("a.pem", "PEM"), ("a.crt", "PEM"), ("A.P12", "PKCS12"), ("a.pfx", "PKCS12"), ("a.Jks", "JKS")],
+)
+def test_kinds_by_name(name: str, kind: str) -> None:
+    assert kind_of(Path(name)).value == kind
+
+
+def test_bcfks_is_refused_with_the_way_out() -> None:
+    with pytest.raises(ConfigError, match=r"keytool -importkeystore .* -destkeystore server\.p12"):
+        kind_of(Path("/etc/server.BCFKS"))
+
+
+# -- trust ----------------------------------------------------------------------------------------------
+
+
+def test_trusted_certificates(issued: Issued, tmp_path: Path) -> None:
+    root = der_of(issued.root)
+    renewed = der_of(trustme.CA(organization_name="another").cert_pem.bytes())
+    both = write(tmp_path / "a.pem", b"about it\n", issued.root, ssl.DER_cert_to_PEM_cert(renewed).encode())
+    assert trusted_by(both) == [root, renewed]
+    assert trusted_by(write(tmp_path / "a.cer", root)) == [root]
+    assert trusted_by(write(tmp_path / "a.jks", issued.jks(PASSWORD))) == [root]
+    authorities = [x509.load_der_x509_certificate(root)]
+    protection = BestAvailableEncryption(PASSWORD.encode())
+    alone = pkcs12.serialize_key_and_certificates(None, None, None, authorities, protection)
+    assert trusted_by(write(tmp_path / "a.p12", alone)) == [root]
+
+
+def test_the_chain_of_a_key_is_not_trusted(issued: Issued, tmp_path: Path) -> None:
+    """Java gives each certificate of the chain its subject for a name."""
+    root = x509.load_pem_x509_certificate(issued.root)
+    chained = pkcs12.PKCS12Certificate(root, subject_of(der_of(issued.root)).encode())
+    trusted = pkcs12.PKCS12Certificate(root, b"ca")
+    for others, found in (([chained], False), ([chained, trusted], True)):
+        store = write(tmp_path / "a.p12", issued.pkcs12(PASSWORD, others))
+        if found:
+            assert trusted_by(store) == [der_of(issued.root)]
+        else:
+            with pytest.raises(ConfigError, match="has no certificate to trust"):
+                trusted_by(store)
+
+
+# -- what is wrong ----------------------------------------------------------------------------------------
+
+
+def test_faults(issued: Issued, tmp_path: Path) -> None:
+    foreign = Issued(trustme.CA())
+    own = issued.chain[0]
+    cases = {
+        "no private key": (own,),
+        "has no certificate": (issued.key_pem(),),
+        "does not belong to the first certificate": (issued.key_pem(), foreign.chain[0]),
+        "password of its private key is wrong": (issued.key_pem(password="other"), own),
+        "certificate 1 is damaged": (issued.key_pem(), own.replace(own[60:80], b"")),
+        "a.pem:[0-9]+: a line break is missing before -----BEGIN": (issued.key_pem().rstrip() + own,),
+        "neither PEM nor PKCS12 nor JKS": (b"hello",),
+        "this is UTF-16 text; save the file as UTF-8": (own.decode().encode("utf-16"),),
+        "the password is wrong, or the file is damaged": (issued.pkcs12("other"),),
+        "the password is wrong": (issued.jks("other"),),
+        "its private key has another password": (issued.jks(PASSWORD, key_password="other"),),
+        "or the file is damaged": (issued.jks(PASSWORD)[:50],),
+    }
+    for fault, parts in cases.items():
+        with pytest.raises(ConfigError, match=fault) as caught:
+            served_with(write(tmp_path / "a.pem", *parts))
+        assert str(tmp_path / "a.pem") in str(caught.value)
+        assert PASSWORD not in str(caught.value)
+
+
+def test_an_encrypted_key_without_a_password_asks_nobody(issued: Issued, tmp_path: Path) -> None:
+    """OpenSSL would ask on the terminal."""
+    for form in (PrivateFormat.PKCS8, PrivateFormat.TraditionalOpenSSL):
+        file = write(tmp_path / "a.pem", issued.key_pem(form, PASSWORD), *issued.chain).file
+        with pytest.raises(ConfigError, match="is encrypted, and no password is given"):
+            served_with(pem(file))
+
+
+def test_without_a_place_for_temporary_files(
+    issued: Issued, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = write(tmp_path / "a.p12", issued.pkcs12(PASSWORD))
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "none"))
+    with pytest.raises(
+        ConfigError, match=r"a\.p12: .* temporary file, which cannot be written: No such file"
+    ):
+        served_with(store)
+
+
+@settings(
+    max_examples=extent(200), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+)
+@given(st.sampled_from(["pkcs12", "jks"]), st.integers(0, 2000), st.binary(max_size=3), st.integers(0, 3))
+def test_a_damaged_file_is_a_config_error(
+    damaged: dict[str, bytes], tmp_path: Path, form: str, place: int, new: bytes, lost: int
+) -> None:
+    data = damaged[form]
+    store = write(tmp_path / "a", data[:place] + new + data[place + lost :])
+    for read in (trusted_by, served_with):
+        with suppress(ConfigError):
+            read(store)
+
+
+def test_a_missing_file(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r"none\.pem: cannot be read: No such file"):
+        served_with(pem(tmp_path / "none.pem"))
+    with pytest.raises(ConfigError, match="of no use without its certificate"):
+        TlsSettings.from_files(key="a.key")
+
+
+@pytest.mark.needs(missing_program("keytool"))
+def test_a_store_that_java_has_written(issued: Issued, tmp_path: Path) -> None:
+    packed, store = write(tmp_path / "a.p12", issued.pkcs12(PASSWORD)).file, tmp_path / "a.jks"
+    command = ["keytool", "-importkeystore", "-srckeystore", str(packed), "-destkeystore", str(store)]
+    passwords = ["-srcstorepass", PASSWORD, "-deststorepass", PASSWORD]
+    subprocess.run([*command, *passwords, "-deststoretype", "JKS"], check=True, capture_output=True)
+    assert store.read_bytes().startswith(b"\xfe\xed\xfe\xed")
+    served_with(Store(store, StoreKind.JKS, PASSWORD))
+
+
+@pytest.mark.parametrize("form", ["pkcs12", "jks"])
+def test_without_the_libraries(
+    issued: Issued, tmp_path: Path, form: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = write(tmp_path / "a", getattr(issued, form)(PASSWORD))
+    for library in ("cryptography.hazmat.primitives.serialization", "cryptography"):
+        monkeypatch.setitem(sys.modules, library, None)
+    with pytest.raises(ConfigError, match=r"pip install '\.\[tls\]'"):
+        served_with(store)
+    served_with(write(tmp_path / "a.pem", issued.key_pem(), *issued.chain))
+
+
+def test_a_password_is_not_shown(tmp_path: Path) -> None:
+    settings = TlsSettings.from_files(cert="a.p12", password=PASSWORD)
+    assert PASSWORD not in repr(settings)

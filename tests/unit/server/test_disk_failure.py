@@ -1,0 +1,130 @@
+"""A member whose disk fails leaves the ensemble, and returns by itself."""
+
+from __future__ import annotations
+
+import gc
+import logging
+import os
+import resource
+import signal
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord.config import Config, Member
+from coord.operating.commands.serve import serve
+from coord.server.backoff import Backoff
+from coord.server.disk.failure import DiskFailure, errors_in
+from coord.storage.appender import ROOM_BYTES
+from coord.storage.files import StartAgain, StorageDamaged, StorageFailed
+from tests.support.servers import HOST, free_port, free_ports
+from tests.support.waiting import WAIT_SECONDS
+
+
+def member(directory: Path) -> Config:
+    """One of two voters, whose vote alone decides, so it needs no other process here."""
+    return Config(
+        client_port=free_port(),
+        client_port_address=HOST,
+        data_dir=directory,
+        members={one: Member(HOST, *free_ports(2)) for one in (1, 2)},
+        my_id=1,
+        groups={1: frozenset({1, 2})},
+        weights={1: 1, 2: 0},
+        db_autocreate=True,
+    )
+
+
+@contextmanager
+def full_disk() -> Iterator[None]:
+    """Limit the size of files, so that a large write fails halfway, as on a full disk."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (ROOM_BYTES + 100_000, hard))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
+
+
+async def until(condition: Callable[[], object]) -> None:
+    with trio.fail_after(WAIT_SECONDS):
+        while not condition():
+            await trio.sleep(0.01)
+
+
+async def write_for_ever(zk: coord.Client) -> None:
+    while True:
+        await zk.set("/a", bytes(50_000))
+
+
+@pytest.mark.trio
+async def test_a_member_returns_when_its_disk_works_again(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    config = member(tmp_path)
+    returning = DiskFailure(config, backoff=Backoff(0.01, 0.02))
+
+    def steps() -> list[str]:
+        return [text for text in caplog.messages if "disk" in text]
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(serve, returning)
+        async with coord.connect(f"{HOST}:{config.client_port}") as zk:
+            await zk.create("/a", b"1")
+            assert returning._server is not None
+            old_state = weakref.ref(returning._server.replica.machine)
+            with full_disk():
+                with pytest.raises(coord.ConnectionLost):
+                    await write_for_ever(zk)
+                await until(lambda: len(steps()) == 2)
+                assert old_state() is None, "the memory is needed for the new one"
+            assert (await zk.get("/a"))[0] == bytes(50_000), "it goes on where it was"
+            assert len(steps()) == 3, steps()
+        os.kill(os.getpid(), signal.SIGTERM)
+    gc.unfreeze()
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("reason", [StartAgain("it was put back"), StorageDamaged(Path("log"), 0, "rot")])
+async def test_a_member_that_only_needs_a_new_start_begins_again_at_once(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, reason: Exception
+) -> None:
+    async def fail() -> None:
+        raise reason
+
+    returning = DiskFailure(member(tmp_path), backoff=Backoff(WAIT_SECONDS, WAIT_SECONDS))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(returning.run)
+        await until(lambda: returning._has_served)
+        first = returning._server
+        assert first is not None
+        first._nursery.start_soon(fail)
+        await until(lambda: returning._server not in (None, first))
+        nursery.cancel_scope.cancel()
+    assert "this member starts again" in caplog.messages
+    gc.unfreeze()
+
+
+@pytest.mark.trio
+async def test_signals_end_a_member_that_waits_for_its_disk(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO)
+    nowhere = member(Path("/proc/nobody/makes/folders/here"))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(serve, DiskFailure(nowhere, backoff=Backoff(0.01, 0.02)))
+        await until(lambda: "the disk does not work yet" in caplog.messages)
+        os.kill(os.getpid(), signal.SIGTERM)
+    gc.unfreeze()
+
+
+@pytest.mark.trio
+async def test_a_wrong_setting_ends_the_process(tmp_path: Path) -> None:
+    (tmp_path / "coord").touch()
+    with pytest.raises(BaseExceptionGroup) as caught:
+        await DiskFailure(member(tmp_path), backoff=Backoff(0.01, 0.02)).run()
+    assert [type(error) for error in errors_in(caught.value)] == [StorageFailed]

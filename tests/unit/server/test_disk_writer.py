@@ -1,0 +1,434 @@
+"""Writes to the disk: by the loop itself while the disk is quick, otherwise by a thread."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext
+from pathlib import Path
+from threading import Event
+
+import pytest
+import trio
+
+from coord.replica.stats import ServerStats
+from coord.server.disk import writer
+from coord.server.disk.write_steps import SYNCED_BYTES_MAX, Task, together
+from coord.server.disk.writer import (
+    ANSWER_SECONDS,
+    BEHIND_BYTES_MAX,
+    DEBT,
+    HICCUP_SECONDS,
+    IN_PLACE_BYTES_MAX,
+    QUICK_SECONDS,
+    VOUCH_SECONDS,
+    ThreadedDisk,
+)
+from coord.storage.files import StorageDamaged, StorageFailed
+from coord.storage.log import Log
+from coord.storage.segments import HEADER_BYTES, RECORD_HEADER_BYTES
+from coord.wire.peer_messages import Proposal
+from coord.zab.peer import Epochs, Work
+from tests.support.waiting import WAIT_SECONDS
+
+
+class Clock:
+    """Advances by `takes` at each call. It is called before and after each write in place."""
+
+    def __init__(self) -> None:
+        self.takes = QUICK_SECONDS / 2
+        self.now = 1000.0
+
+    def __call__(self) -> float:
+        self.now += self.takes
+        return self.now
+
+
+@pytest.fixture
+def log(tmp_path: Path) -> Iterator[Log]:
+    log = Log.open(tmp_path / "log")
+    yield log
+    log.close()
+
+
+def work(ticket: int, size: int = 10) -> Work:
+    return Work(ticket, proposals=[Proposal(ticket, ticket, bytes(size))])
+
+
+def written(log: Log) -> list[int]:
+    return [first for first, _, _ in log.records(0)]
+
+
+def test_a_small_batch_is_durable_when_the_turn_ends(tmp_path: Path, log: Log) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock(), alone=True)
+    for ticket in (1, 2, 3):
+        assert not disk.begin(work(ticket), roll=False)
+        assert written(log) == list(range(1, ticket)), "not before all else of the turn has left"
+        assert disk.finish() == ticket
+        assert written(log) == list(range(1, ticket + 1))
+        assert not disk.busy
+        assert disk.finish() is None
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("large", "roll"),
+    [
+        (work(1), True),
+        (work(1, IN_PLACE_BYTES_MAX + 1), False),
+        (Work(1, proposals=[Proposal(1, 1, b"x")], epochs=Epochs(1, 1)), False),
+    ],
+    ids=["the end of a segment", "many bytes", "an epoch"],
+)
+async def test_large_work_is_written_by_the_thread(tmp_path: Path, log: Log, large: Work, roll: bool) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock())
+    disk.begin(large, roll=roll)
+    assert disk.finish() is None
+    assert disk.busy
+    assert disk.finish() is None, "another turn while it is written"
+    await reported(disk, 1)
+    assert written(log) == [1]
+
+
+async def reported(disk: ThreadedDisk, ticket: int) -> None:
+    """Wait until the thread has written the work."""
+    with trio.fail_after(WAIT_SECONDS):
+        async with trio.open_nursery() as nursery:
+
+            def persisted(found: int) -> None:
+                assert found == ticket
+                nursery.cancel_scope.cancel()
+
+            nursery.start_soon(disk.run, persisted)
+    assert not disk.busy
+
+
+@pytest.mark.trio
+async def test_each_sync_of_the_log_is_measured(tmp_path: Path, log: Log) -> None:
+    clock, stats = Clock(), ServerStats()
+    clock.takes = 0.0075
+    disk = ThreadedDisk(log, tmp_path, clock, alone=True, stats=stats)
+    disk.begin(work(1), roll=False)
+    assert disk.finish() == 1
+    for later in (work(2, IN_PLACE_BYTES_MAX + 1), Work(3, epochs=Epochs(1, 1))):
+        disk.begin(later, roll=False)
+        assert disk.finish() is None
+        await reported(disk, later.ticket)
+    assert (stats.fsynctime.count, stats.fsynctime.low, stats.fsynctime.high) == (2, 7, 7)
+
+
+@pytest.mark.trio
+async def test_a_disk_in_debt_is_written_by_the_thread_until_it_has_paid(tmp_path: Path, log: Log) -> None:
+    clock = Clock()
+    disk = ThreadedDisk(log, tmp_path, clock, alone=True)
+    ticket = 0
+
+    def in_place() -> bool:
+        nonlocal ticket
+        ticket += 1
+        disk.begin(work(ticket), roll=False)
+        return disk.finish() == ticket
+
+    for _ in range(100):
+        assert in_place(), "as quick as that it costs nothing"
+    clock.takes = slow = 10 * QUICK_SECONDS
+    assert in_place()
+    assert in_place(), "a slow one now and then is no reason"
+    assert not in_place()
+    await reported(disk, ticket)
+    began = clock.now
+    while not in_place():
+        await reported(disk, ticket)
+    assert clock.now - began < 2 * DEBT * slow, "it has paid"
+    clock.now += 10 * DEBT * slow
+    clock.takes = 2.0
+    assert in_place(), "the first stall is not foreseen"
+    clock.takes = 0.0
+    clock.now += DEBT * 2.0 - 1.5
+    assert not in_place(), "and the next one comes no sooner than in fifty times as long"
+    await reported(disk, ticket)
+    clock.now += 1.0
+    assert in_place()
+
+
+def test_hiccups_of_the_disk_make_no_debt_while_nobody_reads(tmp_path: Path, log: Log) -> None:
+    clock = Clock()
+    disk = ThreadedDisk(log, tmp_path, clock, alone=True)
+    disk.nobody_reads, disk.wake_loop = lambda: True, lambda: None
+    clock.takes = HICCUP_SECONDS / 2
+    for ticket in range(1, 101):
+        disk.begin(work(ticket), roll=False)
+        assert disk.finish() == ticket
+    clock.takes = 1.0
+    disk.begin(work(101), roll=False)
+    assert disk.finish() == 101
+    disk.begin(work(102), roll=False)
+    with disk._in_use:  # which only threads need
+        assert disk.finish() is None, "other clients could not even connect"
+    while disk.written() is None:
+        pass
+
+
+def test_a_disk_in_debt_is_waited_for_while_nobody_reads(
+    tmp_path: Path, log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = Clock()
+    disk = ThreadedDisk(log, tmp_path, clock, alone=True)
+    woken, read = Event(), Event()
+    disk.wake_loop, disk.nobody_reads = woken.set, lambda: not read.is_set()
+    clock.takes = 1.0
+    disk.begin(work(1), roll=False)
+    assert disk.finish() == 1
+    monkeypatch.setattr(writer, "HICCUP_SECONDS", WAIT_SECONDS)  # the machine may be busy
+    for ticket in (2, 3):
+        disk.begin(work(ticket), roll=False)
+        assert disk.finish() == ticket
+    assert not woken.is_set()
+    monkeypatch.undo()
+    with disk._in_use:  # longer than the loop waits
+        disk.begin(work(4), roll=False)
+        read.set()
+        assert disk.finish() is None
+        assert disk.written() is None
+    assert woken.wait(WAIT_SECONDS)
+    assert disk.written() == 4
+    woken.clear()
+    disk.begin(work(5), roll=False)
+    assert disk.finish() is None, "somebody reads now"
+    assert woken.wait(WAIT_SECONDS)
+    assert disk.written() == 5
+    assert written(log) == [1, 2, 3, 4, 5]
+
+
+def test_a_slow_disk_wakes_the_loop_and_does_not_stop_it(tmp_path: Path, log: Log) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock(), alone=True)
+    woken = Event()
+    disk.wake_loop = woken.set
+    for ticket, roll in ((1, False), (2, True)):
+        disk.begin(work(ticket), roll=roll)
+        with disk._in_use if roll else nullcontext():  # meanwhile, no write ends
+            assert disk.finish() == (None if roll else ticket)
+            assert disk.written() is None
+            assert not disk.needs_trio
+    assert woken.wait(WAIT_SECONDS)
+    assert disk.written() == 2
+    assert disk.written() is None
+    assert not disk.busy
+    assert written(log) == [1, 2]
+
+
+@pytest.mark.trio
+async def test_what_follows_a_write_that_took_long_is_reported_once(tmp_path: Path, log: Log) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock())
+    woken = Event()
+    disk.wake_loop = woken.set
+    tickets: list[int | None] = []
+
+    def persisted(ticket: int) -> None:
+        tickets.append(ticket)
+        if ticket == 1:
+            disk.begin(work(2), roll=True)
+            assert disk.finish() is None
+        else:
+            nursery.cancel_scope.cancel()
+
+    with disk._in_use:  # longer than the loop has patience
+        disk.begin(work(1), roll=False)
+        assert disk.finish() is None
+        assert disk.needs_trio
+    with trio.fail_after(WAIT_SECONDS):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(disk.run, persisted)
+    assert tickets == [1, 2]
+    assert not woken.is_set()
+    assert disk.written() is None
+
+
+@pytest.mark.trio
+async def test_a_write_that_the_loop_has_found_done_is_not_reported_again(tmp_path: Path, log: Log) -> None:
+    """An earlier write has woken the loop late: it looks while `run` waits for this one."""
+    disk = ThreadedDisk(log, tmp_path, Clock())
+    disk.wake_loop = lambda: None
+    tickets: list[int] = []
+    with trio.fail_after(WAIT_SECONDS):
+        async with trio.open_nursery() as nursery:
+            with disk._in_use:  # longer than the loop has patience
+                disk.begin(work(1), roll=False)
+                assert disk.finish() is None
+                nursery.start_soon(disk.run, tickets.append)
+                await trio.testing.wait_all_tasks_blocked()
+            while (ticket := disk.written()) is None:
+                pass  # `run` cannot go on meanwhile
+            assert ticket == 1
+            while disk.needs_trio:
+                await trio.lowlevel.checkpoint()
+            nursery.cancel_scope.cancel()
+    assert tickets == []
+
+
+@pytest.mark.trio
+async def test_a_late_wake_does_not_report_what_is_still_being_written(tmp_path: Path, log: Log) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock())
+    disk.wake_loop = lambda: None
+    tickets: list[int] = []
+
+    def persisted(ticket: int) -> None:
+        tickets.append(ticket)
+        if ticket == 1:
+            disk._in_use.acquire()
+            disk.begin(work(2), roll=True)
+            assert disk.finish() is None
+
+    with trio.fail_after(WAIT_SECONDS):
+        async with trio.open_nursery() as nursery:
+            with disk._in_use:  # longer than the loop has patience
+                disk.begin(work(1), roll=False)
+                assert disk.finish() is None
+            nursery.start_soon(disk.run, persisted)
+            while disk._writing is None or disk._writing.ticket != 2:
+                await trio.lowlevel.checkpoint()
+            late = disk.written()
+            disk._in_use.release()
+            while disk.busy:
+                await trio.lowlevel.checkpoint()
+            nursery.cancel_scope.cancel()
+    assert late is None
+    assert tickets == [1, 2]
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("awaited", [False, True])
+async def test_a_failure_that_the_loop_hears_of_ends_the_server(
+    tmp_path: Path, log: Log, awaited: bool
+) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock(), alone=True)
+    woken = Event()
+    disk.wake_loop, disk._waits_for_thread = woken.set, awaited
+    shutil.rmtree(log.directory)
+    disk.begin(work(1), roll=True)
+    assert disk.finish() is None
+    assert awaited or woken.wait(WAIT_SECONDS)
+    assert disk.written() is None
+    assert disk.needs_trio
+    with trio.fail_after(WAIT_SECONDS), pytest.raises(StorageFailed):
+        await disk.run(lambda ticket: None)
+
+
+@pytest.mark.trio
+async def test_a_failure_in_place_ends_the_server_and_acknowledges_nothing(tmp_path: Path, log: Log) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock())
+    shutil.rmtree(log.directory)
+    disk.begin(work(1), roll=False)
+    assert disk.finish() is None
+    assert disk.busy, "nothing is begun after it"
+    assert disk.finish() is None
+
+    def never(ticket: int) -> None:
+        raise AssertionError(ticket)
+
+    with trio.fail_after(WAIT_SECONDS), pytest.raises(StorageFailed):
+        await disk.run(never)
+
+
+@pytest.mark.trio
+async def test_a_log_that_is_being_read_is_not_written_in_place(tmp_path: Path, log: Log) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(disk.closed_segments)
+        await trio.testing.wait_all_tasks_blocked()
+        disk.begin(work(1), roll=False)
+        found = disk.finish()
+        assert found is None or not disk._lent
+    if found is None:
+        await reported(disk, 1)
+    assert written(log) == [1]
+
+
+@pytest.mark.trio
+async def test_work_that_gathers_while_the_disk_writes_shares_a_sync(tmp_path: Path, log: Log) -> None:
+    """The others have it already, so this member applies it. Its disk needs one sync for all appends."""
+    disk = ThreadedDisk(log, tmp_path, Clock())
+    epochs = Epochs(1, 1)
+    disk.begin(Work(1, proposals=[Proposal(1, 1, b"x")], epochs=epochs), roll=False)
+    for ticket in range(2, 50):
+        disk.begin(work(ticket), roll=ticket == 20)
+    assert disk.finish() is None
+    await reported(disk, 49)
+    assert written(log) == list(range(1, 50))
+    assert [segment.last_zxid for segment in log.closed_segments()] == [20]
+
+
+def test_only_appends_share_a_sync() -> None:
+    rolled = [Task(work(1), False), Task(work(2), True), Task(work(3), False), Task(work(4), False)]
+    assert [(task.work.ticket, task.roll) for task in together(rolled)] == [(2, True), (4, False)]
+    epoch = Task(Work(2, epochs=Epochs(1, 1)), False)
+    assert together([Task(work(1), False), epoch, Task(work(3), False)])[1] is epoch
+    large = Task(work(1, SYNCED_BYTES_MAX), False)
+    assert len(together([large, large])) == 2, "each sync shows that the disk answers"
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("alone", [False, True])
+async def test_a_hanging_disk_is_noticed_and_given_a_limited_amount_of_work(
+    tmp_path: Path, log: Log, alone: bool
+) -> None:
+    clock = Clock()
+    disk = ThreadedDisk(log, tmp_path, clock, alone=alone)
+    tickets: list[int] = []
+
+    async def until(condition: Callable[[], bool]) -> None:
+        with trio.fail_after(WAIT_SECONDS):
+            while not condition():
+                await trio.lowlevel.checkpoint()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(disk.run, tickets.append)
+        with disk._in_use:  # while the log is in use, no write ends
+            disk.begin(work(1, BEHIND_BYTES_MAX - 1), roll=False)
+            assert disk.finish() is None
+            await until(lambda: disk._writing is not None)
+            assert disk.has_room
+            disk.begin(work(2), roll=False)
+            assert not disk.has_room
+            assert disk.answers
+            clock.now += ANSWER_SECONDS
+            assert not disk.answers
+        await until(lambda: tickets == [1, 2])
+        assert disk.has_room
+        assert disk.answers
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_a_server_that_ends_leaves_no_write_behind_and_waits_for_none_that_never_began(
+    tmp_path: Path, log: Log
+) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(disk.run, lambda ticket: None)
+        await trio.testing.wait_all_tasks_blocked()
+        disk.begin(work(1), roll=True)
+        assert disk.finish() is None
+        nursery.cancel_scope.cancel()  # when it has been woken, and has not begun
+    assert not disk._in_use.locked()
+
+
+@pytest.mark.trio
+async def test_a_last_record_that_rots_is_known_to_have_been_durable(
+    tmp_path: Path, log: Log, autojump_clock: trio.testing.MockClock
+) -> None:
+    disk = ThreadedDisk(log, tmp_path, Clock())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(disk.run, lambda ticket: None)
+        disk.begin(work(1), roll=False)
+        disk.finish()
+        await trio.sleep(2 * VOUCH_SECONDS)
+        nursery.cancel_scope.cancel()
+    (segment,) = (tmp_path / "log").glob("log.*")
+    left = tmp_path / "left"  # by a process that was killed
+    left.mkdir()
+    data = bytearray(segment.read_bytes())
+    data[HEADER_BYTES + RECORD_HEADER_BYTES] ^= 1
+    (left / segment.name).write_bytes(data)
+    with pytest.raises(StorageDamaged, match="durable"):
+        Log.open(left)

@@ -1,0 +1,275 @@
+"""The list of members outside of the data folder: who founds an ensemble, and who does not.
+
+With real servers: `tests/integration/ensemble/test_new_disks.py`.
+"""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from coord.__main__ import main
+from coord.config import Config
+from coord.config.membership import Membership
+from coord.replica.members.introduction import About
+from coord.server.disk.empty_member import INITIALIZE
+from coord.server.disk.kept_members import WrongMembers
+from coord.server.disk.newer_list import NewerList, heed
+from coord.server.disk.recovery import Recovered, recover
+from coord.server.disk.write_steps import Task, write
+from coord.storage.files import StorageDamaged
+from coord.storage.log import Log
+from coord.wire.log_entry import Batch
+from coord.wire.peer_messages import Proposal
+from coord.wire.records import Op
+from coord.zab.peer import Epochs, Work
+
+LINES = {one: f"server.{one}=127.0.0.1:{1000 + one}:{2000 + one}" for one in (1, 2, 3, 4, 5)}
+
+
+class Home:
+    """A member's machine: its zoo.cfg, and its disk."""
+
+    def __init__(self, folder: Path) -> None:
+        self.file = folder / "zoo.cfg"
+        self.kept = folder / "zoo.cfg.members"
+        self.data = folder / "data"
+
+    def config(self, *listed: int, me: int = 1, more: str = "") -> Config:
+        self.data.mkdir(exist_ok=True)
+        (self.data / "myid").write_text(str(me))
+        lines = "\n".join(LINES[one] for one in listed)
+        text = f"dataDir={self.data}\nclientPort=2181\nstandaloneEnabled=false\n{more}\n{lines}\n"
+        self.file.write_text(text)
+        return Config.from_file(self.file)
+
+    def log_change(self, config: Config, zxid: int, *members: int) -> None:
+        """A leader has changed the members, and this one has acknowledged it."""
+        with recover(config) as recovered:
+            assert recovered.kept is not None
+            journal = Log.open(self.data / "coord" / "log")
+            listed = "\n".join([*(LINES[one] for one in members), f"version={zxid:x}"])
+            text = str(Membership.from_text(listed))
+            batch = Batch(zxid, 0, [(0, 0, int(Op.SET_MEMBERS), (), text.encode())], 2)
+            epoch = zxid >> 32
+            work = Work(1, proposals=[Proposal(zxid, zxid, batch.encode())], epochs=Epochs(epoch, epoch))
+            work.members = text
+            write(journal, self.data / "coord", Task(work, False), recovered.kept.save)
+            journal.close()
+
+    def replace_disk(self) -> None:
+        shutil.rmtree(self.data / "coord")
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Home:
+    return Home(tmp_path)
+
+
+def voters(recovered: Recovered) -> set[int]:
+    return set(recovered.peer.quorum.voters)
+
+
+def test_a_new_disk_goes_by_the_list_that_was_kept(home: Home, caplog: pytest.LogCaptureFixture) -> None:
+    config = home.config(1)
+    home.log_change(config, 1 << 32 | 1, 1, 2, 3)
+    home.replace_disk()
+    with recover(config) as recovered:
+        assert voters(recovered) == {1, 2, 3}
+        assert recovered.peer.epochs.blank
+        for _ in range(1000):
+            recovered.peer.tick()
+        assert recovered.peer.leader is None, "the others may have the data"
+    ways = caplog.records[0].__dict__["fields"]
+    assert ways["voters"] == "1,2,3"
+    assert ways["to_found_another_ensemble"] == f"delete {home.kept} and start again"
+
+
+def test_it_goes_by_that_list_also_if_the_operator_lets_it_vote(home: Home) -> None:
+    config = home.config(1)
+    home.log_change(config, 1 << 32 | 1, 1, 2, 3)
+    home.replace_disk()
+    (home.data / INITIALIZE).touch()
+    with recover(config) as recovered:
+        assert not recovered.peer.epochs.blank
+        assert voters(recovered) == {1, 2, 3}
+
+
+def test_who_has_no_list_listens_before_it_founds_an_ensemble(home: Home) -> None:
+    with recover(home.config(1)) as recovered:
+        peer = recovered.peer
+        assert peer.timing.listen > 0
+        for _ in range(peer.timing.listen - 1):
+            peer.tick()
+        assert peer.epochs.blank
+        peer.tick()
+        assert not peer.epochs.blank
+
+
+def test_who_was_removed_goes_by_the_list_of_those_who_stay(home: Home) -> None:
+    config = home.config(1, 2, 3)
+    home.log_change(config, 1 << 32 | 1, 2, 3)
+    home.replace_disk()
+    with recover(config) as recovered:
+        assert voters(recovered) == {1, 2, 3}
+
+
+def test_the_former_members_count_until_a_change_is_decided(home: Home) -> None:
+    """By the log alone: the list that was kept has forgotten them."""
+    config = home.config(1, 2)
+    home.log_change(config, 1 << 32 | 1, 1, 4, 5)
+    with recover(config) as recovered:
+        quorum = recovered.peer.quorum
+        assert quorum.reached({1, 2, 4})
+        assert not quorum.reached({1, 4, 5})
+
+
+def test_what_a_file_lacks_makes_nobody_alone(home: Home) -> None:
+    config = home.config(1, 2, 3)
+    home.log_change(config, 1 << 32 | 1, 1, 2, 3)
+    without = home.config()
+    with pytest.raises(WrongMembers, match=r"data/coord this is a member(.|\n)*server.3=127.0.0.1:1003"):
+        recover(without).__enter__()
+    home.replace_disk()
+    with pytest.raises(WrongMembers, match=r"zoo.cfg.members this is a member of an ensemble"):
+        recover(without).__enter__()
+
+
+def test_salvage_makes_it_go_on_alone(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
+    home.log_change(home.config(1, 2, 3), 1 << 32 | 1, 1, 2, 3)
+    alone = home.config()
+    assert main(["salvage", str(home.file), "--write"]) == 0
+    with recover(alone) as recovered:
+        assert recovered.machine.members == ""
+
+
+def test_the_only_voter_may_go_on_alone(home: Home) -> None:
+    home.log_change(home.config(1), 1 << 32 | 1, 1)
+    with recover(home.config()) as recovered:
+        assert recovered.peer.leading or recovered.peer.may_lead
+
+
+def test_files_that_were_copied_for_another_ensemble_lead_to_none(home: Home) -> None:
+    """The new machines must not join the old ensemble, whose list came with the folder."""
+    home.log_change(home.config(1, 2, 3), 1 << 32 | 1, 1, 2, 3)
+    home.replace_disk()
+    with pytest.raises(WrongMembers, match=r"delete that file if this is to be another ensemble"):
+        recover(home.config(1, 4, 5)).__enter__()
+    home.kept.unlink()
+    with recover(home.config(1, 4, 5)) as recovered:
+        assert voters(recovered) == {1, 4, 5}
+
+
+def test_zoo_cfg_may_have_been_corrected(home: Home) -> None:
+    home.log_change(home.config(1), 1 << 32 | 1, 1, 2, 3)
+    home.replace_disk()
+    with recover(home.config(1, 2, 3)) as recovered:
+        assert voters(recovered) == {1, 2, 3}
+
+
+def test_two_members_may_swap_their_places(home: Home) -> None:
+    home.log_change(home.config(1, 2), 1 << 32 | 1, 1, 2)
+    home.config(1, 2)
+    text = home.file.read_text()
+    home.file.write_text(
+        text.replace("server.1", "server.x").replace("server.2", "server.1").replace("server.x", "server.2")
+    )
+    with recover(Config.from_file(home.file)) as recovered:
+        assert voters(recovered) == {1, 2}
+
+
+def test_a_disk_of_a_time_when_nobody_else_voted_does_not_lead(
+    home: Home, caplog: pytest.LogCaptureFixture
+) -> None:
+    config = home.config(1)
+    home.log_change(config, 1 << 32 | 1, 1)
+    backup = home.data.with_name("backup")
+    shutil.copytree(home.data, backup)
+    home.log_change(config, 1 << 32 | 2, 1, 2, 3)
+    shutil.rmtree(home.data)
+    backup.rename(home.data)
+    with recover(config) as recovered:
+        assert recovered.peer.epochs.blank
+        assert voters(recovered) == {1, 2, 3}
+    assert "this disk lacks what it has acknowledged" in caplog.text
+    assert "version=100000002" in home.kept.read_text(), "a start with the old disk changes nothing"
+
+
+def test_a_list_that_cannot_be_kept_stops_nobody(home: Home, caplog: pytest.LogCaptureFixture) -> None:
+    """Root may write everywhere: so a folder is missing here."""
+    config = replace(home.config(1), members_file=home.data / "missing" / "list")
+    home.log_change(config, 1 << 32 | 1, 1)
+    assert caplog.text.count("cannot be kept") == 0, "zoo.cfg says the same"
+    home.log_change(config, 1 << 32 | 2, 1, 2)
+    assert caplog.text.count("the list of members cannot be kept beside it") == 1
+
+
+@pytest.mark.parametrize("text", ["", "server.1=x\n", "server.one=a:1:2\n", "\0\0\0"])
+def test_a_list_that_makes_no_sense_matters_only_to_an_empty_disk(
+    home: Home, text: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    config = home.config(1)
+    home.log_change(config, 1 << 32 | 1, 1, 2, 3)
+    home.kept.write_text(text)
+    with recover(config) as recovered:
+        assert voters(recovered) == {1, 2, 3}
+    assert "version=100000001" in home.kept.read_text(), "it is written again"
+    home.kept.write_text(text)
+    home.replace_disk()
+    with pytest.raises(StorageDamaged, match=r"zoo\.cfg\.members.*correct this list"):
+        recover(config).__enter__()
+
+
+# -- what others say --------------------------------------------------------------------------------------
+
+
+def told(*members: int, version: int = 7, ensemble: str = "abc") -> About:
+    return About(ensemble=ensemble, members="\n".join(LINES[one] for one in members), listed=version)
+
+
+def test_a_newer_list_of_others_counts(home: Home) -> None:
+    config = home.config(1, 2, 3)
+    with pytest.raises(NewerList, match="member 4 has a newer list of the members: 1,4,5") as raised:
+        heed(config, 4, told(1, 4, 5))
+    assert raised.value.members.version == 7
+    again = replace(config, kept_members=raised.value.members)
+    heed(again, 4, told(1, 4, 5))
+    heed(again, 2, told(1, 2, 3, version=6))
+    with recover(again) as recovered:
+        assert voters(recovered) == {1, 4, 5}
+        assert recovered.peer.epochs.blank
+    assert "version=7" in home.kept.read_text(), "it is kept for the next start"
+
+
+def test_what_others_have_told_does_not_outlive_a_newer_list(home: Home) -> None:
+    """The same process begins again, with another disk: the members have changed since."""
+    with pytest.raises(NewerList) as raised:
+        heed(home.config(1, 2, 3), 4, told(1, 4, 5))
+    again = replace(home.config(1, 2, 3), kept_members=raised.value.members)
+    home.log_change(again, 1 << 32 | 1, 1, 2, 5)
+    home.replace_disk()
+    with recover(again) as recovered:
+        assert voters(recovered) == {1, 2, 5}
+        assert recovered.peer.timing.listen > 0
+    assert "version=100000001" in home.kept.read_text()
+
+
+@pytest.mark.parametrize(
+    "about",
+    [
+        told(4, 5),  # this server is not a member there
+        told(1, 2),  # whom it finds in its own list
+        told(1, 4, version=0, ensemble=""),  # from a zoo.cfg
+        replace(told(1, 4), members="later.1=what?"),
+    ],
+)
+def test_other_lists_do_not(home: Home, about: About) -> None:
+    heed(home.config(1, 2, 3), 2, about)
+
+
+def test_older_versions_do_not_say_how_old_their_list_is(home: Home) -> None:
+    with pytest.raises(NewerList):
+        heed(home.config(1), 2, told(1, 2, version=0))

@@ -1,0 +1,81 @@
+"""Ports are open by IPv4 and IPv6, and the log says if only this machine can connect."""
+
+from __future__ import annotations
+
+import logging
+import socket
+from dataclasses import replace
+from functools import partial
+
+import pytest
+import trio
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse
+
+from coord.listening import listen, warn_if_only_here
+from coord.web.http_server import serve_http
+from tests.integration.deployment.test_new_addresses import Names
+from tests.unit.server.members import TestMember, configs_of
+
+needs_ipv6 = pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
+both = pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
+
+
+@needs_ipv6
+@both
+@pytest.mark.trio
+async def test_http_is_served_by_both_and_knows_the_plain_address(address: str) -> None:
+    async def app(scope: object, receive: object, send: object) -> None:
+        request = Request(scope)
+        await PlainTextResponse(f"{request.client.host} {scope['server'][0]}")(scope, receive, send)
+
+    listening = listen("0.0.0.0", 0)
+    port = listening.getsockname()[1]
+    async with trio.open_nursery() as nursery:
+        await nursery.start(partial(serve_http, app, listening))
+        async with await trio.open_tcp_stream(address, port) as stream:
+            await stream.send_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+            answer = b"".join([piece async for piece in stream])
+        nursery.cancel_scope.cancel()
+    assert answer.endswith(f"\r\n\r\n{address} {address}".encode())
+
+
+@needs_ipv6
+@both
+@pytest.mark.parametrize("host", ["0.0.0.0", "*"])
+@pytest.mark.trio
+async def test_members_are_heard_by_both(address: str, host: str) -> None:
+    config = configs_of(1)[1]
+    own = config.members[1]._replace(host=host.replace("*", "127.0.0.1"))
+    config = replace(config, members={1: own}, quorum_listen_on_all_ips=host == "*")
+    member = TestMember(config, lambda: None)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(member.run)
+        for port in (own.peer_port, own.election_port):
+            await (await trio.open_tcp_stream(address, port)).aclose()
+        member.stop()
+
+
+@pytest.mark.trio
+async def test_a_name_that_leads_only_here_is_named(caplog: pytest.LogCaptureFixture) -> None:
+    """Debian writes ``127.0.1.1 zk-1`` into /etc/hosts of the machine zk-1."""
+    Names().addresses["zk-1"] = "127.0.1.1"
+    config = configs_of(1)[1]
+    config = replace(config, members={1: config.members[1]._replace(host="zk-1")})
+    member = TestMember(config, lambda: None)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(member.run)
+        member.stop()
+    (record,) = [one for one in caplog.records if one.getMessage().startswith("only this machine")]
+    assert record.levelno == logging.WARNING
+    assert vars(record)["fields"] == {"name": "zk-1", "address": "127.0.1.1"}
+
+
+@pytest.mark.parametrize(
+    ("name", "address"), [("localhost", "127.0.0.1"), ("127.0.0.1", "127.0.0.1"), ("zk-1", "10.0.0.1")]
+)
+def test_who_means_this_machine_or_reaches_others_is_not_warned(
+    name: str, address: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    warn_if_only_here(name, address)
+    assert caplog.records == []

@@ -1,0 +1,90 @@
+"""TTL znodes live as long as they should, whatever the members' clocks show."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from coord.server import log_ages
+from coord.server.clock import delete_expired_znodes
+from coord.server.log_ages import LogAges
+from coord.wire.records import CreateTTLRequest, Op
+from tests.unit.replica.member import Member
+from tests.unit.state.applier import OPEN
+
+HOUR_MS = 3_600_000
+DAY_MS = 24 * HOUR_MS
+
+
+def pass_time(member: Member, ages: LogAges, ms: int) -> bool:
+    """Return whether /t still exists then."""
+    for _ in range(10):
+        member.replica.service.turn_ms += ms // 10
+        member.replica.service.wall_ms += ms // 10
+        ages.mark(member.replica.turn_ms, member.replica.machine.zxid)
+        delete_expired_znodes(member.replica, ages)
+        member.settle()
+    return "/t" in member.replica.machine.tree.nodes
+
+
+def test_a_leader_whose_clock_is_ahead_deletes_nothing_early() -> None:
+    member, ages = Member(), LogAges()
+    member.talker().say(Op.CREATE_TTL, CreateTTLRequest("/t", b"", OPEN, 5, 12 * HOUR_MS))
+    assert pass_time(member, ages, HOUR_MS)
+    member.replica.service.wall_ms += DAY_MS
+    assert pass_time(member, ages, 10 * HOUR_MS)
+    assert not pass_time(member, ages, 2 * HOUR_MS)
+
+
+def test_ages_go_on_after_a_restart(tmp_path: Path) -> None:
+    """By the machine's own time of day, however wrong that is."""
+    ages = LogAges.load(tmp_path, DAY_MS)
+    ages.mark(5, 10)
+    ages.mark(1005, 20)
+    log_ages.save(tmp_path, ages.text(9 * DAY_MS))
+    again = LogAges.load(tmp_path, 9 * DAY_MS + HOUR_MS)
+    again.mark(77, 20)
+    again.mark(80, 21)
+    assert [again.of(zxid) for zxid in (3, 10, 11, 20, 21, 22)] == [
+        *[1000 + HOUR_MS + 3] * 2,
+        *[HOUR_MS + 3] * 2,
+        *[0] * 2,
+    ]
+    put_back = LogAges.load(tmp_path, DAY_MS)
+    put_back.mark(1, 20)
+    assert put_back.of(20) == 0
+
+
+def test_a_file_that_says_something_else(tmp_path: Path) -> None:
+    (tmp_path / "ages").write_text("garbled")
+    ages = LogAges.load(tmp_path, 0)
+    ages.mark(1, 1)
+    ages.mark(9, 1)
+    assert ages.of(1) == 8
+
+
+@given(st.lists(st.tuples(st.integers(1, 100_000), st.integers(0, 3)), min_size=1, max_size=2000))
+def test_an_age_is_never_too_large_and_hardly_too_small(steps: list[tuple[int, int]]) -> None:
+    ages, applied = LogAges(), dict[int, int]()
+    now = zxid = longest = 0
+    ages.mark(0, 0)
+    for ms, entries in steps:
+        longest = max(longest, ms)
+        for _ in range(entries):
+            zxid += 1
+            applied[zxid] = now
+        now += ms
+        ages.mark(now, zxid)
+    for one, at in applied.items():
+        age = now - at
+        assert age * 15 / 16 - 2 * longest <= ages.of(one) <= age
+
+
+def test_years_of_marks_take_little() -> None:
+    ages = LogAges()
+    for minute in range(200_000):
+        ages.mark(minute * 60_000, minute)
+    assert len(ages.text(0)) < 16_000
+    assert ages.of(0) == 199_999 * 60_000

@@ -1,0 +1,872 @@
+"""The connections between members over real sockets: three peers agree, whatever happens to their
+connections.
+"""
+
+from __future__ import annotations
+
+import hmac
+import itertools
+import logging
+import socket
+import sys
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import cbor2
+import pytest
+import trio
+import trio.testing
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from coord.config import Config, Member
+from coord.limits import STRANGERS_MAX
+from coord.logs import TextFormatter
+from coord.replica.members.introduction import About
+from coord.server.backoff import Backoff
+from coord.server.environment import Environment
+from coord.server.network import handshake, upstream
+from coord.server.network.connection_log import ConnectionLog
+from coord.server.network.handshake import Identity, Purpose, Stranger, introduce, meet
+from coord.server.network.member_link import MemberLink
+from coord.server.network.member_network import MemberNetwork
+from coord.server.network.selector import SocketSelector
+from coord.server.network.upstream import turn_of
+from coord.storage.files import StorageFailed
+from coord.wire.frames import pack_frame
+from coord.wire.peer_codec import FROM_FOLLOWERS, FROM_LEADERS, Message, MessageReader, frames_of
+from coord.wire.peer_messages import (
+    Append,
+    Commit,
+    Hello,
+    Install,
+    LinkMessage,
+    NewEpoch,
+    NewLeader,
+    Payload,
+    Ping,
+    Pong,
+    Proposal,
+)
+from coord.zab.following import Following
+from coord.zab.links import Link
+from coord.zab.peer import Epochs, Peer
+from coord.zab.quorum import Majority
+from tests.support.extent import extent
+from tests.support.servers import free_ports
+from tests.support.waiting import WAIT_SECONDS
+from tests.unit.server.members import TestMember, an_ensemble, configs_of
+from tests.unit.server.test_selector import Turns
+
+SECRET = b"sixteen bytes or more"
+NARROW_BYTES = 4096
+
+
+def payloads(member: TestMember) -> list[bytes]:
+    return [proposal.payload for proposal in member.log]
+
+
+def is_over(member: TestMember, link: Link) -> bool:
+    return link not in member.network._links
+
+
+# -- agreement over the network -----------------------------------------------------------------------
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("secret", [None, SECRET])
+async def test_three_members_elect_a_leader_and_replicate(secret: bytes | None) -> None:
+    configs = configs_of(3, secrets={1: secret, 2: secret, 3: secret} if secret else None)
+    async with an_ensemble(configs) as ensemble:
+        leader = await ensemble.leader()
+        zxids = [leader.propose(b"%d" % index) for index in range(100)]
+        await ensemble.until(lambda: ensemble.all_committed(zxids[-1]))
+        for member in ensemble.running:
+            assert payloads(member) == [b"%d" % index for index in range(100)]
+
+
+@pytest.mark.trio
+async def test_a_large_proposal_passes_with_small_ones_around_it() -> None:
+    async with an_ensemble(configs_of(3)) as ensemble:
+        leader = await ensemble.leader()
+        sent = [b"small", bytes(range(256)) * 40_000, b"small too"]
+        last = [leader.propose(payload) for payload in sent][-1]
+        await ensemble.until(lambda: ensemble.all_committed(last))
+        assert all(payloads(member) == sent for member in ensemble.running)
+
+
+@pytest.mark.trio
+async def test_an_observer_follows() -> None:
+    async with an_ensemble(configs_of(4, observers=1)) as ensemble:
+        leader = await ensemble.leader()
+        assert leader.my_id != 4
+        zxid = leader.propose(b"x")
+        await ensemble.until(lambda: ensemble.all_committed(zxid))
+        assert payloads(ensemble.members[4]) == [b"x"]
+
+
+@pytest.mark.trio
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
+async def test_observers_are_fed_by_followers_and_find_another_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upstream, "ATTEMPTS", 1 << 30)  # or else a busy machine could send them to the leader
+    configs = configs_of(5, observers=2)
+    (port,) = free_ports(1)
+    members = {one: member._replace(host=f"127.0.0.{one}") for one, member in configs[1].members.items()}
+    configs = {
+        one: replace(config, members=members, observer_master_port=port) for one, config in configs.items()
+    }
+    async with an_ensemble(configs) as ensemble:
+        leader = await ensemble.leader()
+
+        def feeding() -> list[int]:
+            """The members that feed the observers."""
+            roles = [ensemble.members[one].peer.role for one in (4, 5)]
+            return [role.link.member for role in roles if isinstance(role, Following) and role.link]
+
+        await ensemble.until(lambda: ensemble.all_committed(leader.peer.committed) and len(feeding()) == 2)
+        assert leader.my_id not in feeding()
+        ensemble.members[4].peer.say(*question(ensemble.members[4]))
+        await ensemble.until(lambda: (4, b"question") in leader.payloads)
+
+        gone = feeding()[0]
+        ensemble.members[gone].stop()
+        await ensemble.until(lambda: len(feeding()) == 2 and gone not in feeding())
+        zxid = leader.propose(b"x")
+        await ensemble.until(lambda: ensemble.all_committed(zxid))
+        assert feeding() == [({1, 2, 3} - {leader.my_id, gone}).pop()] * 2
+
+        ensemble.members[4].peer.called = True
+        await ensemble.until(lambda: feeding()[:1] == [leader.my_id])
+        assert feeding()[1] != leader.my_id
+
+
+def question(member: TestMember) -> tuple[Link, LinkMessage]:
+    assert isinstance(member.peer.role, Following)
+    assert member.peer.role.link is not None
+    return member.peer.role.link, Payload(b"question")
+
+
+@pytest.mark.parametrize("count", [1, 2, 4])
+def test_observers_are_spread_over_the_followers(count: int) -> None:
+    followers, observers = range(1, count + 1), range(10, 10 + 12 * count)
+    for one in observers:
+        assert {turn_of(one, search, followers) for search in range(count)} == {*followers}, "it tries all"
+    first = {one: turn_of(one, 0, followers) for one in observers}
+    assert set(Counter(first.values()).values()) == {12}
+    if count > 1:
+        lost = [one for one in observers if first[one] == 1]
+        assert set(Counter(turn_of(one, 1, followers) for one in lost).values()) == {12 // (count - 1)}
+
+
+@pytest.mark.trio
+async def test_messages_between_replicas_arrive() -> None:
+    async with an_ensemble(configs_of(3)) as ensemble:
+        leader = await ensemble.leader()
+        follower = next(one for one in ensemble.running if one is not leader)
+        (link,) = follower.network._links
+        follower.peer.say(link, Payload(b"forward"))
+        follower.settle()
+        await ensemble.until(lambda: (follower.my_id, b"forward") in leader.payloads)
+
+
+@pytest.mark.trio
+async def test_links_survive_a_new_greeting() -> None:
+    async with an_ensemble(configs_of(3)) as ensemble:
+        leader = await ensemble.leader()
+        others = [member for member in ensemble.running if member is not leader]
+        await ensemble.until(lambda: len(leader.network._links) == 2)
+        links = set(leader.network._links)
+        heard = [other.network.abouts[leader.my_id] for other in others]
+        leader.network.greet_again()
+        await ensemble.until(
+            lambda: all(
+                other.network.abouts[leader.my_id] is not about
+                for other, about in zip(others, heard, strict=True)
+            )
+        )
+        assert set(leader.network._links) == links
+
+
+@pytest.mark.trio
+async def test_another_leads_when_the_leader_ends_and_it_returns_as_a_follower() -> None:
+    async with an_ensemble(configs_of(3)) as ensemble:
+        first = await ensemble.leader()
+        zxid = first.propose(b"before")
+        await ensemble.until(lambda: ensemble.all_committed(zxid))
+        await ensemble.stop(first.my_id)
+        second = await ensemble.leader()
+        assert second is not first
+        zxid = second.propose(b"meanwhile")
+        await ensemble.until(lambda: ensemble.all_committed(zxid))
+        await ensemble.start(first.my_id)
+        await ensemble.until(lambda: ensemble.all_follow(second) and ensemble.all_committed(zxid))
+        assert payloads(first) == [b"before", b"meanwhile"]
+        assert ensemble.leaders() == [second], "a member that returns disturbs nobody"
+
+
+@pytest.mark.trio
+async def test_a_link_that_is_cut_is_opened_again() -> None:
+    async with an_ensemble(configs_of(3)) as ensemble:
+        leader = await ensemble.leader()
+        epoch = leader.peer.epochs.current
+        follower = next(one for one in ensemble.running if one is not leader)
+        for index in range(5):
+            ((link, connection),) = follower.network._links.items()
+            connection.cut("by the test")
+            await ensemble.until(partial(is_over, follower, link))
+            zxid = leader.propose(b"%d" % index)
+            await ensemble.leader()
+            await ensemble.until(partial(ensemble.all_committed, zxid))
+        assert payloads(follower) == [b"%d" % index for index in range(5)]
+        assert leader.peer.epochs.current == epoch, "the others were a quorum all the time"
+
+
+@pytest.mark.trio
+async def test_a_leader_whose_links_are_all_cut_gives_up_and_one_leads_again() -> None:
+    async with an_ensemble(configs_of(3)) as ensemble:
+        leader = await ensemble.leader()
+        epoch = leader.peer.epochs.current
+        for connection in leader.network._links.values():
+            connection.cut("by the test")
+        await ensemble.until(lambda: not leader.peer.leading)
+        assert (await ensemble.leader()).peer.epochs.current > epoch
+
+
+@pytest.mark.trio
+async def test_a_role_that_ends_takes_its_links_with_it() -> None:
+    async with an_ensemble(configs_of(3)) as ensemble:
+        leader = await ensemble.leader()
+        links = set(leader.network._links)
+        assert len(links) == 2
+        leader.peer.step_down()
+        leader.settle()
+        await ensemble.until(lambda: not links & set(leader.network._links))
+        await ensemble.leader()
+
+
+# -- strangers ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.trio
+async def test_a_member_with_another_secret_is_refused(caplog: pytest.LogCaptureFixture) -> None:
+    secrets = {1: SECRET, 2: SECRET, 3: SECRET[::-1]}
+    with caplog.at_level(logging.INFO):
+        async with an_ensemble(configs_of(3, secrets=secrets)) as ensemble:
+            await ensemble.until(lambda: len(ensemble.leaders()) == 1)
+            leader = ensemble.leaders()[0]
+            zxid = leader.propose(b"x")
+            await ensemble.until(lambda: all(ensemble.members[one].peer.committed >= zxid for one in (1, 2)))
+            outsider = ensemble.members[3]
+            assert outsider.peer.leader is None
+            assert not outsider.network._links
+            assert all(not ensemble.members[one].network._receiving.get(3) for one in (1, 2))
+    assert SECRET.decode() not in caplog.text
+    reasons = {str(getattr(record, "fields", {}).get("reason", "")) for record in caplog.records}
+    assert "its secret is not this member's: compare the files (memberSecretFile)" in reasons
+
+
+GARBAGE = [
+    b"",
+    b"\0",
+    b"srvr",
+    b"GET / HTTP/1.0\r\n\r\n",
+    bytes(10_000),
+    b"\xff" * 10_000,
+    pack_frame(b""),
+    pack_frame(b"\x81" * 500),
+    pack_frame(cbor2.dumps(["coord", handshake.VERSION, "peer", 2, 1])),
+    pack_frame(cbor2.dumps(["coord", 3, "peer", 2, 1, bytes(32)])),
+    pack_frame(cbor2.dumps(["coord", handshake.VERSION, "peer", 9, 1, bytes(32)])),
+    pack_frame(cbor2.dumps(["coord", handshake.VERSION, "peer", 1, 1, bytes(32)])),
+    pack_frame(cbor2.dumps(["coord", handshake.VERSION, "peer", 2, 3, bytes(32)])),
+    pack_frame(cbor2.dumps(["coord", handshake.VERSION, "x" * 400, 2, 1, bytes(32)])),
+    pack_frame(cbor2.dumps(["coord", handshake.VERSION, "peer", 2, 1, bytes(32)]))
+    + pack_frame(cbor2.dumps([b"x"])),
+    pack_frame(cbor2.dumps(["coord", handshake.VERSION, "election", 2, 1, bytes(32)])) + pack_frame(b"x"),
+]
+
+
+@pytest.mark.trio
+async def test_of_two_servers_with_one_number_the_second_waits() -> None:
+    """One has moved, and runs at its old place, too."""
+    async with an_ensemble(configs_of(3)) as ensemble:
+        ensemble.members[3].stop()
+        line = ensemble.members[1].config.members[1]
+
+        async def greet(disk: str) -> trio.SocketStream:
+            stream = await trio.open_tcp_stream(line.host, line.election_port)
+            try:
+                me = Identity(3, None)
+                await introduce(stream, me, Purpose.ELECTION, 1, lambda: About(disk=disk))
+            except BaseException:
+                await stream.aclose()
+                raise
+            return stream
+
+        old = await greet("old")
+        again = await greet("old")  # it has taken a new number for its start
+        await ensemble.until(lambda: 3 in ensemble.members[1].network._receiving)
+        with pytest.raises(Stranger, match=r"two servers are member 3: .* is at 127.0.0.1"):
+            await greet("new")
+        await old.aclose()
+        await again.aclose()
+        await ensemble.until(lambda: 3 not in ensemble.members[1].network._receiving)
+        await (await greet("new")).aclose()
+
+
+async def is_cut_off(stream: trio.SocketStream) -> bool:
+    """Read until the other side closes."""
+    with trio.fail_after(WAIT_SECONDS):
+        try:
+            while await stream.receive_some():
+                pass
+        except trio.BrokenResourceError:
+            pass
+    return True
+
+
+@pytest.mark.trio
+async def test_garbage_on_both_ports_is_disconnected_without_disturbing_members() -> None:
+    async with an_ensemble(configs_of(3, secrets={1: SECRET, 2: SECRET, 3: SECRET})) as ensemble:
+        leader = await ensemble.leader()
+        epoch = leader.peer.epochs.current
+        place = leader.config.members[leader.my_id]
+        for port in (place.peer_port, place.election_port):
+            for garbage in GARBAGE:
+                async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+                    with suppress(trio.BrokenResourceError):  # it may be cut off before all is sent
+                        await stream.send_all(garbage)
+                        await stream.send_eof()
+                    assert await is_cut_off(stream)
+        zxid = leader.propose(b"x")
+        await ensemble.until(lambda: ensemble.all_committed(zxid))
+        assert leader.peer.epochs.current == epoch
+
+
+@pytest.mark.trio
+async def test_a_flood_of_silent_strangers_keeps_no_member_out() -> None:
+    async with an_ensemble(configs_of(3)) as ensemble:
+        leader = await ensemble.leader()
+        place = leader.config.members[leader.my_id]
+        async with trio.open_nursery() as nursery:
+            first = await trio.open_tcp_stream("127.0.0.1", place.peer_port)
+            for _ in range(STRANGERS_MAX):
+                nursery.start_soon(is_open_until_the_end, place.peer_port)
+            assert await is_cut_off(first), "the oldest one makes room"
+            await first.aclose()
+            follower = next(one for one in ensemble.running if one is not leader)
+            ((link, connection),) = follower.network._links.items()
+            connection.cut("by the test")
+            await ensemble.until(partial(is_over, follower, link))
+            await ensemble.leader()
+            nursery.cancel_scope.cancel()
+
+
+async def is_open_until_the_end(port: int) -> None:
+    async with await trio.open_tcp_stream("127.0.0.1", port):
+        await trio.sleep_forever()
+
+
+@pytest.mark.trio
+async def test_a_member_that_sends_invalid_messages_is_disconnected() -> None:
+    """And no other. A member that has the secret may send proposals, but invalid messages must have no
+    effect."""
+    configs = configs_of(3, secrets={1: SECRET, 2: SECRET, 3: SECRET})
+    configs.pop(3)
+    async with an_ensemble(configs) as ensemble:
+        leader = await ensemble.leader()
+        place = leader.config.members[leader.my_id]
+        for purpose, port in ((Purpose.PEER, place.peer_port), (Purpose.ELECTION, place.election_port)):
+            async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+                await introduce(stream, Identity(3, SECRET), purpose, leader.my_id)
+                await stream.send_all(
+                    pack_frame(cbor2.dumps([12, 1 << 40]))
+                )  # a Commit, which only leaders say
+                assert await is_cut_off(stream)
+        await ensemble.until(lambda: not any(link.member == 3 for link in leader.network._links))
+        assert leader.peer.leading
+
+
+@pytest.mark.trio
+async def test_an_open_network_without_a_secret_causes_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    config = configs_of(2)[1]
+    names = {**config.members, 2: Member("zk2..example", 2888, 3888)}  # no name server is asked for it
+    for changed, warned in (
+        (config, False),
+        (replace(config, members=names), True),
+        (replace(config, members=names, member_secret=SECRET), False),
+        (replace(config, quorum_listen_on_all_ips=True), True),
+    ):
+        caplog.clear()
+        member = TestMember(changed, lambda: None)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(member.run)
+            member.stop()
+        assert ("memberSecretFile" in caplog.text) is warned
+
+
+@pytest.mark.trio
+async def test_a_name_that_no_host_can_have_is_like_a_member_that_is_away() -> None:
+    config = configs_of(2)[1]
+    names = {**config.members, 2: Member("zk2..example", 2888, 3888)}  # no name server is asked for it
+    member = TestMember(replace(config, members=names), lambda: None)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(member.run)
+        assert await member.network._connect(2, Purpose.PEER) is None
+        member.stop()
+
+
+@pytest.mark.trio
+async def test_an_even_number_of_voters_causes_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    alike = replace(configs_of(4)[1], groups={1: frozenset({1, 2}), 2: frozenset({3, 4})})
+    for config, warning in (
+        (configs_of(2)[1], "2 voters survive the loss of none, as 1 would"),
+        (configs_of(3)[1], None),
+        (configs_of(4)[1], "4 voters survive the loss of 1, as 3 would"),
+        (configs_of(4, observers=1)[1], None),
+        (configs_of(7, observers=1)[1], "6 voters survive the loss of 2, as 5 would"),
+        (alike, None),
+    ):
+        caplog.clear()
+        member = TestMember(config, lambda: None)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(member.run)
+            member.stop()
+        reasons = [
+            getattr(record, "fields", {}).get("reason")
+            for record in caplog.records
+            if record.levelno == logging.WARNING
+        ]
+        assert reasons == ([warning] if warning else [])
+
+
+@pytest.mark.trio
+async def test_a_port_in_use_is_named() -> None:
+    config = configs_of(1)[1]
+    taken = await trio.open_tcp_listeners(config.members[1].peer_port, host="127.0.0.1")
+    member = TestMember(config, lambda: None)
+    with pytest.RaisesGroup(pytest.RaisesExc(OSError, match="cannot listen for members on 127.0.0.1")):
+        await member.run()
+    for listener in taken:
+        await listener.aclose()
+
+
+# -- the handshake ------------------------------------------------------------------------------------
+
+Outcome = list[int | str]
+
+
+async def shake(
+    opener: Identity,
+    acceptor: Identity,
+    *,
+    wanted: int = 2,
+    purposes: tuple[Purpose, Purpose] = (Purpose.PEER, Purpose.PEER),
+) -> Outcome:
+    """Return the results of both sides of a handshake: the acceptor's, then the opener's."""
+    ours, theirs = trio.testing.memory_stream_pair()
+    outcomes: dict[str, int | str] = {}
+
+    async def side(name: str, end: trio.abc.Stream, meeting: Callable[[], Awaitable[object]]) -> None:
+        try:
+            met = await meeting()
+            outcomes[name] = met[0] if isinstance(met, tuple) else 0
+        except Stranger as error:
+            outcomes[name] = str(error)
+        await end.aclose()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(side, "opener", ours, lambda: introduce(ours, opener, purposes[0], wanted))
+        nursery.start_soon(side, "acceptor", theirs, lambda: meet(theirs, acceptor, purposes[1], {1, 3}))
+    return [outcomes["acceptor"], outcomes["opener"]]
+
+
+@pytest.mark.trio
+async def test_members_recognise_each_other() -> None:
+    for secret in (None, SECRET):
+        assert await shake(Identity(1, secret), Identity(2, secret)) == [1, 0]
+        assert await shake(Identity(3, secret), Identity(2, secret)) == [3, 0]
+
+
+@pytest.mark.trio
+async def test_a_secret_is_changed_while_members_serve() -> None:
+    """Each step is done at one member after the other, and all can connect at any moment."""
+    old, new = b"old" * 8, b"new" * 8
+    steps = [old, old + b"\n" + new, new]
+    for before, after in itertools.pairwise(steps):
+        for one, other in itertools.product((before, after), repeat=2):
+            assert await shake(Identity(1, one), Identity(2, other)) == [1, 0]
+    for known in (b"-----BEGIN PRIVATE KEY-----", b"# the secret of all members", b"short"):
+        assert Identity(1, known + b"\n" + old).secrets == (known + b"\n" + old,)
+    outcome = await shake(Identity(1, new), Identity(2, old))
+    assert outcome[1] == "its secret is not this member's: compare the files (memberSecretFile)"
+
+
+@pytest.mark.trio
+async def test_older_versions_use_the_whole_file_as_the_secret() -> None:
+    """A long secret made by openssl has several lines."""
+    secret, nonce = SECRET + b"\n" + SECRET, bytes(32)
+    ours, theirs = trio.testing.memory_stream_pair()
+
+    async def older_version() -> None:
+        await ours.send_all(pack_frame(cbor2.dumps(["coord", handshake.VERSION, "peer", 1, 2, nonce])))
+        frame = bytes(await ours.receive_some())
+        _, their_nonce, proof = cbor2.loads(frame[4:])
+        said = ["acceptor", "peer", 1, 2, nonce, their_nonce]
+        assert proof == hmac.digest(secret, cbor2.dumps(said), "sha256")
+        mine = hmac.digest(secret, cbor2.dumps(["opener", *said[1:]]), "sha256")
+        await ours.send_all(pack_frame(cbor2.dumps([mine])))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(older_version)
+        member, _, _ = await meet(theirs, Identity(2, secret), Purpose.PEER, {1})
+    assert member == 1
+
+
+@pytest.mark.trio
+async def test_strangers_are_refused() -> None:
+    me = Identity(2, SECRET)
+
+    def both(refusing: int, reason: str) -> Outcome:
+        """The reason is known at both ends; `refusing` is the one that has found it."""
+        told: Outcome = [f"it says of this member: {reason}"] * 2
+        told[refusing] = reason
+        return told
+
+    other = await shake(Identity(1, SECRET + b"!"), me)
+    assert other == both(1, "its secret is not this member's: compare the files (memberSecretFile)")
+    none = await shake(Identity(1, None), me)
+    assert none == both(1, "it has a secret (memberSecretFile), this member has none")
+    mine = await shake(Identity(1, SECRET), Identity(2, None))
+    assert mine == both(1, "it has no secret (memberSecretFile), this member has one")
+    wrong = await shake(Identity(1, SECRET), me, wanted=3)
+    assert wrong == both(0, "it wants member 3; this is member 2")
+    port = await shake(Identity(1, SECRET), me, purposes=(Purpose.PEER, Purpose.ELECTION))
+    assert port == both(0, "it wants the peer port; this is the election port")
+    nobody = await shake(Identity(4, SECRET), me)
+    assert nobody == both(0, "it claims to be member 4, which is not one of the others")
+    assert "sixteen" not in repr(me)
+
+
+@pytest.mark.trio
+async def test_a_zookeeper_is_recognised() -> None:
+    """As its `QuorumCnxManager` begins: a version, its id, and its address."""
+    ours, theirs = trio.testing.memory_stream_pair()
+    await theirs.send_all((-65536).to_bytes(8, signed=True) + (2).to_bytes(8) + b"\0\0\0\x0b10.0.0.2:38")
+    with pytest.raises(Stranger, match="a ZooKeeper runs there"):
+        await meet(ours, Identity(1, None), Purpose.ELECTION, {2})
+
+
+@pytest.mark.trio
+async def test_older_versions_that_refuse_a_secret_do_not_say_so() -> None:
+    ours, theirs = trio.testing.memory_stream_pair()
+
+    async def older_version() -> None:
+        await handshake._send(ours, ["coord", handshake.VERSION, "peer", 1, 2, bytes(32)])
+        await handshake._receive(ours)
+        await ours.aclose()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(older_version)
+        with pytest.raises(Stranger, match="perhaps it has another secret") as refusal:
+            await meet(theirs, Identity(2, SECRET), Purpose.PEER, {1})
+    assert refusal.value.member == 1
+
+
+@pytest.mark.trio
+async def test_why_members_turn_each_other_away_is_logged_once_a_minute(
+    autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
+) -> None:
+    """At the end of the log stands the reason, and not only that something happens."""
+    caplog.set_level(logging.INFO)
+    log = ConnectionLog()
+    refusal = Stranger("it does not know the secret")
+    refusal.member = 3
+    for _ in range(5 * 60):
+        log.unreachable(3, Purpose.ELECTION, "it has no secret", stranger=True)
+        log.unreachable(2, Purpose.ELECTION, "Connection refused")
+        log.unreachable(2, Purpose.ELECTION, "No route to host")
+        log.turned_away("10.0.0.3", Purpose.ELECTION, refusal)
+        await trio.sleep(1)
+    lines = [TextFormatter().format(record).partition(" coord.peers ")[2] for record in caplog.records]
+    away = "cannot reach a member member=2 port=election reason="
+    refused, turned_away = lines[-2:]
+    assert refused == (
+        'cannot reach a member member=3 port=election reason="it has no secret" more_attempts=59'
+    )
+    assert turned_away == (
+        "turned away member=3 host=10.0.0.3 port=election "
+        'reason="it does not know the secret" more_attempts=59'
+    )
+    assert Counter(lines) == {
+        refused: 4,
+        refused.removesuffix(" more_attempts=59"): 1,
+        turned_away: 4,
+        turned_away.removesuffix(" more_attempts=59"): 1,
+        f'{away}"Connection refused"': 1,
+        f'{away}"No route to host"': 1,
+    }
+
+
+@pytest.mark.trio
+async def test_a_proof_cannot_be_sent_back_or_used_again() -> None:
+    """An attacker without the secret answers a member with that member's own messages, and with older
+    ones."""
+    ours, theirs = trio.testing.memory_stream_pair()
+    recorded: list[bytes] = []
+
+    async def mirror() -> None:
+        nonlocal recorded
+        await handshake._send(ours, ["coord", handshake.VERSION, "peer", 1, 2, bytes(32)])
+        match await handshake._receive(ours):
+            case [int(), bytes(), bytes(proof)]:
+                recorded.append(proof)
+                await handshake._send(ours, [proof])
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(mirror)
+        with pytest.raises(Stranger, match="is not this member"):
+            await meet(theirs, Identity(2, SECRET), Purpose.PEER, {1})
+    ours, theirs = trio.testing.memory_stream_pair()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(mirror)
+        with pytest.raises(Stranger, match="is not this member"):
+            await meet(theirs, Identity(2, SECRET), Purpose.PEER, {1})
+    assert recorded[0] != recorded[1], "the same nonce from the opener, and yet another proof"
+
+
+@pytest.mark.trio
+async def test_a_silent_stranger_is_disconnected(autojump_clock: trio.testing.MockClock) -> None:
+    for side in (
+        lambda end: meet(end, Identity(2, SECRET), Purpose.PEER, {1}),
+        lambda end: introduce(end, Identity(2, SECRET), Purpose.PEER, 1),
+    ):
+        _, theirs = trio.testing.memory_stream_pair()
+        with pytest.raises(Stranger, match="has not identified itself"):
+            await side(theirs)
+
+
+@settings(max_examples=extent(50))
+@given(st.binary(max_size=60), st.booleans())
+def test_any_bytes_make_a_stranger(data: bytes, framed: bool) -> None:
+    async def main() -> None:
+        ours, theirs = trio.testing.memory_stream_pair()
+        await ours.send_all(pack_frame(data) if framed else data)
+        await ours.send_eof()
+        with pytest.raises(Stranger):
+            await meet(theirs, Identity(2, SECRET), Purpose.PEER, {1})
+
+    trio.run(main)
+
+
+@pytest.mark.trio
+async def test_what_follows_the_handshake_is_left_in_the_stream() -> None:
+    ours, theirs = trio.testing.memory_stream_pair()
+    async with trio.open_nursery() as nursery:
+
+        async def opener() -> None:
+            await introduce(ours, Identity(1, SECRET), Purpose.PEER, 2)
+            await ours.send_all(b"hello")
+
+        nursery.start_soon(opener)
+        await meet(theirs, Identity(2, SECRET), Purpose.PEER, {1})
+        assert await theirs.receive_some() == b"hello"
+
+
+# -- one link -----------------------------------------------------------------------------------------
+
+
+@asynccontextmanager
+async def a_link(
+    *, to_leader: bool = False, unsent_max: int = 1000
+) -> AsyncIterator[tuple[MemberLink, trio.SocketStream]]:
+    """A link, and the other end of its connection, a narrow one."""
+    ours, theirs = socket.socketpair()
+    ours.setblocking(False)
+    ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, NARROW_BYTES)
+    async with (
+        watching() as sockets,
+        trio.SocketStream(trio.socket.from_stdlib_socket(theirs)) as other_end,
+    ):
+        link = MemberLink(Link(2, 1), ours, sockets, to_leader=to_leader)
+        link.unsent_max = unsent_max
+        yield link, other_end
+        link.cut("")
+        ours.close()
+
+
+@asynccontextmanager
+async def watching() -> AsyncIterator[SocketSelector]:
+    with SocketSelector(Turns(), trio.current_time) as sockets:  # type: ignore[arg-type]  # needs no replica
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(sockets.run)
+            yield sockets
+            nursery.cancel_scope.cancel()
+
+
+def nothing(messages: list[Message]) -> None:
+    raise AssertionError(messages)
+
+
+@pytest.mark.trio
+async def test_a_reader_that_is_too_slow_is_cut_off() -> None:
+    async with a_link() as (link, _), trio.open_nursery() as nursery:
+        link.send(Install(1, (bytes(100 * NARROW_BYTES),)))  # nobody reads it, so nothing else leaves
+        link.send(NewLeader(1, 0))
+        nursery.start_soon(link.run, nothing)
+        await trio.testing.wait_all_tasks_blocked()
+        for zxid in range(1, 6):
+            link.send(Append(Proposal(zxid, zxid, bytes(100))))
+            link.flush()
+        assert link.reason == ""
+        for zxid in range(6, 16):
+            link.send(Append(Proposal(zxid, zxid, bytes(100))))
+            link.flush()
+        assert "reads too slowly" in link.reason
+
+
+@pytest.mark.trio
+async def test_history_may_be_larger_than_the_limit_of_unsent_bytes() -> None:
+    said: list[LinkMessage] = [
+        Install(5, (bytes(5000), bytes(7000))),
+        *(Append(Proposal(zxid, zxid, bytes(500))) for zxid in range(6, 16)),
+        NewLeader(1, 15),
+        Commit(15),
+    ]
+    heard: list[Message] = []
+    reader = MessageReader(FROM_LEADERS)
+    async with a_link() as (link, other_end), trio.open_nursery() as nursery:
+        for message in said:
+            link.send(message)
+        nursery.start_soon(link.run, nothing)
+        while len(heard) < len(said):
+            heard += reader.receive(bytes(await other_end.receive_some()))
+        assert link.reason == ""
+        await other_end.aclose()
+    assert heard == said
+
+
+def frames(*messages: LinkMessage) -> bytes:
+    return b"".join(part for message in messages for frame in frames_of(message) for part in frame)
+
+
+@pytest.mark.trio
+async def test_history_is_read_as_the_network_takes_it() -> None:
+    """However much it is, the leader holds only a few pieces of it, and nothing comes between its parts."""
+    said = Install(5, tuple(bytes([number]) * 100_000 for number in range(1, 9)))
+    snapshot, size = frames(said), 100_100
+    begins = iter(range(0, len(snapshot), size))
+    received = bytearray()
+    held, taken = list[int](), list[int]()
+
+    async def read() -> bytes:
+        await trio.lowlevel.checkpoint()
+        begin = next(begins, len(snapshot))
+        held.append(begin - len(received))
+        return snapshot[begin : begin + size]
+
+    async with a_link() as (link, other_end), trio.open_nursery() as nursery:
+        nursery.start_soon(link.run, nothing)
+        nursery.start_soon(link.send_history, read, lambda: taken.append(1))
+        pings = 0
+        while len(received) < len(snapshot) + len(frames(Ping(1))) * pings:
+            received += await other_end.receive_some()
+            if len(received) < len(snapshot):
+                link.send(Ping(1))
+                link.flush()
+                pings += 1
+        nursery.cancel_scope.cancel()
+    assert MessageReader(FROM_LEADERS).receive(bytes(received)) == [said, *[Ping(1)] * pings]
+    assert pings > len(taken) == 8
+    assert max(held) <= 2 * size
+
+
+@pytest.mark.trio
+async def test_reading_history_stops_when_the_link_ends() -> None:
+    async def for_ever() -> bytes:
+        return b"more"
+
+    async with a_link() as (link, _), trio.open_nursery() as nursery:
+        nursery.start_soon(link.run, nothing)
+        nursery.start_soon(link.send_history, for_ever, lambda: None)
+        await trio.testing.wait_all_tasks_blocked()
+        link.cut("by the test")
+
+
+@pytest.mark.trio
+async def test_an_error_while_reading_history_reaches_the_caller() -> None:
+    async def read() -> bytes:
+        raise StorageFailed(Path("snapshot"), "the disk is gone")
+
+    async with a_link() as (link, _):
+        with pytest.raises(StorageFailed):
+            await link.send_history(read, lambda: None)
+
+
+@pytest.mark.trio
+async def test_bytes_that_come_are_signs_of_life(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    """The leader's pings wait behind them, whether they are one large message or many."""
+    follower = Peer(1, Majority({1, 2, 3}), last_zxid=0, epochs=Epochs(0, 0))
+    follower.become(Following(follower, 2))
+    role = follower.role
+    ours, theirs = (trio.SocketStream(end) for end in trio.socket.socketpair())
+    snapshot, append = frames(Install(1, (bytes(1000),))), frames(Append(Proposal(2, 2, b"x")))
+    async with watching() as sockets, theirs, trio.open_nursery() as nursery:
+        network = MemberNetwork(Turns(), follower, configs_of(3)[1], sockets, Environment())
+        network._nursery = nursery
+        nursery.start_soon(partial(network._run_link, ours, 2, to_leader=True))
+        await theirs.send_all(frames(NewEpoch(1)))
+        for part in (snapshot[:10], snapshot[10:20], snapshot[20:], append, frames(Ping(7)), append[:5]):
+            await trio.sleep(0.1 if part == append[:5] else 1)
+            for _ in range(follower.timing.join - 1):
+                follower.tick()
+            await theirs.send_all(part)
+        await trio.testing.wait_all_tasks_blocked()
+        assert follower.role is role
+        network.update()
+        heard = MessageReader(FROM_FOLLOWERS).receive(bytes(await theirs.receive_some()))
+        assert heard == [Hello(0), *[Pong(0)] * 5, Pong(7)]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_everything_that_has_arrived_is_received_in_one_turn() -> None:
+    said: list[LinkMessage] = [Ping(number) for number in range(50)]
+    turns: list[list[Message]] = []
+    async with a_link(to_leader=True) as (link, other_end), trio.open_nursery() as nursery:
+
+        def receive(messages: list[Message]) -> None:
+            turns.append(messages)
+            nursery.cancel_scope.cancel()
+
+        await other_end.send_all(frames(*said))
+        nursery.start_soon(link.run, receive)
+    assert turns == [said]
+
+
+@pytest.mark.trio
+async def test_pauses_grow_and_can_be_cut_short(autojump_clock: trio.testing.MockClock) -> None:
+    backoff = Backoff(0.01, 0.2)
+    lengths = []
+    for _ in range(10):
+        began = trio.current_time()
+        await backoff.pause()
+        lengths.append(trio.current_time() - began)
+    assert 0.004 <= lengths[0] <= 0.011
+    assert all(0.09 <= length <= 0.21 for length in lengths[5:])
+    async with trio.open_nursery() as nursery:
+        began = trio.current_time()
+        nursery.start_soon(backoff.pause)
+        await trio.testing.wait_all_tasks_blocked()
+        backoff.hurry()
+    assert trio.current_time() == began
+
+
+def test_a_config_never_shows_the_secret() -> None:
+    assert "sixteen" not in repr(Config(member_secret=SECRET))

@@ -1,0 +1,275 @@
+"""Members that speak TLS to each other: they agree, nobody overhears them, and strangers stay out."""
+
+from __future__ import annotations
+
+import logging
+import socket
+from contextlib import nullcontext
+from dataclasses import replace
+from functools import partial
+from itertools import pairwise
+
+import pytest
+import trio
+import trio.testing
+import trustme
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from coord import connect
+from coord.config import Config, Member
+from coord.operating.instruments import equipped
+from coord.replica.members.introduction import About, Stranger
+from coord.security.tls_settings import ClientAuth, Store, StoreKind, TlsSettings
+from coord.server.environment import Environment
+from coord.server.network.connection_log import warn_of_settings
+from coord.server.network.handshake import Identity, Purpose, introduce
+from coord.server.network.member_tls import MemberTls
+from tests.support.certificates import Authority, pem
+from tests.unit.server.members import an_ensemble, configs_of
+
+pytestmark = pytest.mark.trio
+
+
+@pytest.fixture
+def certificates(tmp_path):
+    """Makes the settings of a member: by default with a certificate for the host of all members here."""
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+
+    def make(host="127.0.0.1", by=authority, **more):
+        file = tmp_path / f"{host}-{id(by)}.pem"
+        by.issue_cert(host).private_key_and_cert_chain_pem.write_to_path(file)
+        trusted = Store(tmp_path / "ca.pem", StoreKind.PEM)
+        return TlsSettings(
+            key_store=Store(file, StoreKind.PEM),
+            trust_store=trusted,
+            client_hostname_verification=True,
+            **more,
+        )
+
+    return make
+
+
+async def agree(configs):
+    async with an_ensemble(configs) as ensemble:
+        leader = await ensemble.leader()
+        last = [leader.propose(b"%d" % number) for number in range(20)][-1]
+        await ensemble.until(lambda: ensemble.all_committed(last))
+
+
+async def test_members_agree_by_tls_and_in_each_round_of_the_way_there(certificates):
+    tls = certificates()
+    both = {"quorum_tls": tls, "port_unification": True}
+    rounds = [{}, both, {**both, "ssl_quorum": True}, {"quorum_tls": tls, "ssl_quorum": True}]
+    for before, after in [*pairwise(rounds), (rounds[3], rounds[3])]:
+        configs = configs_of(3)
+        await agree(
+            {one: replace(config, **(after if one == 2 else before)) for one, config in configs.items()}
+        )
+
+
+async def test_certificates_for_one_purpose_each(tmp_path):
+    authority = Authority(tmp_path)
+    server, client = (
+        pem(authority.issue("127.0.0.1", usage=usage))
+        for usage in (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)
+    )
+    tls = TlsSettings(key_store=server, connecting_key_store=client, trust_store=pem(authority.file))
+    await agree(
+        {one: replace(config, quorum_tls=tls, ssl_quorum=True) for one, config in configs_of(2).items()}
+    )
+
+
+@pytest.mark.parametrize(
+    ("wrong", "reason"),
+    [
+        ("plain", "it does not speak TLS, which sslQuorum demands"),
+        ("foreign", "its certificate is not accepted"),
+        ("host", "certificate"),
+    ],
+)
+async def test_who_has_no_right_certificate_is_no_member(certificates, caplog, wrong, reason):
+    caplog.set_level(logging.INFO)
+    configs = {one: replace(config, quorum_tls=certificates(), ssl_quorum=True)
+               for one, config in configs_of(3).items()}  # fmt: skip
+    configs[3] = {
+        "plain": replace(configs[3], quorum_tls=None, ssl_quorum=False),
+        "foreign": replace(configs[3], quorum_tls=certificates(by=trustme.CA())),
+        "host": replace(configs[3], quorum_tls=certificates("other.example.com")),
+    }[wrong]
+    async with an_ensemble(configs) as ensemble:
+        await ensemble.until(lambda: any(one.peer.leading and one.peer.in_touch for one in ensemble.running))
+        await ensemble.until(lambda: reason in str([getattr(one, "fields", "") for one in caplog.records]))
+        if wrong == "plain":  # both ends say so
+            told = "it says of this member: it does not speak TLS"
+            await ensemble.until(lambda: told in str([getattr(one, "fields", "") for one in caplog.records]))
+        assert ensemble.members[3].peer.leader is None
+
+
+async def test_a_clients_certificate_makes_no_member(certificates, caplog):
+    """Whatever host its owner claims to have."""
+    caplog.set_level(logging.INFO)
+    configs = {one: replace(config, quorum_tls=certificates(), ssl_quorum=True)
+               for one, config in configs_of(3).items()}  # fmt: skip
+    client = MemberTls(replace(configs[3], quorum_tls=certificates("ann")), trio.current_time)
+    claim = About(place="ann:2888:3888:participant")
+    del configs[3]
+    async with an_ensemble(configs) as ensemble:
+        stream = await trio.open_tcp_stream("127.0.0.1", configs[1].members[1].election_port)
+        async with await client.connect(stream, "127.0.0.1") as secured:
+            with pytest.raises(Stranger, match="it says of this member: its certificate is not for 127"):
+                await introduce(secured, Identity(3, None), Purpose.ELECTION, 1, lambda: claim)
+        reasons = [str(getattr(one, "fields", {}).get("reason")) for one in caplog.records]
+        assert any(reason.startswith("its certificate is not for 127.0.0.1 (") for reason in reasons)
+        assert 3 not in ensemble.members[1].network.abouts, "nothing that it has told counts"
+
+
+@pytest.mark.parametrize(
+    ("names", "hosts", "claimed", "why"),
+    [
+        (["zk1.example.org"], {"zk1.example.org"}, "", None),
+        (["ann"], {"zk1.example.org"}, "ann", "certificate is not for zk1.example.org"),
+        (["127.0.0.1"], {"localhost"}, "", None),  # the address of its host
+        (["127.0.0.1"], {"127.0.0.2"}, "", "it connects from 127.0.0.1, which by DNS is no address of"),
+        (["localhost"], set(), "localhost", None),  # a member that is in no list yet
+        (["ann"], set(), "ann", "which by DNS is no address of ann"),
+        (["127.0.0.1"], set(), "", None),
+    ],
+)
+async def test_whose_certificate_it_is(certificates, names, hosts, claimed, why):
+    config = replace(configs_of(1)[1], quorum_tls=certificates(), ssl_quorum=True)
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    here = MemberTls(config, trio.current_time)
+    there = MemberTls(replace(config, quorum_tls=certificates(*names)), trio.current_time)
+    async with listener, trio.open_nursery() as nursery:
+        opened = await trio.open_tcp_stream(*listener.socket.getsockname())
+        nursery.start_soon(there.connect, opened, "127.0.0.1")
+        stream = await here.accept(await listener.accept())
+        with nullcontext() if why is None else pytest.raises(Stranger, match=why):
+            await here.check_host(stream, "127.0.0.1", hosts, claimed=claimed)
+        await trio.aclose_forcefully(stream)
+        await trio.aclose_forcefully(opened)
+
+
+async def test_who_still_sends_when_tls_has_failed_is_told_so(certificates):
+    config = replace(configs_of(1)[1], quorum_tls=certificates(), ssl_quorum=True)
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    here = MemberTls(config, trio.current_time)
+    async with listener, trio.open_nursery() as nursery:
+        opened = await trio.open_tcp_stream(*listener.socket.getsockname())
+        nursery.start_soon(here.connect, opened, "127.0.0.1")
+        stream = await here.accept(await listener.accept())
+        await opened.send_all(b"this is not encrypted")
+        with pytest.raises(trio.BrokenResourceError):
+            await stream.receive_some(1)
+        with pytest.raises(trio.BrokenResourceError):
+            await stream.send_all(b"x")
+        await trio.aclose_forcefully(stream)
+        await trio.aclose_forcefully(opened)
+
+
+async def test_members_may_need_no_certificate(certificates):
+    """As in ZooKeeper: `ssl.quorum.clientAuth=none` encrypts, and the secret can show who is a member."""
+    tls = certificates(client_auth=ClientAuth.NONE)
+    await agree(
+        {one: replace(config, quorum_tls=tls, ssl_quorum=True) for one, config in configs_of(3).items()}
+    )
+
+
+async def test_who_is_refused_is_told_why(certificates):
+    """With TLS 1.3, that is after the handshake."""
+    configs = {one: replace(config, quorum_tls=certificates(), ssl_quorum=True)
+               for one, config in configs_of(2).items()}  # fmt: skip
+    stranger = replace(configs[2], quorum_tls=certificates(by=trustme.CA()))
+    async with an_ensemble(configs):
+        stream = await trio.open_tcp_stream("127.0.0.1", configs[1].members[1].election_port)
+        async with await MemberTls(stranger, trio.current_time).connect(stream, "127.0.0.1") as secured:
+            with pytest.raises(Stranger, match="it does not trust this server's certificate"):
+                await introduce(secured, Identity(2, None), Purpose.ELECTION, 1)
+
+
+@pytest.mark.parametrize(
+    ("settings", "client_auth", "anybody"),
+    [
+        ({"ssl_quorum": True}, ClientAuth.NEED, False),
+        ({"ssl_quorum": True}, ClientAuth.WANT, True),
+        ({"ssl_quorum": True, "port_unification": True}, ClientAuth.NEED, True),
+        ({"port_unification": True}, ClientAuth.NEED, True),
+        ({"ssl_quorum": True, "member_secret": bytes(32)}, ClientAuth.NONE, False),
+        ({"ssl_quorum": True, "quorum_tls": TlsSettings(hostname_verification=False)}, None, True),
+        ({"ssl_quorum": True, "quorum_tls": TlsSettings(client_hostname_verification=False)}, None, True),
+    ],
+)
+async def test_the_operator_is_warned_if_anybody_can_be_a_member(caplog, settings, client_auth, anybody):
+    members = {one: Member(f"zk{one}", 2888, 3888) for one in (1, 2, 3)}
+    tls = TlsSettings(client_auth=client_auth, client_hostname_verification=True)
+    warn_of_settings(Config(members=members, my_id=1, **{"quorum_tls": tls, **settings}), 3)
+    assert ("can pass for a member" in caplog.text) == anybody
+
+
+async def test_members_on_one_machine_need_a_secret_if_clients_need_a_proof(caplog):
+    members = {one: Member("127.0.0.1", one, 10 + one) for one in (1, 2, 3)}
+    warn_of_settings(Config(members=members, my_id=1), 3)
+    assert caplog.text == ""
+    warn_of_settings(Config(members=members, my_id=1, enforced_schemes=frozenset({"sasl"})), 3)
+    assert "can pass for a member" in caplog.text
+
+
+class Overheard(socket.socket):
+    """Keeps a copy of all that passes."""
+
+    def __init__(self, sock, copy):
+        super().__init__(fileno=sock.detach())
+        self._copy = copy
+
+    def send(self, data):
+        sent = super().send(data)
+        self._copy += data[:sent]
+        return sent
+
+    def recv_into(self, buffer):
+        received = super().recv_into(buffer)
+        self._copy += buffer[:received]
+        return received
+
+
+class OpenLines(Environment):
+    """Others listen to this server's links with other members."""
+
+    def __init__(self):
+        super().__init__()
+        self.overheard = bytearray()
+
+    def link_socket(self, stream, sockets):
+        return Overheard(super().link_socket(stream, sockets), self.overheard)
+
+
+@pytest.mark.parametrize("encrypted", [True, False])
+async def test_nothing_that_clients_write_can_be_overheard(certificates, nursery, encrypted):
+    secret = b"the moon is made of cheese"
+    lines = [OpenLines(), OpenLines(), Environment()]
+    servers = []
+    for (_, config), environment in zip(configs_of(3).items(), lines, strict=True):
+        if encrypted:
+            config = replace(config, quorum_tls=certificates(), ssl_quorum=True)
+        config = replace(config, client_port=0, client_port_address="127.0.0.1")
+        servers.append(equipped(config, environment))
+    async with trio.open_nursery() as starting:
+        for server in servers:
+            starting.start_soon(nursery.start, server.run)
+    for server in servers:
+        async with connect(f"127.0.0.1:{server.port}", patience=10) as zk:
+            await zk.create("/secret-", secret * 1000, sequential=True)
+            await zk.sync("/")
+            assert (await zk.get("/secret-0000000000"))[0] == secret * 1000
+    overheard = b"".join(bytes(line.overheard) for line in lines[:2])
+    assert len(overheard) > 30_000
+    assert (secret in overheard) == (not encrypted)
+
+
+async def test_a_host_may_be_written_with_its_final_dot(certificates, nursery):
+    """Some networks need that, and certificates never have it."""
+    tls = MemberTls(Config(quorum_tls=certificates("localhost"), ssl_quorum=True), trio.current_time)
+    (listener,) = await nursery.start(partial(trio.serve_tcp, tls.accept, 0, host="127.0.0.1"))
+    async with await trio.testing.open_stream_to_socket_listener(listener) as stream:
+        await tls.connect(stream, "localhost.")

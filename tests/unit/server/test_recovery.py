@@ -1,0 +1,439 @@
+"""What a member does at the start with the files that it finds, or does not find."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+from zlib import crc32
+
+import pytest
+
+from coord.config import Config, Member
+from coord.config.membership import Membership
+from coord.server.disk.empty_member import INITIALIZE
+from coord.server.disk.folder_owner import WrongDisk
+from coord.server.disk.recovery import recover
+from coord.server.disk.write_steps import Task, write
+from coord.state.machine import ensemble_of
+from coord.storage import disk_owner as owner_file
+from coord.storage import epochs as epoch_file
+from coord.storage import expected_end
+from coord.storage.epochs import SavedEpochs
+from coord.storage.files import DirectoryInUse, StorageDamaged, StorageFailed, UnknownFormat
+from coord.storage.log import Log
+from coord.storage.segments import HEADER_BYTES, RECORD_HEADER_BYTES
+from coord.wire.log_entry import Batch
+from coord.wire.peer_messages import Proposal
+from coord.wire.records import Op
+from coord.zab import peer as zab
+from coord.zab.peer import Epochs, Work
+from tests.unit.storage.crashes import Crashes
+
+MEMBERS = {
+    1: Member("127.0.0.1", 1001, 2001),
+    2: Member("127.0.0.1", 1002, 2002),
+    3: Member("127.0.0.1", 1003, 2003, "observer"),
+}
+
+
+def config(directory: Path, my_id: int = 1, *, db_autocreate: bool = False) -> Config:
+    return Config(members=MEMBERS, my_id=my_id, data_dir=directory, db_autocreate=db_autocreate)
+
+
+def become(home: Path, epochs: SavedEpochs) -> None:
+    """Save epochs, as a member does that has joined a leader without any history."""
+    expected_end.save(home, 0, epochs.current)
+    epoch_file.save(home, epochs)
+
+
+def is_blank(config: Config) -> bool:
+    """Whether the member starts blank; that is durable then."""
+    with recover(config) as recovered:
+        blank = recovered.peer.epochs.blank
+    assert config.data_dir is not None
+    saved = epoch_file.load(config.data_dir / "coord")
+    assert (saved is not None and saved.blank) == blank
+    return blank
+
+
+def test_a_voter_with_an_empty_disk_is_blank_until_it_is_admitted(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    assert is_blank(config(tmp_path))
+    assert "has no vote until" in caplog.text
+    assert is_blank(config(tmp_path)), "it was not admitted by starting once more"
+    become(tmp_path / "coord", SavedEpochs(3, 3))
+    caplog.clear()
+    assert not is_blank(config(tmp_path))
+    assert caplog.text == ""
+
+
+def test_a_wiped_voter_is_blank(tmp_path: Path) -> None:
+    with recover(config(tmp_path)):
+        become(tmp_path / "coord", SavedEpochs(3, 3))
+    assert not is_blank(config(tmp_path))
+    shutil.rmtree(tmp_path / "coord")
+    assert is_blank(config(tmp_path))
+
+
+@pytest.mark.parametrize("started_before", [False, True])
+def test_the_marker_lets_it_vote_and_is_obeyed_once(tmp_path: Path, started_before: bool) -> None:
+    if started_before:
+        assert is_blank(config(tmp_path))
+    marker = tmp_path / INITIALIZE
+    marker.touch()
+    assert not is_blank(config(tmp_path))
+    assert not marker.exists()
+    assert not is_blank(config(tmp_path))
+    shutil.rmtree(tmp_path / "coord")
+    assert is_blank(config(tmp_path))
+
+
+def test_a_marker_counts_for_one_start_only(tmp_path: Path) -> None:
+    with recover(config(tmp_path)):
+        become(tmp_path / "coord", SavedEpochs(3, 3))
+    (tmp_path / INITIALIZE).touch()
+    assert not is_blank(config(tmp_path))
+    shutil.rmtree(tmp_path / "coord")
+    assert is_blank(config(tmp_path))
+
+
+def test_a_voter_that_has_lost_its_log_is_blank(tmp_path: Path) -> None:
+    two_disks = replace(config(tmp_path / "data"), data_log_dir=tmp_path / "log")
+    with recover(two_disks):
+        become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
+    assert not is_blank(two_disks)
+    shutil.rmtree(tmp_path / "log")
+    with recover(two_disks) as recovered:
+        assert recovered.peer.epochs == Epochs(5, 0, blank=True), "what it has accepted is still accepted"
+    assert is_blank(two_disks)
+
+
+def test_a_server_alone_that_has_lost_its_log_does_not_start(tmp_path: Path) -> None:
+    alone = Config(data_dir=tmp_path / "data", data_log_dir=tmp_path / "log")
+    observed = replace(alone, members={one: replace_role(member) for one, member in MEMBERS.items()}, my_id=1)
+    for only_voter in (alone, observed):
+        with recover(only_voter):
+            become(tmp_path / "data" / "coord", SavedEpochs(1, 1))
+        shutil.rmtree(tmp_path / "log")
+        for _ in ("now", "and when it is started again"):
+            with pytest.raises(StorageDamaged, match="the folder is gone"), recover(only_voter):
+                pass
+        shutil.rmtree(tmp_path / "data")
+
+
+def test_a_start_that_fails_does_not_hide_that_the_log_was_lost(tmp_path: Path) -> None:
+    alone = Config(data_dir=tmp_path / "data", data_log_dir=tmp_path / "log")
+    with recover(alone):
+        become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
+    shutil.rmtree(tmp_path / "log")
+    damaged = tmp_path / "data" / "coord" / "snapshots" / f"snapshot.{4 << 32 | 1:016x}"
+    damaged.parent.mkdir(exist_ok=True)
+    damaged.write_bytes(b"damaged")
+    for _ in range(2):
+        with pytest.raises(StorageDamaged), recover(alone):
+            pass
+        damaged.unlink(missing_ok=True)
+
+
+def test_which_members_vote_with_an_empty_disk(tmp_path: Path) -> None:
+    assert not is_blank(config(tmp_path / "trusted", db_autocreate=True))
+    assert is_blank(config(tmp_path / "observer", my_id=3)), "it may become a voter"
+    assert not is_blank(Config(data_dir=tmp_path / "alone"))
+    two = {one: replace_role(member) for one, member in MEMBERS.items()}
+    assert not is_blank(replace(config(tmp_path / "only voter"), members=two)), "it asks nobody"
+
+
+def replace_role(member: Member) -> Member:
+    return member if member.peer_port == 1001 else member._replace(role="observer")
+
+
+# -- files that are missing -------------------------------------------------------------------------------
+
+
+def write_history(home: Path, *segments: range) -> list[Path]:
+    """Write entries of epoch 1 by their counters, as the server does, and return the files of the log."""
+    journal = Log.open(home / "log")
+    for counters in segments:
+        zxids = [1 << 32 | counter for counter in counters]
+        entries = [Batch(zxid, 0, [(0, 0, Op.NOTHING, (), b"")]) for zxid in zxids]
+        proposals = [Proposal(one.first_zxid, one.last_zxid, one.encode()) for one in entries]
+        write(journal, home, Task(Work(1, proposals=proposals, epochs=zab.Epochs(1, 1)), True))
+    journal.close()
+    return sorted((home / "log").iterdir())
+
+
+@pytest.mark.parametrize("lost", [slice(None), slice(2, None), slice(1, None)], ids=["all", "newest", "two"])
+def test_a_log_that_has_lost_its_newest_files_is_noticed(tmp_path: Path, lost: slice) -> None:
+    for member in (config(tmp_path / "member"), Config(data_dir=tmp_path / "alone")):
+        assert member.data_dir is not None
+        files = write_history(member.data_dir / "coord", range(1, 4), range(4, 7), range(7, 9))
+        with recover(member) as recovered:
+            assert (recovered.peer.history.logged, recovered.peer.epochs.blank) == (1 << 32 | 8, False)
+        for file in files[lost]:
+            file.unlink()
+        if member.members:
+            assert is_blank(member)
+            assert is_blank(member), "it was not admitted by starting once more"
+        else:
+            with pytest.raises(StorageDamaged, match="missing: snapshots and log end at"), recover(member):
+                pass
+
+
+def test_a_log_without_its_snapshots_is_set_aside(tmp_path: Path) -> None:
+    member = config(tmp_path)
+    first, second = write_history(tmp_path / "coord", range(1, 4), range(4, 7))
+    first.unlink()  # as if a snapshot had made it needless
+    with recover(member) as recovered:
+        assert (recovered.peer.history.logged, recovered.peer.epochs.blank) == (0, True)
+    assert (tmp_path / "coord" / "log.damaged" / second.name).exists()
+    assert is_blank(member)
+
+
+def test_entries_that_were_truncated_are_not_missed(tmp_path: Path) -> None:
+    home = tmp_path / "coord"
+    write_history(home, range(1, 4), range(4, 7))
+    journal = Log.open(home / "log")
+    write(journal, home, Task(Work(2, truncate=1 << 32 | 2), False))
+    journal.close()
+    assert not is_blank(config(tmp_path))
+
+
+def test_an_older_version_may_have_truncated_the_log(tmp_path: Path) -> None:
+    home = tmp_path / "coord"
+    files = write_history(home, range(1, 4), range(4, 7))
+    epoch_file.save(home, SavedEpochs(2, 2))
+    files[1].unlink()
+    assert not is_blank(config(tmp_path))
+
+
+# -- files that are damaged -------------------------------------------------------------------------------
+
+
+def flip(path: Path, offset: int) -> None:
+    data = bytearray(path.read_bytes())
+    data[offset] ^= 1
+    path.write_bytes(data)
+
+
+HISTORY = range(1, 4), range(4, 7), range(7, 9)
+DAMAGE = {
+    "last record": (lambda home: flip(max((home / "log").iterdir()), -RECORD_HEADER_BYTES - 1), 7),
+    "older segment": (lambda home: flip(min((home / "log").iterdir()), -RECORD_HEADER_BYTES - 1), 2),
+    "header": (lambda home: flip(sorted((home / "log").iterdir())[1], 0), 3),
+    "epochs": (lambda home: flip(home / "epochs", 0), 8),
+    "extent": (lambda home: flip(home / "extent", 0), 8),
+    "snapshot": (lambda home: write_bytes(home / "snapshots" / f"snapshot.{1 << 32 | 9:016x}", b"rot"), 8),
+}
+
+
+def write_bytes(path: Path, data: bytes) -> None:
+    path.parent.mkdir(exist_ok=True)
+    path.write_bytes(data)
+
+
+@pytest.mark.parametrize("kind", DAMAGE)
+def test_a_member_with_damaged_files_keeps_the_valid_part_and_is_blank(tmp_path: Path, kind: str) -> None:
+    damage, last = DAMAGE[kind]
+    write_history(tmp_path / "coord", *HISTORY)
+    damage(tmp_path / "coord")
+    for _ in ("now", "and when it is started again"):
+        with recover(config(tmp_path)) as recovered:
+            assert [batch.first_zxid & 0xFF for batch in recovered.history] == [*range(1, last + 1)]
+            assert recovered.peer.epochs == Epochs(1, 1, blank=True)
+    assert (tmp_path / "coord" / "log.damaged").exists()
+
+
+@pytest.mark.parametrize("kind", DAMAGE)
+def test_an_only_voter_with_damaged_files_does_not_start(tmp_path: Path, kind: str) -> None:
+    damage, _ = DAMAGE[kind]
+    home = tmp_path / "coord"
+    write_history(home, *HISTORY)
+    damage(home)
+    before = {path: path.read_bytes() for path in home.rglob("*") if path.is_file()}
+    with pytest.raises(StorageDamaged), recover(Config(data_dir=tmp_path)):
+        pass
+    assert before.items() <= {path: path.read_bytes() for path in home.rglob("*") if path.is_file()}.items()
+
+
+def test_the_epochs_are_written_again_at_each_start(tmp_path: Path) -> None:
+    """The sync of the last write may have failed; what is read is then in the page cache only."""
+    write_history(tmp_path / "coord", *HISTORY)
+    before = (tmp_path / "coord" / "epochs").stat().st_ino
+    with recover(config(tmp_path)) as recovered:
+        assert recovered.peer.epochs == Epochs(1, 1)
+    assert (tmp_path / "coord" / "epochs").stat().st_ino != before
+
+
+def test_a_crash_during_the_repair_loses_nothing_more(tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    write_history(home / "coord", range(1, 4))
+    flip(max((home / "coord" / "log").iterdir()), -RECORD_HEADER_BYTES - 1)
+    with Crashes(home, tmp_path / "crashed") as crashes, recover(config(home)):
+        pass
+    halfway = [left for left in crashes.left if (left / "coord" / "log.kept").exists()]
+    assert any(not (left / "coord" / "log").exists() for left in halfway)
+    for left in halfway:
+        with recover(config(left)) as recovered:
+            assert recovered.peer.epochs.blank
+            assert len(recovered.history) == 2
+
+
+def test_damaged_files_do_not_fill_the_disk(tmp_path: Path) -> None:
+    """The disk has a bad region. Only the log from when this member could vote last is kept."""
+    home = tmp_path / "coord"
+    write_history(home, *HISTORY)
+    for _ in range(2):
+        flip(max((home / "log").iterdir()), HEADER_BYTES)
+        with recover(config(tmp_path)) as recovered:
+            assert recovered.peer.epochs.blank
+    assert len(list((home / "log.damaged").iterdir())) == 3
+    assert sorted(path.name for path in home.iterdir() if path.is_dir()) == ["log", "log.damaged"]
+
+
+def test_a_snapshot_without_read_permission_is_not_damaged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The server was once run as root, for example. Otherwise every member would throw its data away."""
+    home = tmp_path / "coord"
+    files = write_history(home, *HISTORY)
+    snapshot = home / "snapshots" / f"snapshot.{1 << 32 | 6:016x}"
+    write_bytes(snapshot, b"")
+    for file in files[:2]:
+        file.unlink()
+    refuse_to_open(monkeypatch, snapshot, errno.EACCES)
+    with pytest.raises(StorageFailed, match="Permission denied"), recover(config(tmp_path)):
+        pass
+    assert snapshot.exists()
+
+
+def test_the_log_decides_whether_other_members_vote(tmp_path: Path) -> None:
+    """zoo.cfg still lists another voter, but that one was removed, so no member could help."""
+    home = tmp_path / "coord"
+    write_history(home, *HISTORY)
+    now = Membership({1: MEMBERS[1], 3: MEMBERS[3]}, version=1 << 32 | 9)
+    batch = Batch(1 << 32 | 9, 0, [(0, 0, Op.SET_MEMBERS, (), str(now).encode())], 2)
+    journal = Log.open(home / "log")
+    proposals = [Proposal(batch.first_zxid, batch.last_zxid, batch.encode())]
+    write(journal, home, Task(Work(1, proposals=proposals), True))
+    journal.close()
+    flip(home / "epochs", 0)
+    with pytest.raises(StorageDamaged), recover(config(tmp_path)):
+        pass
+
+
+def test_files_of_a_later_version_are_left_alone(tmp_path: Path) -> None:
+    """They are not damaged. Otherwise every member would throw its data away after a downgrade."""
+    home = tmp_path / "coord"
+    write_history(home, *HISTORY)
+    text = b"accepted=1 current=1 and=more"
+    (home / "epochs").write_bytes(text + b" crc=%08x\n" % crc32(text))
+    with pytest.raises(UnknownFormat), recover(config(tmp_path)):
+        pass
+    assert (home / "epochs").read_bytes().startswith(text)
+
+
+def refuse_to_open(monkeypatch: pytest.MonkeyPatch, refused: Path, why: int) -> None:
+    opened, opened_by_fd = Path.open, os.open
+
+    def open_path(path: Path, *args: Any, **options: Any) -> Any:
+        if path == refused:
+            raise OSError(why, os.strerror(why))
+        return opened(path, *args, **options)
+
+    def open_fd(path: Any, *args: Any, **options: Any) -> int:
+        if path == refused:
+            raise OSError(why, os.strerror(why))
+        return opened_by_fd(path, *args, **options)
+
+    monkeypatch.setattr(Path, "open", open_path)
+    monkeypatch.setattr(os, "open", open_fd)
+
+
+def test_a_sector_that_cannot_be_read_is_damage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    files = write_history(tmp_path / "coord", *HISTORY)
+    refuse_to_open(monkeypatch, files[-1], errno.EIO)
+    with recover(config(tmp_path)) as recovered:
+        assert len(recovered.history) == 6
+        assert recovered.peer.epochs.blank
+
+
+# -- the owner of the disk --------------------------------------------------------------------------------
+
+
+def test_two_servers_do_not_share_the_folder_of_their_logs(tmp_path: Path) -> None:
+    first, second = (Config(data_dir=tmp_path / name, data_log_dir=tmp_path / "log") for name in ("a", "b"))
+    used = pytest.raises(DirectoryInUse, match=f"{tmp_path}/log/coord is in use by process")
+    with recover(first), used, recover(second):
+        pass
+    with pytest.raises(WrongDisk, match=f"whose dataDir is {tmp_path}/a, not {tmp_path}/b"), recover(second):
+        pass
+    with recover(replace(second, data_log_dir=None)):
+        pass
+    with pytest.raises(WrongDisk, match="are not of one server"), recover(second):
+        pass
+    with recover(first):
+        pass
+
+
+def test_one_folder_may_have_two_names(tmp_path: Path) -> None:
+    (tmp_path / "data").mkdir()
+    (tmp_path / "log").symlink_to(tmp_path / "data")
+    with recover(Config(data_dir=tmp_path / "data", data_log_dir=tmp_path / "log")):
+        pass
+
+
+def test_a_server_does_not_begin_without_data_while_a_takeover_is_prepared(tmp_path: Path) -> None:
+    (tmp_path / "coord-prepared").mkdir()
+    with pytest.raises(WrongDisk, match="start with --take-over again"), recover(Config(data_dir=tmp_path)):
+        pass
+    (tmp_path / "coord-prepared").rmdir()
+    with recover(Config(data_dir=tmp_path)):
+        (tmp_path / "coord-prepared").mkdir()
+    with recover(Config(data_dir=tmp_path)):
+        pass  # it has data
+
+
+@pytest.mark.parametrize(("whose", "mine"), [(2, 1), (0, 1), (1, 0)])
+def test_the_disk_of_another_member_is_refused(tmp_path: Path, whose: int, mine: int) -> None:
+    members = {one: Member("127.0.0.1", 1000 + one, 2000 + one) for one in (0, 1, 2)}
+    with recover(Config(members=members, my_id=whose, data_dir=tmp_path)):
+        pass
+    this = Config(members=members, my_id=mine, data_dir=tmp_path)
+    with pytest.raises(WrongDisk, match=f"of member {whose}, this is member {mine}"), recover(this):
+        pass
+    for _ in ("a member may go on alone", "and once more"):
+        with recover(Config(data_dir=tmp_path)):
+            pass
+
+
+def test_a_log_outlives_the_folder_of_its_data(tmp_path: Path) -> None:
+    two_disks = replace(config(tmp_path / "data"), data_log_dir=tmp_path / "log")
+    with recover(two_disks):
+        pass
+    shutil.rmtree(tmp_path / "data")
+    assert is_blank(two_disks)
+    assert is_blank(two_disks)
+
+
+def test_a_disk_has_the_ensembles_id_as_soon_as_that_is_committed(tmp_path: Path) -> None:
+    """The first leader's secret is committed if any entry follows it."""
+    home = tmp_path / "coord"
+    secret = Batch(1 << 32 | 1, 0, [(0, 0, Op.SET_SECRET, (), bytes(32))])
+    later = Batch(1 << 32 | 2, 0, [(0, 0, Op.NOTHING, (), b"")])
+    found = []
+    for batch in (secret, later):
+        journal = Log.open(home / "log")
+        proposal = Proposal(batch.first_zxid, batch.last_zxid, batch.encode())
+        write(journal, home, Task(Work(1, proposals=[proposal], epochs=zab.Epochs(1, 1)), False))
+        journal.close()
+        with recover(config(tmp_path)) as recovered:
+            found.append(recovered.ensemble)
+    assert found == ["", ensemble_of(bytes(32))]
+    owner = owner_file.load(home)
+    assert owner is not None
+    assert owner.ensemble == found[1]

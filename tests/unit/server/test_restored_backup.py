@@ -1,0 +1,278 @@
+"""A disk that was restored from a backup is detected by what other members remember, and its member is
+blank."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.config import Config, Member
+from coord.config.membership import Membership
+from coord.operating.commands import salvage
+from coord.replica.members.introduction import About
+from coord.server.disk.empty_member import INITIALIZE
+from coord.server.disk.recovery import recover
+from coord.server.disk.restored_backup import KnownStarts, PutBack
+from coord.storage import disk_starts as start_files
+from coord.storage import epochs as epoch_file
+from coord.storage.files import StorageDamaged
+from coord.storage.log import Log
+from coord.wire.log_entry import Batch
+from coord.wire.records import Op
+from tests.unit.server.test_recovery import become
+
+MEMBERS = {one: Member("127.0.0.1", 1000 + one, 2000 + one) for one in (1, 2, 3)}
+LINES = "\n".join(f"server.{one}={member}" for one, member in MEMBERS.items())
+
+
+class Running:
+    def __init__(self, member: int, starts: KnownStarts, blank: bool) -> None:
+        self.member = member
+        self.starts = starts
+        self.blank = blank
+
+    def about(self, members: str = LINES) -> About:
+        return About(members=members, start=self.starts.start, met=self.starts.met)
+
+
+def config(home: Path, member: int) -> Config:
+    return Config(members=MEMBERS, my_id=member, data_dir=home / str(member))
+
+
+@contextmanager
+def started(home: Path, member: int) -> Iterator[Running]:
+    with recover(config(home, member)) as recovered:
+        assert recovered.starts is not None
+        yield Running(member, recovered.starts, recovered.peer.epochs.blank)
+
+
+def greet(one: Running, other: Running) -> None:
+    """Two members introduce themselves to each other at the same moment."""
+    said = one.about(), other.about()
+    trio.run(one.starts.meet, other.member, said[1])
+    trio.run(other.starts.meet, one.member, said[0])
+
+
+def admit(home: Path, member: int) -> None:
+    """Let the member vote from now on, as a leader does."""
+    become(home / str(member) / "coord", epoch_file.SavedEpochs(3, 3))
+
+
+def meet(home: Path, *members: int) -> None:
+    """Start these members, and let them introduce themselves."""
+    first, *others = members
+    with started(home, first) as one:
+        for other in others:
+            with started(home, other) as two:
+                greet(one, two)
+
+
+def copy(home: Path, member: int) -> None:
+    shutil.copytree(home / str(member), home / f"backup{member}")
+
+
+def put_back(home: Path, member: int) -> None:
+    shutil.rmtree(home / str(member))
+    shutil.copytree(home / f"backup{member}", home / str(member))
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Path:
+    """Three members that may vote, and know each other."""
+    meet(tmp_path, *MEMBERS)
+    for member in MEMBERS:
+        admit(tmp_path, member)
+    return tmp_path
+
+
+def test_a_restored_disk_is_blank_once(home: Path) -> None:
+    copy(home, 2)
+    meet(home, 1, 2)
+    meet(home, 3, 2)
+    put_back(home, 2)
+    with started(home, 1) as one, started(home, 2) as two:
+        assert not two.blank, "nobody has told it yet"
+        with pytest.raises(PutBack, match="member 1 has met a later state"):
+            greet(two, one)
+    with started(home, 1) as one, started(home, 3) as three, started(home, 2) as two:
+        assert two.blank
+        greet(one, two)
+        admit(home, 2)
+        greet(three, two)  # has met only what was before
+    with started(home, 2) as two, started(home, 3) as three:
+        assert not two.blank
+        greet(three, two)
+
+
+def test_a_copy_of_a_running_server_is_detected(home: Path) -> None:
+    with started(home, 1) as one, started(home, 2) as two:
+        greet(one, two)
+        copy(home, 2)
+        two.starts.renew()
+        greet(one, two)
+        two.starts.renew()
+    put_back(home, 2)
+    with started(home, 1) as one, started(home, 2) as two, pytest.raises(PutBack):
+        greet(two, one)
+
+
+def test_a_disk_from_when_it_was_the_only_voter_is_blank(home: Path) -> None:
+    """Its log does not list the other members, but they introduce themselves."""
+    log_of_old = Log.open(home / "2" / "coord" / "log")
+    members = str(Membership({2: MEMBERS[2]}, version=1 << 32 | 1)).encode()
+    batch = Batch(1 << 32 | 1, 0, [(0, 0, Op.SET_MEMBERS, (), members)], 2)
+    log_of_old.append(batch.first_zxid, batch.last_zxid, batch.encode())
+    log_of_old.close()
+    copy(home, 2)
+    meet(home, 1, 2)
+    put_back(home, 2)
+    with started(home, 1) as one, started(home, 2) as two, pytest.raises(PutBack):
+        greet(two, one)
+    with started(home, 2) as two:
+        assert two.blank
+
+
+def test_ordinary_starts_and_new_disks_are_accepted(home: Path) -> None:
+    for _ in range(3):
+        meet(home, 1, 2)
+    meet(home, 3, 2)
+    shutil.rmtree(home / "2")
+    with started(home, 2) as two, started(home, 1) as one:
+        assert two.blank
+        greet(one, two)
+    admit(home, 2)
+    meet(home, 2, 3)
+
+
+def test_a_member_that_ends_before_the_note_is_durable_is_told_again(home: Path) -> None:
+    copy(home, 2)
+    meet(home, 1, 2)
+    put_back(home, 2)
+    with started(home, 1) as one, started(home, 2) as two:
+        trio.run(one.starts.meet, 2, two.about())
+    with started(home, 1) as one, started(home, 2) as two, pytest.raises(PutBack):
+        greet(two, one)
+
+
+@pytest.mark.parametrize("told_before", [True, False])
+def test_an_operator_can_start_an_ensemble_of_restored_disks(home: Path, told_before: bool) -> None:
+    """Each copy was made while the others served, so each has later starts of the others than they know."""
+    for member in MEMBERS:
+        copy(home, member)
+        meet(home, *MEMBERS)
+    for member in MEMBERS:
+        put_back(home, member)
+    if told_before:
+        with started(home, 1) as one, started(home, 2) as two, pytest.raises(PutBack):
+            greet(one, two)
+    for member in MEMBERS:
+        (home / str(member) / INITIALIZE).touch()
+    for _ in range(2):
+        with started(home, 1) as one, started(home, 2) as two, started(home, 3) as three:
+            assert not any(member.blank for member in (one, two, three))
+            greet(one, two)
+            greet(two, three)
+            greet(three, one)
+
+
+def test_a_wrong_clock_makes_a_member_blank_at_most_once(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    now = time.time_ns()
+    monkeypatch.setattr(time, "time_ns", lambda: now + 10**17)
+    meet(home, 1, 2)
+    meet(home, 3, 2)
+    monkeypatch.setattr(time, "time_ns", lambda: now)
+    shutil.rmtree(home / "2")
+    with started(home, 1) as one, started(home, 2) as two, pytest.raises(PutBack):
+        greet(two, one)
+    for other in (1, 3, 1):
+        meet(home, 2, other)
+    admit(home, 2)
+    monkeypatch.setattr(time, "time_ns", lambda: 0)
+    copy(home, 2)
+    meet(home, 1, 2)
+    put_back(home, 2)
+    with started(home, 1) as one, started(home, 2) as two, pytest.raises(PutBack):
+        greet(two, one)
+
+
+def test_a_backup_of_an_older_version_is_detected(home: Path) -> None:
+    (home / "2" / "coord" / "starts").unlink()
+    with started(home, 2) as two, started(home, 1) as one, pytest.raises(PutBack):
+        greet(two, one)
+
+
+def test_an_only_voter_continues(home: Path, caplog: pytest.LogCaptureFixture) -> None:
+    copy(home, 2)
+    meet(home, 1, 2)
+    put_back(home, 2)
+    observers = LINES.replace(str(MEMBERS[1]), f"{MEMBERS[1]}:observer").replace(
+        str(MEMBERS[3]), f"{MEMBERS[3]}:observer"
+    )
+    with started(home, 1) as one, started(home, 2) as two:
+        trio.run(two.starts.meet, 1, one.about(observers))
+    assert "no other member votes" in caplog.text
+
+
+@pytest.mark.parametrize("which", ["data", "log"])
+def test_a_single_restored_folder_is_detected_without_other_members(tmp_path: Path, which: str) -> None:
+    alone = Config(data_dir=tmp_path / "data", data_log_dir=tmp_path / "log")
+    member = replace(alone, members=MEMBERS, my_id=2)
+    for server in (alone, member):
+        start = partial(recover, server)
+        for _ in range(3):
+            with start():
+                become(tmp_path / "data" / "coord", epoch_file.SavedEpochs(3, 3))
+        shutil.copytree(tmp_path / which, tmp_path / "backup")
+        with start():
+            pass
+        with start():
+            pass
+        shutil.rmtree(tmp_path / which)
+        (tmp_path / "backup").rename(tmp_path / which)
+        if server is member:
+            with start() as recovered:
+                assert recovered.peer.epochs.blank
+        else:
+            with pytest.raises(StorageDamaged, match="one of them was restored"), start():
+                pass
+            found = salvage.look(server)
+            assert "not of the same time" in found.lost[0]
+            if which == "data":
+                salvage.write(server, found)
+            else:
+                (tmp_path / "data" / INITIALIZE).touch()
+            for _ in range(2):
+                with start():
+                    pass
+            shutil.rmtree(tmp_path / "data")
+            shutil.rmtree(tmp_path / "log")
+
+
+def test_starts_that_were_killed_halfway_are_accepted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    alone = Config(data_dir=tmp_path / "data", data_log_dir=tmp_path / "log")
+    with recover(alone):
+        pass
+    save = start_files.save
+
+    def killed(folder: Path, starts: start_files.Starts) -> None:
+        if tmp_path / "data" in folder.parents:
+            raise KeyboardInterrupt
+        save(folder, starts)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(start_files, "save", killed)
+        for _ in range(3):
+            with pytest.raises(KeyboardInterrupt), recover(alone):
+                pass
+    with recover(alone):
+        pass

@@ -1,0 +1,150 @@
+"""Small disks: a burst of large writes does not fill them with log, and a member makes room for itself."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.server.disk.room import Room, make_room
+from coord.server.disk.writer import ThreadedDisk
+from coord.state.machine import Machine
+from coord.storage import snapshots
+from coord.storage.log import Log
+from coord.wire.peer_messages import Proposal
+from coord.zab.peer import Epochs, Work
+from tests.support.waiting import WAIT_SECONDS
+
+KB = 1024
+
+
+class Disk:
+    """What is free on it changes."""
+
+    def __init__(self, free: int) -> None:
+        self.free = free
+
+    def __call__(self, folder: Path) -> int:
+        return self.free
+
+
+def work(ticket: int, size: int = KB, epochs: Epochs | None = None) -> Work:
+    return Work(ticket, proposals=[Proposal(ticket, ticket, bytes(size))], epochs=epochs)
+
+
+def test_writes_wait_only_while_a_snapshot_is_made_and_room_is_short(tmp_path: Path) -> None:
+    for name in (f"log/log.{1:016x}", f"snapshots/snapshot.{5:016x}", f"log/log.{6:016x}"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_bytes(bytes(50 * KB))
+    disk = Disk(free=0)
+    room = Room(tmp_path / "snapshots", tmp_path / "log", disk)
+    assert not room.must_wait(KB), "nothing would make room"
+    room.segment_ended()
+    assert room.must_wait(KB)
+    disk.free = 101 * KB
+    assert not room.must_wait(KB)
+    assert room.must_wait(KB + 1), "a snapshot may be as large as the last one and the log since then"
+    room.made()
+    assert not room.must_wait(KB + 1)
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("end", ["made", "room", "epochs"])
+async def test_a_write_that_waits(tmp_path: Path, end: str) -> None:
+    """Until the snapshot is made, or there is room again, or others wait for what comes behind it."""
+    log = Log.open(tmp_path / "log")
+    disk, free = ThreadedDisk(log, tmp_path), Disk(10**9)
+    disk.room = room = Room(tmp_path / "snapshots", log.directory, free)
+    durable: list[int] = []
+    with trio.fail_after(WAIT_SECONDS):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(disk.run, durable.append)
+
+            async def until(tickets: list[int]) -> None:
+                while durable != tickets:
+                    await trio.lowlevel.checkpoint()
+
+            for number, roll in ((1, True), (2, False)):
+                disk.begin(work(number), roll=roll)
+                assert disk.finish() is None
+                if number == 1:
+                    await until([1])
+                    free.free = 0
+            while not room.is_awaited:
+                await trio.lowlevel.checkpoint()
+            assert disk.answers, "it is no broken disk"
+            assert durable == [1]
+            if end == "made":
+                room.made()
+            elif end == "room":
+                free.free = 10**9
+            else:
+                disk.begin(work(3, epochs=Epochs(1, 1)), roll=False)
+            await until([1, 2, 3] if end == "epochs" else [1, 2])
+            nursery.cancel_scope.cancel()
+    log.close()
+
+
+def test_a_member_without_room_keeps_only_what_it_needs(tmp_path: Path) -> None:
+    log = Log.open(tmp_path / "log")
+    for zxid in range(1, 5):
+        log.append(zxid, zxid, bytes(KB))
+        log.roll()
+    log.close()
+    for zxid in (1, 2, 3):
+        machine = Machine()
+        machine.zxid = zxid
+        snapshots.save(tmp_path / "snapshots", zxid, machine.digest, machine.snapshot())
+    (tmp_path / "snapshots" / "snapshot.4.1.temporary").write_bytes(bytes(KB))
+    before = make_room(tmp_path, tmp_path, purge_log=False)
+    after = make_room(tmp_path, tmp_path, purge_log=True)
+    assert 4 * KB < before < 5 * KB
+    assert KB < after < 2 * KB
+    assert [path.name[-1] for path in (tmp_path / "snapshots").iterdir()] == ["3"]
+    log = Log.open(tmp_path / "log")
+    assert [first for first, *_ in log.records(3)] == [4]
+    log.close()
+
+
+VOLUME_MB = 40
+BURST = f"""
+import coord, trio
+from coord.config import Config
+from coord.operating.instruments import equipped
+from pathlib import Path
+
+async def main():
+    async with trio.open_nursery() as nursery:
+        config = Config(client_port=0, client_port_address="127.0.0.1", data_dir=Path("volume"))
+        server = await nursery.start(equipped(config).run)
+        async with coord.connect(f"127.0.0.1:{{server.port}}") as zk:
+            await zk.create("/a")
+            for _ in range({2 * VOLUME_MB} // 5):
+                async with trio.open_nursery() as burst:
+                    for _ in range(10):
+                        burst.start_soon(zk.set, "/a", bytes(500_000))
+        nursery.cancel_scope.cancel()
+
+trio.run(main)
+"""
+
+
+def namespaces() -> bool:
+    program = shutil.which("unshare")
+    return (
+        program is not None and not subprocess.run([program, "-rnm", "true"], capture_output=True).returncode
+    )
+
+
+@pytest.mark.skipif(not namespaces(), reason="this system makes no namespaces for mounts")
+def test_a_burst_of_twice_the_volume(tmp_path: Path) -> None:
+    """Its segments are short, too: usually one alone would not fit."""
+    (tmp_path / "volume").mkdir()
+    mount = f'ip link set lo up; mount -t tmpfs -o size={VOLUME_MB}m none volume && exec "$@"'
+    command = ["unshare", "-rnm", "sh", "-c", mount, "sh", sys.executable, "-c", BURST]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_SECONDS)
+    assert done.returncode == 0, done.stderr

@@ -1,0 +1,109 @@
+"""A server that can start no more threads goes on."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord.server.disk.forked_process import ForkedProcess, ForkedStream
+from coord.server.disk.snapshotting import purge
+from coord.server.disk.writer import ThreadedDisk
+from coord.server.threads import in_thread
+from coord.storage.log import Log
+from coord.testing import embedded_server
+from tests.support.waiting import WAIT_SECONDS
+from tests.unit.server.members import an_ensemble, configs_of
+
+
+@contextmanager
+def no_threads() -> Iterator[None]:
+    """Nobody can start a thread, and those that trio keeps for later are busy."""
+
+    def refuse(thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    over = threading.Event()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        try:
+            with suppress(RuntimeError):
+                while True:
+                    trio.lowlevel.start_thread_soon(over.wait, lambda _: None)
+            yield
+        finally:
+            over.set()
+
+
+@pytest.mark.trio
+async def test_what_a_thread_would_do_is_done_without_one() -> None:
+    def fail() -> None:
+        calls.append(1)
+        raise RuntimeError("of its own")
+
+    calls: list[int] = []
+    with no_threads():
+        assert await in_thread(len, "abc") == 3
+    with pytest.raises(RuntimeError, match="of its own"):
+        await in_thread(fail)
+    assert calls == [1]
+
+
+@pytest.mark.trio
+async def test_writes_are_taken_and_snapshots_fail(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    settings = {"data_dir": tmp_path / "data", "archive_dir": tmp_path / "archive", "snap_count": 5}
+    with trio.fail_after(WAIT_SECONDS):
+        async with embedded_server(**settings) as server, coord.connect(server.connect_string) as zk:
+            with no_threads():
+                for number in range(12):
+                    await zk.create(f"/{number}")
+                while "the snapshot failed: its process cannot be started" not in caplog.text:
+                    await trio.sleep(0.01)
+                assert await zk.exists("/11")
+
+
+@pytest.mark.trio
+async def test_another_member_leads_although_nobody_can_ask_dns() -> None:
+    configs = configs_of(3)
+    members = {key: member._replace(host="localhost") for key, member in configs[1].members.items()}
+    configs = {key: replace(one, members=members) for key, one in configs.items()}
+    async with an_ensemble(configs) as ensemble:
+        first = await ensemble.leader()
+        zxid = first.propose(b"before")
+        await ensemble.until(lambda: ensemble.all_committed(zxid))
+        with no_threads():
+            await ensemble.stop(first.my_id)
+            zxid = (await ensemble.leader()).propose(b"after")
+            await ensemble.until(lambda: ensemble.all_committed(zxid))
+
+
+@pytest.mark.trio
+async def test_old_files_are_deleted(tmp_path: Path) -> None:
+    log = Log.open(tmp_path / "log")
+    log.append(1, 1, b"1")
+    log.roll()
+    log.append(2, 2, b"2")
+    (closed,) = log.closed_segments()
+    with no_threads():
+        await purge(ThreadedDisk(log, tmp_path), 1)
+    assert not closed.path.exists()
+    log.close()
+
+
+@pytest.mark.trio
+async def test_a_forked_process_is_not_left_as_a_zombie() -> None:
+    with no_threads():
+        answering, streaming = ForkedProcess(lambda: 1), ForkedStream(lambda: [b"some"])
+        assert await answering.answer() == 1
+        assert [await streaming.receive(), await streaming.receive()] == [b"some", b""]
+        await streaming.aclose()
+    for forked in answering, streaming:
+        with pytest.raises(ProcessLookupError):
+            os.kill(forked.pid, 0)

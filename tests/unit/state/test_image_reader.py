@@ -1,0 +1,38 @@
+"""A snapshot is read, and its digest checked, without building the tree."""
+
+from __future__ import annotations
+
+import pytest
+
+from coord.errors import ProtocolError
+from coord.state.image_reader import ImageReader
+from coord.state.machine import Machine
+from coord.wire.records import CreateRequest, CreateSessionRequest, Op
+from tests.unit.state.applier import OPEN
+
+
+def a_machine() -> Machine:
+    machine = Machine()
+    machine.apply(1, 5, 77, Op.CREATE_SESSION, (), CreateSessionRequest(4000).encode())
+    for number in range(2, 2500):
+        body = CreateRequest(f"/z{number}", b"data", OPEN, number % 2).encode()
+        machine.apply(number, 5, 77, Op.CREATE, (), body)
+    return machine
+
+
+def read(chunks: list[bytes]) -> ImageReader:
+    reader = ImageReader()
+    for chunk in chunks:
+        reader.read(chunk)
+    reader.finish()
+    return reader
+
+
+def test_it_counts_and_checks() -> None:
+    machine = a_machine()
+    chunks = list(machine.snapshot())
+    reader = read(chunks)
+    assert (reader.zxid, reader.znodes, reader.sessions) == (2499, len(machine.tree.nodes), {77: 4000})
+    for wrong in (chunks[:-1], [*chunks[:1], *chunks[2:]], [*chunks, chunks[1]], chunks[1:]):
+        with pytest.raises(ProtocolError):
+            read(wrong)

@@ -1,0 +1,357 @@
+"""Faults of other implementations that concern the disk. `docs/reference/known_faults.md` lists them.
+
+Each test is named after its scenario and works on real files: `disk.write` writes them, `recover` reads them.
+The part of agreement in S04 to S06 and S15 is in `tests/unit/zab/test_scenarios.py`. S16 to S18 concern the
+log alone, and are in `test_log.py` and `test_log_damage.py`.
+
+coord differs from ZooKeeper in these:
+
+- S05: a snapshot is never made from the live state. It is made from the log, or sent by a leader that has
+  made it from its log. So its label is always the zxid at which that log ended.
+- S19: no flag makes the server trust an empty folder (`snapshot.trust.empty` has no effect). A log that
+  starts at the first zxid is a complete database, with or without snapshots.
+- S21: a member whose history has a hole does not start, and names the file. It does not repair itself from
+  the others, since only an operator can judge what else that disk has lost. (After the disk is wiped, the
+  member gets everything from the others.)
+
+In these tests, each entry creates a znode that is named after its zxid, so a state shows which entries it
+has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from coord.config import Config
+from coord.server.disk.recovery import Recovered, newest_state, recover
+from coord.server.disk.snapshot_from_log import fold
+from coord.server.disk.write_steps import Task, write
+from coord.state.machine import Machine
+from coord.storage import snapshots
+from coord.storage.files import StorageDamaged, delete_files
+from coord.storage.log import Log
+from coord.wire.log_entry import Batch
+from coord.wire.peer_messages import Append, Install, NewEpoch, NewLeader, Proposal
+from coord.wire.records import ACL, CreateRequest, CreateSessionRequest, Id, Op
+from coord.zab.links import Link
+from coord.zab.peer import Epochs, Peer, Work
+from coord.zab.quorum import Majority
+from tests.unit.storage.crashes import Crashes
+
+SESSION = 7
+OPEN = [ACL(31, Id("world", "anyone"))]
+
+
+def zxid(epoch: int, counter: int) -> int:
+    return epoch << 32 | counter
+
+
+def zxids(epoch: int, first: int, last: int) -> list[int]:
+    return [zxid(epoch, counter) for counter in range(first, last + 1)]
+
+
+def proposal(number: int) -> Proposal:
+    op, body = Op.CREATE, CreateRequest(f"/{number:x}", b"", OPEN, 0).encode()
+    if number == zxid(1, 1):
+        op, body = Op.CREATE_SESSION, CreateSessionRequest(4000).encode()
+    batch = Batch(number, 0, [(SESSION, 0, op, (), body)])
+    return Proposal(number, number, batch.encode())
+
+
+def proposals(numbers: Iterable[int]) -> list[Proposal]:
+    return [proposal(number) for number in numbers]
+
+
+def apply(machine: Machine, batch: Batch) -> None:
+    for number, session_id, _, op, who, body in batch.entries():
+        assert machine.apply(number, batch.time_ms, session_id, op, who, body)[0] == 0
+
+
+def state(numbers: Iterable[int]) -> Machine:
+    machine = Machine()
+    for one in proposals(numbers):
+        apply(machine, Batch.decode(one.payload))
+    return machine
+
+
+def install_of(numbers: list[int]) -> Install:
+    return Install(numbers[-1], tuple(state(numbers).snapshot()))
+
+
+def save_snapshot(home: Path, numbers: list[int]) -> Path:
+    machine = state(numbers)
+    return snapshots.save(home / "coord" / "snapshots", machine.zxid, machine.digest, machine.snapshot())
+
+
+@contextmanager
+def disk(home: Path) -> Iterator[Callable[[Work, bool], None]]:
+    """The member's disk as in the server. Takes works in order."""
+    directory = home / "coord"
+    log = Log.open(directory / "log", after_zxid=newest_state(directory / "snapshots").zxid)
+    yield lambda work, roll: write(log, directory, Task(work, roll))
+    log.close()
+
+
+def write_segments(home: Path, *segments: list[int]) -> list[Path]:
+    """Write a log with a file for each of these."""
+    with disk(home) as do:
+        for numbers in segments:
+            do(Work(1, proposals=proposals(numbers), epochs=Epochs(1, 1)), True)
+    return sorted((home / "coord" / "log").iterdir())
+
+
+@contextmanager
+def started(home: Path) -> Iterator[Recovered]:
+    with recover(Config(data_dir=home)) as recovered:
+        yield recovered
+
+
+def held(home: Path) -> list[int]:
+    """The entries that a start finds, applied or in the log. Each must be there once."""
+    with started(home) as recovered:
+        machine = recovered.machine
+        built_in = {"zookeeper", "zookeeper/config", "zookeeper/quota", ""}
+        in_state = [int(path[1:], 16) for path in machine.tree.nodes if path[1:] not in built_in]
+        in_state += [zxid(1, 1)] * (SESSION in machine.sessions)
+        assert max(in_state, default=0) == machine.zxid
+        return sorted(in_state) + [batch.first_zxid for batch in recovered.history]
+
+
+def refusal(home: Path) -> StorageDamaged:
+    with pytest.raises(StorageDamaged) as caught, started(home):
+        pass
+    return caught.value
+
+
+OLD = zxids(1, 1, 3)
+"""what a follower has; only its last entry is unique to it"""
+NEW = [*zxids(1, 1, 2), *zxids(2, 1, 2)]
+"""what its leader has in a snapshot"""
+LATER = zxid(2, 3)
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Path:
+    """A follower's folder, with `OLD` in it."""
+    path = tmp_path / "home"
+    write_segments(path, OLD)
+    return path
+
+
+def with_snapshot() -> Work:
+    return Work(2, install=install_of(NEW), proposals=[proposal(LATER)], epochs=Epochs(3, 3))
+
+
+def test_s04_a_crash_around_a_leaders_snapshot_leaves_no_hole(home: Path, tmp_path: Path) -> None:
+    """A start finds the snapshot or the old history, whichever was synced. The epoch is not ahead of it."""
+    with Crashes(home, tmp_path / "crashed") as crashes, disk(home) as do:
+        do(with_snapshot(), False)
+    found = set()
+    for left in crashes.left:
+        with started(left) as recovered:
+            epochs = recovered.peer.epochs
+        entries = held(left)
+        found.add(tuple(entries))
+        assert epochs.current < 3 or entries == [*NEW, LATER]
+    assert found == {tuple(OLD), tuple(NEW), (*NEW, LATER)}
+    assert held(home) == [*NEW, LATER], "it was acknowledged"
+
+
+def test_s04_s06_a_member_recovers_from_a_crash_at_any_moment(home: Path, tmp_path: Path) -> None:
+    """Some of the old log, which the snapshot replaces, may still be there. Nothing ever follows it, even if
+    the entries after the snapshot are truncated."""
+    with Crashes(home, tmp_path / "crashed") as crashes, disk(home) as do:
+        do(with_snapshot(), True)
+    for left in crashes.left:
+        with disk(left) as do:
+            if held(left) == OLD:
+                do(with_snapshot(), False)
+        with disk(left) as do:
+            number = held(left)[-1]
+            do(Work(1, proposals=[proposal(number + 1), proposal(number + 2)]), False)
+            do(Work(2, truncate=NEW[-1], proposals=[proposal(zxid(4, 1))]), False)
+        assert held(left) == [*NEW, zxid(4, 1)]
+
+
+def test_s05_a_snapshot_holds_the_state_at_its_label_and_nothing_else(home: Path) -> None:
+    """It is made while the log grows. Later entries are applied after it."""
+    numbers = zxids(1, 1, 9)
+    with disk(home) as do:
+        do(Work(1, proposals=proposals(zxids(1, 4, 6))), True)
+        log = Log.open(home / "coord" / "log")
+        segments = log.closed_segments()
+        do(Work(2, proposals=proposals(zxids(1, 7, 9))), False)
+        expected = zxid(1, 6), state(zxids(1, 1, 6)).fingerprint
+        made = fold(home / "coord" / "snapshots", segments, expected, keep=1)
+    assert (made["zxid"], made["fingerprint"]) == expected
+    assert made["oldest"] == zxid(1, 6)
+    with started(home) as recovered:
+        assert recovered.machine.zxid == zxid(1, 6)
+        for batch in recovered.history:
+            apply(recovered.machine, batch)
+        assert recovered.machine.digest == state(numbers).digest
+
+
+def test_an_unexpected_snapshot_replaces_no_other(home: Path) -> None:
+    """Memory or determinism has failed, and the older snapshots may be needed to find out why."""
+    older = save_snapshot(home, zxids(1, 1, 3))
+    with disk(home) as do:
+        do(Work(1, proposals=proposals(zxids(1, 4, 6))), True)
+        segments = Log.open(home / "coord" / "log").closed_segments()
+    made = fold(home / "coord" / "snapshots", segments, (zxid(1, 6), 1), keep=1)
+    assert made["zxid"] == zxid(1, 6)
+    assert made["oldest"] == 0
+    assert older.exists()
+
+
+def test_s05_a_snapshot_with_the_label_of_another_state_is_refused(home: Path) -> None:
+    """Its label is higher than its contents: the entries in between would be missing without notice."""
+    machine = state(zxids(1, 1, 2))
+    path = snapshots.save(home / "coord" / "snapshots", zxid(1, 3), machine.digest, machine.snapshot())
+    damage = refusal(home)
+    assert damage.file == path
+    assert "0x100000002" in damage.why
+
+
+@pytest.mark.parametrize("under_way", [False, True], ids=["not begun", "on its way to the disk"])
+def test_s06_a_snapshot_that_was_not_acknowledged_does_not_stay_in_memory_alone(
+    home: Path, tmp_path: Path, under_way: bool
+) -> None:
+    """The leader dies before the snapshot is on disk. The next leader sends later entries: the disk gets
+    both."""
+    peer = Peer(1, Majority({1, 2, 3}), last_zxid=OLD[-1], epochs=Epochs(1, 1), ends=[OLD[-1]])
+    works: list[Work] = []
+
+    def take() -> None:
+        while (work := peer.take_work()) is not None:
+            works.append(work)
+
+    first, second = Link(2, 1), Link(3, 2)
+    peer.follow(2)
+    peer.linked(first)
+    peer.receive(first, NewEpoch(3))
+    peer.receive(first, install_of(NEW))
+    if under_way:
+        take()
+    peer.unlinked(first)
+    peer.follow(3)
+    peer.linked(second)
+    peer.receive(second, NewEpoch(4))
+    peer.receive(second, Append(proposal(LATER)))
+    peer.receive(second, NewLeader(4, LATER))
+    take()
+    assert len(works) == 1 + under_way
+    with Crashes(home, tmp_path / "crashed") as crashes, disk(home) as do:
+        for work in works:
+            do(work, False)
+    assert {tuple(held(left)) for left in crashes.left} == {tuple(OLD), tuple(NEW), (*NEW, LATER)}
+    assert held(home) == [*NEW, LATER]
+
+
+def test_s15_s16_a_crash_during_a_truncation_leaves_one_history(tmp_path: Path) -> None:
+    """Several files are deleted, one is cut, and other records follow. No old record comes after them."""
+    home = tmp_path / "home"
+    write_segments(home, zxids(1, 1, 4), zxids(1, 5, 6), zxids(1, 7, 9))
+    work = Work(1, truncate=zxid(1, 2), proposals=proposals(zxids(2, 1, 2)), epochs=Epochs(2, 2))
+    with Crashes(home, tmp_path / "crashed") as crashes, disk(home) as do:
+        do(work, False)
+    before, after = zxids(1, 1, 9), [*zxids(1, 1, 2), *zxids(2, 1, 2)]
+    found = [held(left) for left in crashes.left]
+    assert before in found
+    assert after in found
+    for entries in found:
+        assert entries in (before[: len(entries)], after[: len(entries)])
+        assert len(entries) >= 2, "what is kept was never touched"
+    assert held(home) == after
+
+
+def test_s19_a_log_from_the_first_zxid_on_needs_no_snapshot(tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    write_segments(home, zxids(1, 1, 4), zxids(1, 5, 6))
+    assert held(home) == zxids(1, 1, 6)
+    save_snapshot(home, zxids(1, 1, 6)).unlink()
+    assert held(home) == zxids(1, 1, 6)
+
+
+@pytest.mark.parametrize("damage", ["missing", "empty"])
+def test_s19_a_log_that_begins_later_is_not_an_empty_database(tmp_path: Path, damage: str) -> None:
+    home = tmp_path / "home"
+    first, second = write_segments(home, zxids(1, 1, 4), zxids(1, 5, 6))
+    snapshot = save_snapshot(home, zxids(1, 1, 4))
+    first.unlink()
+    assert held(home) == zxids(1, 1, 6)
+    if damage == "missing":
+        snapshot.unlink()
+    else:
+        snapshot.write_bytes(b"")
+    found = refusal(home)
+    assert (found.file, found.offset) == (second, 0)
+
+
+def test_s19_a_damaged_snapshot_without_a_substitute_is_not_an_empty_database(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The whole log was purged when the snapshot was made, so no record shows that something is missing."""
+    home = tmp_path / "home"
+    (segment,) = write_segments(home, zxids(1, 1, 4))
+    snapshot = save_snapshot(home, zxids(1, 1, 4))
+    segment.unlink()
+    assert held(home) == zxids(1, 1, 4)
+    snapshot.write_bytes(snapshot.read_bytes()[:-1])
+    assert refusal(home).file == snapshot
+    older = save_snapshot(home, zxids(1, 1, 2))
+    assert refusal(home).file == snapshot, "an older snapshot is no substitute"
+    older.unlink()
+    write_segments(home, zxids(1, 1, 4))
+    assert caplog.text == ""
+    assert held(home) == zxids(1, 1, 4), "a log that reaches as far is one"
+    assert f"replace it: {snapshot} is damaged" in caplog.text
+
+
+def test_s20_a_purge_leaves_what_the_snapshots_that_verify_need(tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    write_segments(home, zxids(1, 1, 3), zxids(1, 4, 6), zxids(1, 7, 9), zxids(1, 10, 12))
+    made = [save_snapshot(home, zxids(1, 1, last)) for last in (3, 6, 9, 12)]
+    made[3].write_bytes(b"")
+    made[2].write_bytes(made[2].read_bytes()[:-1])
+    log = Log.open(home / "coord" / "log")
+    purged = log.purge(snapshots.purge(home / "coord" / "snapshots", 2))
+    delete_files(purged)
+    log.close()
+    assert len(purged) == 1, "up to the second newest that verifies"
+    assert [one.path for one in snapshots.verified(home / "coord" / "snapshots")] == [made[1], made[0]]
+    assert held(home) == zxids(1, 1, 12)
+    made[1].write_bytes(b"")
+    assert held(home) == zxids(1, 1, 12), "one snapshot is left, and the log after it"
+
+
+def test_s21_a_gap_in_the_log_stops_the_start_and_is_named(tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    first, middle, last = write_segments(home, zxids(1, 1, 3), zxids(1, 4, 6), zxids(1, 7, 9))
+    middle.unlink()
+    found = refusal(home)
+    assert (found.file, found.offset) == (first, first.stat().st_size)
+    assert "must have held 0x100000006" in found.why
+    snapshot = save_snapshot(home, zxids(1, 1, 4))
+    found = refusal(home)
+    assert (found.file, found.offset) == (first, first.stat().st_size)
+    first.unlink()
+    found = refusal(home)
+    assert (found.file, found.offset) == (last, 0)
+    assert "it follows zxid 0x100000006" in found.why
+    snapshot.unlink()
+    assert refusal(home).file == last
+
+
+def test_s21_a_gap_before_a_snapshot_does_no_harm(tmp_path: Path) -> None:
+    """Only the needed part of the log must be without gaps, so a member with an old hole starts."""
+    home = tmp_path / "home"
+    _, middle, _ = write_segments(home, zxids(1, 1, 3), zxids(1, 4, 6), zxids(1, 7, 9))
+    middle.unlink()
+    for covered in (6, 8):
+        save_snapshot(home, zxids(1, 1, covered))
+        assert held(home) == zxids(1, 1, 9)

@@ -1,0 +1,255 @@
+"""Whichever step of a take-over was left out, swapped or done twice: nobody serves old data, or none."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.__main__ import main
+from coord.config import Config, Member
+from coord.operating.backups.new_ensemble import HasData
+from coord.operating.takeover.prepared import CannotTakeOver, Prepared, was_done
+from coord.operating.takeover.standby import take_over
+from coord.operating.takeover.zookeeper_files import begin, read
+from coord.replica.members.zookeepers_zxids import ZooKeepersZxids
+from coord.server.disk.beside_zookeeper import NotTakenOver
+from coord.server.disk.empty_member import INITIALIZE
+from coord.server.disk.recovery import recover
+from coord.storage import epochs as epoch_file
+from coord.storage import taken_over
+from coord.storage.epochs import SavedEpochs
+from coord.storage.log import Log
+from coord.storage.taken_over import TakenOver
+from coord.storage.zookeeper.data_folders import last_zxid
+from coord.testing import embedded_ensemble
+from coord.wire.log_entry import Batch
+from coord.wire.records import Op
+from tests.unit.operating.test_restore import zoo_cfg
+from tests.unit.storage.test_formats import state_of
+from tests.unit.takeover.test_migrate import SAMPLE
+from tests.unit.takeover.test_samples import unpacked
+
+MEMBERS = {one: Member("127.0.0.1", 2000 + one, 3000 + one) for one in (1, 2, 3)}
+
+
+def member(folder: Path, my_id: int) -> Config:
+    """A member of ZooKeeper, whose files coord has beside its own."""
+    unpacked(SAMPLE, folder / str(my_id))
+    return Config(data_dir=folder / str(my_id), client_port=0, members=MEMBERS, my_id=my_id)
+
+
+def prepare(folder: Path, my_id: int, leader: Prepared) -> int:
+    """Run the command that the leader prints."""
+    values = ["--until", hex(leader.zxid), "--token", leader.token]
+    return main(["migrate", str(folder / str(my_id)), zoo_cfg(folder, my_id), *values])
+
+
+def earlier(config: Config) -> Prepared:
+    """The leader's take-over, begun before ZooKeeper's last transactions."""
+    assert config.data_dir is not None
+    reading = begin(config.data_dir, until=read(config.data_dir).machine.zxid - 20)
+    prepared = Prepared(config, reading, go_on=True)
+    reading.catch_up()
+    return prepared
+
+
+def all_files(folder: Path) -> set[str]:
+    return {str(path.relative_to(folder)) for path in folder.rglob("*") if path.is_file()}
+
+
+@pytest.mark.trio
+async def test_prepared_members_serve_with_all_that_the_leader_has(tmp_path: Path) -> None:
+    """With the file `initialize` on both, which was a step of older versions."""
+    leader = earlier(member(tmp_path, 1))
+    complete = read(tmp_path / "1").machine
+    for my_id in (2, 3):
+        member(tmp_path, my_id)
+        assert prepare(tmp_path, my_id, leader) == 0
+        (tmp_path / str(my_id) / INITIALIZE).touch()
+    leader.finish()
+    async with (
+        embedded_ensemble(data_dir=tmp_path) as ensemble,
+        coord.connect(ensemble.connect_string) as zk,
+    ):
+        for path in complete.tree.nodes:
+            assert await zk.exists(path), path
+    assert [epoch_file.load(tmp_path / one / "coord") for one in "23"] == [(65537, 65537, False)] * 2
+
+
+def test_the_file_initialize_has_no_effect_on_a_prepared_member(tmp_path: Path) -> None:
+    leader, config = earlier(member(tmp_path, 1)), member(tmp_path, 2)
+    assert prepare(tmp_path, 2, leader) == 0
+    for automatic in (False, True):
+        (tmp_path / "2" / INITIALIZE).touch()
+        with recover(replace(config, db_autocreate=automatic)) as recovered:
+            assert recovered.peer.epochs == (65536, 65536, True, True)
+            assert recovered.zookeeper.here == last_zxid([config.data_dir]) > leader.zxid
+        assert not (tmp_path / "2" / INITIALIZE).exists()
+
+
+def test_a_copied_snapshot_prepares_a_member(tmp_path: Path) -> None:
+    """As for a take-over by network."""
+    leader = earlier(member(tmp_path, 1))
+    config = Config(data_dir=tmp_path / "2", client_port=0, members=MEMBERS, my_id=2)
+    shutil.copytree(leader.snapshots, tmp_path / "2" / "coord" / "snapshots")
+    with recover(config) as recovered:
+        assert recovered.peer.epochs.prepared
+    leader.finish()
+    with recover(leader._config) as recovered:
+        assert recovered.peer.epochs == (65536, 65536, False, False), "the leader votes"
+
+
+def test_who_was_prepared_and_has_lost_something_is_only_blank(tmp_path: Path) -> None:
+    leader, config = earlier(member(tmp_path, 1)), member(tmp_path, 2)
+    assert prepare(tmp_path, 2, leader) == 0
+    (tmp_path / "2" / "coord" / "epochs").write_text("damaged")
+    for _ in range(2):
+        with recover(config) as recovered:
+            assert recovered.peer.epochs.blank
+            assert not recovered.peer.epochs.prepared
+
+
+def test_a_leader_that_has_less_than_the_files_here_gets_no_vote(caplog: pytest.LogCaptureFixture) -> None:
+    zxids = ZooKeepersZxids(here=0x500000007)
+    assert [zxids.may_back(1, taken) for taken in ("", "500000007", "600000001")] == [True] * 3
+    assert not zxids.may_back(1, "500000006")
+    assert not zxids.may_back(1, "500000006")
+    assert len(caplog.messages) == 1
+
+
+# -- what is there already --------------------------------------------------------------------------------
+
+
+def test_a_server_that_is_alone_does_not_begin_without_the_data(tmp_path: Path) -> None:
+    """--take-over was forgotten."""
+    unpacked(SAMPLE, tmp_path)
+    config = Config(data_dir=tmp_path, client_port=0)
+    with pytest.raises(NotTakenOver, match="start with --take-over"), recover(config):
+        pass
+    assert all_files(tmp_path / "coord") == {"lock"}
+    take_over(config)
+    with recover(config) as recovered:
+        assert state_of(recovered).tree.fingerprint == read(tmp_path).machine.tree.fingerprint
+
+
+def test_what_a_start_without_data_has_left_is_not_taken_for_data(tmp_path: Path) -> None:
+    """As older versions leave it when ZooKeeper has the port."""
+    config = Config(data_dir=tmp_path, client_port=0)
+    with recover(config):
+        pass
+    assert {"owner", "epochs"} <= all_files(tmp_path / "coord")
+    unpacked(SAMPLE, tmp_path)
+    assert take_over(config) is not None
+
+
+def test_data_that_did_not_begin_with_zookeepers_are_no_take_over(tmp_path: Path) -> None:
+    config = Config(data_dir=tmp_path, client_port=0)
+    with recover(config):
+        epoch_file.save(tmp_path / "coord", SavedEpochs(1, 1))
+    (tmp_path / "coord" / "log").mkdir(exist_ok=True)
+    (tmp_path / "coord" / "log" / "something").write_text("a client's")
+    unpacked(SAMPLE, tmp_path)
+    with pytest.raises(CannotTakeOver, match="did not begin with ZooKeeper's"):
+        was_done(config)
+
+
+def test_members_without_data_do_not_found_an_ensemble_beside_zookeepers(tmp_path: Path) -> None:
+    config = member(tmp_path, 1)
+    (tmp_path / "1" / INITIALIZE).touch()
+    with recover(config) as recovered:
+        assert recovered.peer.epochs == (1, 0, True, False)
+    shutil.rmtree(tmp_path / "1" / "version-2")
+    with recover(config) as recovered:
+        assert recovered.peer.epochs == (0, 0, True, False)
+
+
+def test_a_disk_does_not_begin_if_zookeeper_has_gone_on(tmp_path: Path) -> None:
+    """`coord migrate` was run while it served."""
+    unpacked(SAMPLE, tmp_path)
+    config = Config(data_dir=tmp_path, client_port=0)
+    take_over(config)
+    taken_over.save(tmp_path / "coord", TakenOver(last_zxid([config.data_dir]) - 1, 65536))
+    with pytest.raises(NotTakenOver, match="has gone on to zxid"), recover(config):
+        pass
+
+
+def test_coord_does_not_go_on_after_the_way_back(tmp_path: Path) -> None:
+    """From where it was when ZooKeeper took its data over."""
+    cfg = zoo_cfg(tmp_path)
+    unpacked(SAMPLE, tmp_path / "0")
+    assert main(["migrate", str(tmp_path / "0"), cfg]) == 0
+    config = Config(data_dir=tmp_path / "0", client_port=0)
+    home, theirs = tmp_path / "0" / "coord", tmp_path / "0" / "version-2"
+    log = Log.open(home / "log", after_zxid=(65536 << 32) + 1)
+    batch = Batch((65537 << 32) + 1, 0, [(0, 0, int(Op.NOTHING), (), b"")])  # it has served
+    log.append(batch.last_zxid, batch.last_zxid, batch.encode())
+    log.close()
+    assert main(["migrate", cfg, "--to-zookeeper", str(tmp_path / "back")]) == 0
+    shutil.rmtree(theirs)
+    shutil.copytree(tmp_path / "back" / "version-2", theirs)
+    with recover(config):
+        pass  # ZooKeeper has not begun with them
+    (home / "zookeeper").unlink()  # members that were prepared have none
+    [snapshot] = theirs.glob("snapshot.*")
+    (theirs / f"log.{int(snapshot.name[9:], 16) + 1:x}").touch()
+    with pytest.raises(NotTakenOver, match="has gone on to zxid"), recover(config):
+        pass
+
+
+# -- twice, or in the wrong place ---------------------------------------------------------------------------
+
+
+def test_a_member_may_be_prepared_twice_but_not_where_the_leader_is(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    config = member(tmp_path, 1)
+    leader = earlier(config)
+    member(tmp_path, 2)
+    assert prepare(tmp_path, 2, leader) == prepare(tmp_path, 2, leader) == 0
+    capsys.readouterr()
+    assert prepare(tmp_path, 1, leader) == 1
+    assert "run this on the other members" in capsys.readouterr().err
+    assert not (tmp_path / "1" / "coord").exists()
+    leader.finish()
+    assert was_done(config)
+    with pytest.raises(HasData):
+        leader.finish()
+
+
+def test_a_prepared_member_may_be_started_with_the_leaders_option(tmp_path: Path) -> None:
+    leader, config = earlier(member(tmp_path, 1)), member(tmp_path, 2)
+    assert prepare(tmp_path, 2, leader) == 0
+    assert take_over(config) is None
+    with recover(config) as recovered:
+        assert recovered.peer.epochs.prepared
+
+
+def test_a_take_over_that_begins_again_keeps_the_token(tmp_path: Path) -> None:
+    config = member(tmp_path, 1)
+    first, second = earlier(config), Prepared(config, begin(tmp_path / "1"), go_on=True)
+    assert (first.token, first.zxid) == (second.token, second.zxid)
+
+
+def test_a_failed_migration_leaves_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """The leader's machine, without --until: the disk turns out to be promised when most is written."""
+    leader = earlier(member(tmp_path, 1))
+    assert main(["migrate", str(tmp_path / "1"), zoo_cfg(tmp_path, 1)]) == 1
+    assert "was not taken over to the end" in capsys.readouterr().err
+    assert all_files(tmp_path / "1" / "coord") == {"lock"}
+    leader.finish()
+
+
+@pytest.mark.parametrize("place", [0, 32, 40])
+def test_a_token_that_lacks_a_character_is_refused(
+    tmp_path: Path, place: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    leader = earlier(member(tmp_path, 1))
+    member(tmp_path, 2)
+    leader.token = leader.token[:place] + leader.token[place + 1 :]
+    assert prepare(tmp_path, 2, leader) == 1
+    assert re.search("token .* is not complete", capsys.readouterr().err)

@@ -1,0 +1,132 @@
+"""`coord migrate`: clients of Apache ZooKeeper go on at coord as if nothing had happened."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.__main__ import main
+from coord.operating.takeover.new_server import new_token
+from coord.operating.takeover.zookeeper_files import read
+from coord.replica.clients.passwords import zookeepers_password
+from coord.storage import epochs
+from coord.testing import embedded_ensemble, embedded_server
+from tests.interop.takeover.their_server import TheirServer
+from tests.support.servers import Flavour
+from tests.unit.operating.test_restore import zoo_cfg
+from tests.unit.takeover.test_samples import SAMPLES, unpacked
+
+SAMPLE = next(path for path in SAMPLES if path.name == "3.9.6.tar.xz")
+
+
+@pytest.mark.trio
+async def test_a_session_goes_on(tmp_path: Path) -> None:
+    """In the same dataDir, where coord has a folder of its own."""
+    cfg = zoo_cfg(tmp_path)
+    contents = unpacked(SAMPLE, tmp_path / "0")
+    assert main(["migrate", str(tmp_path / "0"), cfg]) == 0
+    theirs = {path.name for path in (tmp_path / "0").iterdir()}
+    assert theirs == {"version-2", "contents.json", "coord", "myid"}
+    handle = coord.SessionHandle(contents["session"], zookeepers_password(contents["session"]))
+    async with (
+        embedded_server(data_dir=tmp_path / "0") as server,
+        coord.connect(server.connect_string, session=handle) as zk,
+    ):
+        assert zk.session.id == contents["session"]
+        assert zk.session.handle == handle, "ZooKeeper can take it back"
+        assert await zk.ephemerals() == ["/kinds/mine"]
+        stat = await zk.exists("/busy")
+        assert stat is not None
+        creates = (stat.cversion + stat.num_children) // 2
+        path, new = await zk.create_with_stat("/busy/next-", sequential=True)
+        assert path == f"/busy/next-{creates:010d}"
+        assert new.czxid > max(one["stat"][0] for one in contents["znodes"].values())
+
+
+@pytest.mark.trio
+async def test_the_members_of_an_ensemble_need_the_same_files(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    contents = unpacked(SAMPLE, tmp_path)
+    assert main(["migrate", str(tmp_path), zoo_cfg(tmp_path, 1)]) == 0
+    [token] = re.findall(r"--token (\S+)", capsys.readouterr().out)
+    older = tmp_path / "older"
+    unpacked(SAMPLE, older)
+    max((older / "version-2").glob("log.*"), key=lambda path: int(path.name[4:], 16)).unlink()
+    assert main(["migrate", str(older), zoo_cfg(tmp_path, 2), "--token", token]) == 1
+    assert "copy the files from there" in capsys.readouterr().err
+    assert main(["migrate", str(tmp_path), zoo_cfg(tmp_path, 2), "--token", token]) == 0
+    handle = coord.SessionHandle(contents["session"], zookeepers_password(contents["session"]))
+    async with (
+        embedded_ensemble(data_dir=tmp_path) as ensemble,
+        coord.connect(ensemble.connect_string, session=handle) as zk,
+    ):
+        assert zk.session.id == contents["session"]
+        assert await zk.ephemerals() == ["/kinds/mine"]
+
+
+def test_nothing_is_written_without_a_configuration(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    unpacked(SAMPLE, tmp_path)
+    assert main(["migrate", str(tmp_path)]) == 0
+    assert re.match(r"found: \d+ znodes and 1 sessions, as they were at zxid 0x", capsys.readouterr().out)
+    assert {path.name for path in tmp_path.iterdir()} == {"version-2", "contents.json"}
+
+
+def test_a_member_is_prepared_from_its_own_files(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Its ZooKeeper has written other snapshots than the leader's, and goes on."""
+    leader, follower = tmp_path / "leader", tmp_path / "follower"
+    for folder in (leader, follower):
+        unpacked(SAMPLE, folder)
+    newest = sorted((follower / "version-2").glob("snapshot.*"), key=lambda path: int(path.name[9:], 16))
+    for path in newest[3:]:
+        path.unlink()
+    until = read(leader).machine.zxid - 20
+    token = new_token(read(leader, until=until).machine)
+    for number, folder in enumerate((leader, follower), 1):
+        values = ["--until", hex(until), "--token", token]
+        assert main(["migrate", str(folder), zoo_cfg(tmp_path, number), *values]) == 0
+    owners = [(tmp_path / number / "coord" / "owner").read_text() for number in "12"]
+    assert len({re.findall("ensemble=([0-9a-f]+)", owner)[0] for owner in owners}) == 1
+    assert epochs.load(tmp_path / "1" / "coord") == (65536, 65536, True), "it has no vote yet"
+    assert main(["migrate", str(leader), "--until", hex(until + 1000)]) == 1
+    assert "ends at zxid" in capsys.readouterr().err
+
+
+def test_the_way_back(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    unpacked(SAMPLE, tmp_path)
+    cfg, back = zoo_cfg(tmp_path), tmp_path / "back"
+    assert main(["migrate", str(tmp_path), cfg]) == 0
+    assert main(["migrate", cfg, "--to-zookeeper", str(back)]) == 0
+    before, after = read(tmp_path), read(next(back.glob("version-2/snapshot.*")))
+    assert (back / "version-2" / "acceptedEpoch").read_text() == str(after.machine.zxid >> 32)
+    assert after.machine.zxid >> 32 > before.epoch + 65536
+    assert after.machine.tree.fingerprint == before.machine.tree.fingerprint
+    assert after.machine.sessions.timeouts == before.machine.sessions.timeouts
+    capsys.readouterr()
+    assert main(["migrate", cfg, "--to-zookeeper", str(back)]) == 1
+    assert "version-2 has data: move it away" in capsys.readouterr().err
+
+
+@pytest.mark.java
+@pytest.mark.trio
+async def test_zookeeper_starts_from_what_coord_has_written(tmp_path: Path) -> None:
+    contents = unpacked(SAMPLE, tmp_path)
+    cfg = zoo_cfg(tmp_path)
+    types = {"extendedTypesEnabled": "true"}
+    server = TheirServer(tmp_path / "back", flavour=Flavour.ZOOKEEPER, properties=types)
+    assert main(["migrate", str(tmp_path), cfg]) == 0
+    assert main(["migrate", cfg, "--to-zookeeper", str(tmp_path / "back" / "data")]) == 0
+    handle = coord.SessionHandle(contents["session"], zookeepers_password(contents["session"]))
+    with server:
+        async with coord.connect(server.hosts, session=handle) as zk:
+            assert zk.session.id == contents["session"]
+            for path, znode in contents["znodes"].items():
+                if path != "/zookeeper/config":
+                    stat = await zk.exists(path)
+                    assert stat is not None
+                    assert list(stat) == znode["stat"], path

@@ -1,0 +1,313 @@
+"""`coord serve --take-over --from` takes over only when it has each write that ZooKeeper has answered."""
+
+from __future__ import annotations
+
+import logging
+import socket
+from argparse import ArgumentTypeError
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.config import Config, Member
+from coord.config.membership import Membership
+from coord.errors import ProtocolError
+from coord.operating.commands.serve import read_members
+from coord.operating.takeover import remote_standby
+from coord.operating.takeover.prepared import CannotTakeOver
+from coord.operating.takeover.remote_standby import PINGS_MAX, Place, RemoteStandby, checked, take_over_from
+from coord.server.disk.recovery import recover
+from coord.state.machine import Machine
+from coord.storage.zookeeper import snapshot
+from coord.storage.zookeeper.transaction_log import LogEntry
+from coord.wire.jute import pack_bool, pack_buffer, pack_int, pack_ustring, pack_vector
+from coord.wire.records import ACL, Id
+from tests.support.servers import free_port
+from tests.unit.storage.test_formats import state_of
+from tests.unit.takeover.their_leader import TheirEnsemble
+
+SESSION = 0x1000_0000_0001
+EPOCH = 3 << 32
+FILE_HEAD, FILE_END = 16, 67
+"""what a snapshot has only in a file"""
+
+
+@pytest.fixture
+def theirs(tmp_path: Path) -> TheirEnsemble:
+    """Has one session and no znodes."""
+    path = tmp_path / "snapshot.1"
+    znodes = [("", b"", -1, 0, 0, 0, 0, 0, 0, 0, 0, 0)]
+    snapshot.write(path, EPOCH + 1, {SESSION: 30_000}, {}, znodes)
+    return TheirEnsemble(path.read_bytes()[FILE_HEAD:-FILE_END], EPOCH + 1, epoch=3)
+
+
+def created(path: str, zxid: int) -> LogEntry:
+    """A transaction that creates an ephemeral znode."""
+    acl = pack_vector([ACL(31, Id("world", "anyone")).encode()])
+    body = pack_ustring(path) + pack_buffer(b"") + acl + pack_bool(True) + pack_int(zxid & 0xFF)
+    return LogEntry(SESSION, 1, zxid, 0, 1, body)
+
+
+def config_in(folder: Path, tick_time_ms: int = 100_000) -> Config:
+    return Config(data_dir=folder / "data", client_port=0, tick_time_ms=tick_time_ms)
+
+
+async def take_over(config: Config, places: list[Place]) -> None:
+    prepared = await RemoteStandby(config, places, lambda: None).run()
+    prepared.finish()
+
+
+async def until(text: str, caplog: pytest.LogCaptureFixture) -> None:
+    while text not in caplog.text:
+        await trio.sleep(0.001)
+
+
+def state_in(config: Config) -> Machine:
+    with recover(config) as recovered:
+        return state_of(recovered)
+
+
+@pytest.mark.trio
+async def test_writes_that_were_answered_at_the_very_end_arrive(
+    theirs: TheirEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    config = config_in(tmp_path)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(theirs.run)
+        nursery.start_soon(take_over, config, theirs.places[2:])
+        await until("following ZooKeeper until it ends", caplog)
+        theirs.propose(created("/a", EPOCH + 2))
+        theirs.commit(EPOCH + 2)
+        theirs.end(1)
+        theirs.propose(created("/b", EPOCH + 3))
+        theirs.end(2)  # it has acknowledged the write, and the client was answered
+        await until("coord has everything", caplog)
+        theirs.end(3)  # and has not sent the commit any more
+    logged = caplog.records[-1]
+    machine = state_in(config)
+    assert logged.__dict__["fields"]["znodes"] == len(machine.tree.nodes)
+    assert machine.tree.ephemerals == {SESSION: {"/a": None, "/b": None}}
+    assert machine.sessions.timeouts == {SESSION: 30_000}
+    [(sid, _)] = theirs.followers
+    assert sid > 255, "it must not take the place of a member"
+
+
+@pytest.mark.trio
+async def test_it_waits_if_something_may_be_missing(
+    theirs: TheirEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """All members end at once; then they start again, and have more."""
+    caplog.set_level(logging.INFO)
+    config = config_in(tmp_path)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(theirs.run)
+        nursery.start_soon(take_over, config, theirs.places)
+        await until("following ZooKeeper until it ends", caplog)
+        for one in (3, 2, 1):
+            theirs.end(one)
+        await until("coord may lack its last writes", caplog)
+        theirs.propose(created("/a", EPOCH + 2))
+        theirs.commit(EPOCH + 2)
+        theirs.greetings = 0
+        await nursery.start(theirs.run)
+        while theirs.greetings < 3:  # coord knows that all run
+            await trio.sleep(0.001)
+        theirs.end(1)
+        theirs.end(2)
+        await until("coord has everything", caplog)
+        theirs.end(3)
+    assert state_in(config).tree.ephemerals == {SESSION: {"/a": None}}
+
+
+@pytest.mark.trio
+async def test_it_waits_for_the_answer(
+    theirs: TheirEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """What arrives between the end of the majority and the question is no answer."""
+    caplog.set_level(logging.INFO)
+    theirs.answers = False
+    async with trio.open_nursery() as nursery:
+        await nursery.start(theirs.run)
+        nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
+        await until("following ZooKeeper until it ends", caplog)
+        theirs.end(1)
+        theirs.end(2)
+        zxid = EPOCH + 1
+        while not theirs.questions:
+            zxid += 1
+            theirs.propose(created(f"/{zxid}", zxid))
+            theirs.commit(zxid)
+            await trio.lowlevel.checkpoint()
+        theirs.end(3)
+        await until("coord may lack its last writes", caplog)
+        nursery.cancel_scope.cancel()
+    assert "coord has everything" not in caplog.text
+
+
+@pytest.mark.trio
+async def test_a_leader_that_is_found_too_late_proves_nothing(
+    theirs: TheirEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """It may have hung while another one led."""
+    caplog.set_level(logging.INFO)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(theirs.run)
+        nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
+        await until("following ZooKeeper until it ends", caplog)
+        for one in (3, 2, 1):
+            theirs.end(one)
+        await until("coord may lack its last writes", caplog)
+        await nursery.start(theirs.run_member, 3)
+        await until("ZooKeeper has a leader again", caplog)
+        while not theirs.questions:
+            await trio.sleep(0.001)
+        theirs.ping()
+        while not theirs.pongs:
+            await trio.sleep(0.001)
+        nursery.cancel_scope.cancel()
+    assert "coord has everything" not in caplog.text
+
+
+@pytest.mark.trio
+async def test_a_leader_without_a_majority_is_forgotten(
+    theirs: TheirEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The next leader may not have its last transactions."""
+    caplog.set_level(logging.INFO)
+    theirs.breaks = 1
+    async with trio.open_nursery() as nursery:
+        await nursery.start(theirs.run)
+        nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
+        await until("following ZooKeeper until it ends", caplog)
+        nursery.cancel_scope.cancel()
+    assert [zxid for _, zxid in theirs.followers] == [0, 0]
+
+
+@pytest.mark.trio
+async def test_a_port_that_only_accepts_connections_is_left_out(
+    theirs: TheirEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """As one does that a container publishes."""
+    caplog.set_level(logging.INFO)
+    config = config_in(tmp_path)
+    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    place = listeners[0].socket.getsockname()
+    async with trio.open_nursery() as others, trio.open_nursery() as nursery:
+        others.start_soon(trio.serve_listeners, trio.SocketStream.aclose, listeners)
+        await nursery.start(theirs.run)
+        nursery.start_soon(take_over, config, [place, *theirs.places])
+        await until("following ZooKeeper until it ends", caplog)
+        theirs.end(1)
+        theirs.end(2)
+        await until("coord has everything", caplog)
+        theirs.end(3)
+        await until("took over from ZooKeeper", caplog)
+        others.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+async def test_a_silent_leader_is_left(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    caplog.set_level(logging.INFO)
+    monkeypatch.setattr(remote_standby, "SILENCE_SECONDS", 0.01)
+    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    place = listeners[0].socket.getsockname()
+    async with listeners[0], trio.open_nursery() as nursery:
+        nursery.start_soon(take_over, Config(data_dir=tmp_path), [place])
+        await until("no leader of ZooKeeper was found", caplog)
+        nursery.cancel_scope.cancel()
+    assert "it was silent" in str(caplog.records[0].__dict__)
+
+
+@pytest.mark.trio
+async def test_a_leader_that_hangs_is_left(
+    theirs: TheirEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Its followers will elect another one."""
+    caplog.set_level(logging.INFO)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(theirs.run)
+        nursery.start_soon(take_over, config_in(tmp_path, tick_time_ms=10), theirs.places)
+        await until("the connection to ZooKeeper's leader broke", caplog)
+        nursery.cancel_scope.cancel()
+    assert "it was silent for 0.015 s" in str([record.__dict__ for record in caplog.records])
+
+
+@pytest.mark.trio
+async def test_another_protocol_is_named_with_its_address(tmp_path: Path) -> None:
+    async def answer(stream: trio.SocketStream) -> None:
+        await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+
+    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    place = listeners[0].socket.getsockname()
+    refusal = pytest.RaisesExc(ProtocolError, match=f"127.0.0.1:{place[1]}: a packet of type")
+    with pytest.RaisesGroup(refusal, flatten_subgroups=True):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.serve_listeners, answer, listeners)
+            nursery.start_soon(take_over, Config(data_dir=tmp_path), [place])
+
+
+def test_the_list_of_members() -> None:
+    line = "server.{}={}:2888:3888:participant\n"
+    three = line.format(1, "zk1") + line.format(2, "zk2") + line.format(3, "0.0.0.0")
+    found = checked(Membership.from_text(three), "zk3")
+    assert [member.host for member in found.members.values()] == ["zk1", "zk2", "zk3"]
+    for text, reason in (line.format(1, "zk1"), "two voters"), (three + "weight.1=2\n", "weights"):
+        with pytest.raises(CannotTakeOver, match=reason):
+            checked(Membership.from_text(text), "zk1")
+
+
+@pytest.mark.trio
+async def test_a_port_that_closes_connections_is_named(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    place = listener.socket.getsockname()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(trio.serve_listeners, trio.SocketStream.aclose, [listener])
+        nursery.start_soon(take_over, Config(data_dir=tmp_path), [place])
+        await until("no leader of ZooKeeper was found", caplog)
+        nursery.cancel_scope.cancel()
+    [record] = caplog.records
+    assert f"127.0.0.1:{place[1]}: it closes the connection" in str(record.__dict__)
+
+
+def test_the_quorum_ports_on_the_command_line() -> None:
+    assert read_members("zk1:2888, [::1]:2889") == [("zk1", 2888), ("::1", 2889)]
+    for text in ("zk1", "zk1:2888,", "zk1:0", "zk1:99999", "a:b:1"):
+        with pytest.raises(ArgumentTypeError, match="expected quorum ports like"):
+            read_members(text)
+
+
+def test_ports_are_checked_before_zookeeper_ends(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        members = {1: Member("127.0.0.1", free_port(), port)}
+        for config in (
+            Config(data_dir=tmp_path, client_port=port, client_port_address="127.0.0.1"),
+            Config(data_dir=tmp_path, client_port=0, my_id=1, members=members),
+        ):
+            with pytest.raises(CannotTakeOver, match=f"port {port} is in use"):
+                take_over_from(config, [])
+
+
+@pytest.mark.trio
+async def test_a_blocked_election_port_is_noticed(
+    theirs: TheirEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A leader that goes on has a majority, whatever the ports say."""
+    caplog.set_level(logging.INFO)
+    refusal = pytest.RaisesExc(CannotTakeOver, match="the election ports of server.1, server.2 refuse")
+    with pytest.RaisesGroup(refusal, flatten_subgroups=True):
+        async with trio.open_nursery() as nursery:
+            await nursery.start(theirs.run)
+            nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
+            await until("following ZooKeeper until it ends", caplog)
+            theirs.end(1)
+            theirs.end(2)
+            await until("coord has everything", caplog)
+            for _ in range(PINGS_MAX + 1):
+                theirs.ping()

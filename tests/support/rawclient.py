@@ -14,8 +14,7 @@ they came, while a reply is awaited.
 from __future__ import annotations
 
 import socket
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from types import TracebackType
 from typing import Self
@@ -242,11 +241,3 @@ def four_letters(port: int, word: bytes) -> bytes:
         except ConnectionResetError:
             pass
         return answer
-
-
-def wait_until(condition: Callable[[], object], what: str = "the condition") -> None:
-    """Calls `condition` until it is true; AssertionError if it never is."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"{what} did not come true within {WAIT_SECONDS} s"
-        time.sleep(0.01)

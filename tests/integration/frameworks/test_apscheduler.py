@@ -21,7 +21,7 @@ from apscheduler.triggers.interval import IntervalTrigger
 
 from coord import ConfigError, blocking
 from coord.testing import ServerHandle
-from tests.support.rawclient import wait_until
+from tests.support.waiting import wait_until
 
 
 def now() -> datetime:

@@ -15,7 +15,7 @@ import pytest
 
 from coord import blocking
 from coord.testing import ServerHandle
-from tests.support.rawclient import wait_until
+from tests.support.waiting import wait_until
 
 Command = Callable[..., subprocess.Popen[str]]
 LOCK = "/django/migrate/shop.sqlite"

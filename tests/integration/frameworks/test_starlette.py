@@ -24,8 +24,8 @@ from starlette.routing import Mount, Route
 from coord import ConfigError, aio, blocking
 from coord.contrib.starlette import blocking_client, client, lifespan
 from coord.testing import ServerHandle
-from tests.support.rawclient import wait_until
 from tests.support.servers import free_ports
+from tests.support.waiting import wait_until
 
 
 def shop(lifespan: Any) -> FastAPI:

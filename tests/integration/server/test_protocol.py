@@ -55,7 +55,7 @@ from coord.wire.records import (
     decode_multi_reply,
     encode_multi,
 )
-from tests.support.rawclient import ANYONE, OPEN, Closed, RawClient, four_letters, wait_until
+from tests.support.rawclient import ANYONE, OPEN, Closed, RawClient, four_letters
 from tests.support.servers import (
     Flavour,
     ServerProcess,
@@ -63,6 +63,7 @@ from tests.support.servers import (
     serves,
     skip_without_its_server,
 )
+from tests.support.waiting import wait_until
 
 T = TypeVar("T")
 TICK_MS = 500

@@ -18,7 +18,7 @@ from coord.state.machine import Machine
 from coord.storage import snapshots
 from coord.storage.files import DirectoryInUse, lock_directory
 from coord.storage.memory_log import MemoryLog
-from tests.support.rawclient import wait_until
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.trio

@@ -27,8 +27,8 @@ from coord.storage import taken_over
 from coord.storage.taken_over import TakenOver
 from coord.storage.zookeeper.data_folders import last_zxid
 from coord.wire.records import Op
-from tests.support.rawclient import wait_until
 from tests.support.servers import free_ports
+from tests.support.waiting import wait_until
 from tests.unit.operating.test_restore import zoo_cfg
 from tests.unit.storage.test_formats import state_of
 from tests.unit.takeover.test_migrate import SAMPLE

@@ -22,8 +22,7 @@ import pytest
 from coord import blocking
 from coord.testing import ServerHandle
 from tests.repository.docs.documents import blocks
-from tests.support.rawclient import wait_until
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 NAMES = ("schedulers.md", "web.md", "configuration.md")
 PAGES = [Path(__file__).parents[3] / "docs" / "howto" / name for name in NAMES]

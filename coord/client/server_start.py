@@ -15,11 +15,11 @@ from __future__ import annotations
 import fcntl
 import os
 import pwd
-import select
+import selectors
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
@@ -180,14 +180,15 @@ def _last_line(said: int) -> str:
     """Read until the server serves or ends. (A process that another thread has forked off meanwhile may hold
     the other end open, so there need not be an end.)"""
     text, deadline = b"", time.monotonic() + START_SECONDS
-    while f"\n{SERVING}".encode() not in b"\n" + text:
-        ready, _, _ = select.select([said], [], [], max(0, deadline - time.monotonic()))
-        if not ready:
-            return f"{BUSY}the server has not answered within {START_SECONDS:g} s"
-        data = os.read(said, 65536)
-        if not data:
-            break
-        text = (text + data)[-65536:]
+    with selectors.DefaultSelector() as selector:  # `select.select` rejects descriptors above 1023
+        selector.register(said, selectors.EVENT_READ)
+        while f"\n{SERVING}".encode() not in b"\n" + text:
+            if not selector.select(deadline - time.monotonic()):
+                return f"{BUSY}the server has not answered within {START_SECONDS:g} s"
+            data = os.read(said, 65536)
+            if not data:
+                break
+            text = (text + data)[-65536:]
     *_, last = text.decode("utf-8", "replace").strip().splitlines() or [f"{BUSY}the new server was killed"]
     return last
 
@@ -210,7 +211,7 @@ def _spawn(home: str, output: int) -> int:
     # The number must not be one of the standard streams, or the new process would lose it.
     output = fcntl.fcntl(output, fcntl.F_DUPFD_CLOEXEC, 3)
     try:
-        return os.posix_spawn(
+        return _posix_spawn()(
             python,
             command,
             _environment(),
@@ -219,12 +220,21 @@ def _spawn(home: str, output: int) -> int:
                 (os.POSIX_SPAWN_DUP2, output, 1),
                 (os.POSIX_SPAWN_DUP2, output, 2),
             ],
-            setsid=True,  # at once, or Ctrl-C and Ctrl-Z in this program's terminal would reach it
+            # Ctrl-C and Ctrl-Z in this program's terminal must never reach the server. Many builds of Python
+            # lack `setsid` here, so the server creates its session itself.
+            setpgroup=0,
             setsigmask=[],
             setsigdef=signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP},
         )
     finally:
         os.close(output)
+
+
+def _posix_spawn() -> Callable[..., int]:
+    """Return the unpatched `os.posix_spawn`. gevent's versions of it and of `subprocess` work only in the
+    main thread."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey.get_original("os", "posix_spawn") if monkey else os.posix_spawn
 
 
 def _interpreter() -> str:

@@ -115,7 +115,12 @@ def _log_to(file: Path) -> None:
 
 def _belong_to_nobody() -> None:
     """Become an orphan, which holds nothing of the program that has started it but the pipe to it."""
-    if os.fork():
+    if child := os.fork():
+        with suppress(ChildProcessError):
+            os.waitpid(child, 0)  # or it becomes a zombie in a container without an init process
+        os._exit(0)
+    os.setsid()  # only now: the first process leads a process group, and so cannot create a session
+    if os.fork():  # a session leader could acquire a controlling terminal
         os._exit(0)
     close_files_but(0, 1, 2)
     os.chdir("/")

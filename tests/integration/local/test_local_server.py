@@ -22,6 +22,7 @@ from recipes import Lock
 from tests.integration.local import kills
 from tests.integration.local.conftest import servers_of, wait_for_end
 from tests.support.extent import extent
+from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS
 
 VERSIONS = "nothing 0.1.1.dev5+gabc 0.1.1.dev12 0.1.1rc1 0.1.1 0.2.dev1 0.2 0.10"
@@ -272,10 +273,33 @@ def test_keys_in_the_terminal_of_who_starts_it(folder: Path, number: signal.Sign
     assert starter.returncode == 0
 
 
-def test_inside_of_another_program(folder: Path) -> None:
-    """Under uWSGI, `sys.executable` is uwsgi."""
-    code = f"import sys\nsys.executable = '/usr/bin/env'\n{PROGRAM}"
-    done = subprocess.run([sys.executable, "-c", code, f"local:{folder}"], capture_output=True, text=True)
+WITHOUT_SETSID = """
+import os
+def posix_spawn(*arguments, real=os.posix_spawn, **options):
+    if options.get("setsid"):
+        raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
+    return real(*arguments, **options)
+os.posix_spawn = posix_spawn
+"""
+MANY_FILES = """
+import os, resource
+resource.setrlimit(resource.RLIMIT_NOFILE, (2048, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+files = [os.open(os.devnull, os.O_RDONLY) for _ in range(1100)]
+"""
+PRELUDES = {
+    "uwsgi": "import sys; sys.executable = '/usr/bin/env'",
+    "conda": WITHOUT_SETSID,
+    "many files": MANY_FILES,
+    "gevent": "from gevent import monkey; monkey.patch_all(thread=False, select=False)",
+}
+
+
+@pytest.mark.parametrize("host", PRELUDES)
+def test_unusual_programs_start_a_server(folder: Path, host: str) -> None:
+    if host == "gevent":
+        require_module("gevent")
+    command = [sys.executable, "-c", PRELUDES[host] + PROGRAM, f"local:{folder}"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
     assert (done.stdout, done.stderr) == ("reporting\n", "")
 
 

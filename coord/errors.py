@@ -2,7 +2,7 @@
 
 Callers need to distinguish three groups: after `RequestFailed` the server has answered and nothing was
 changed; after `ConnectionLost` there was no answer, and the outcome is unknown; after `SessionExpired` the
-session, its ephemeral znodes and its watches are gone.
+session, its ephemeral znodes and its watches are gone. Sans-I/O.
 
 Synopsis::
 

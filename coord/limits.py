@@ -1,7 +1,7 @@
 """All limits of coord, and the relations that must hold between them.
 
 Limits that an operator can change are keys of zoo.cfg, with their defaults here. Sizes are in bytes unless
-the name says otherwise.
+the name says otherwise. Sans-I/O.
 """
 
 from __future__ import annotations

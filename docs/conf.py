@@ -11,9 +11,7 @@ import sys
 from importlib.metadata import version as installed_version
 from pathlib import Path
 
-sys.path.insert(
-    0, str(Path(__file__).parent.parent)
-)  # for docs.extensions, and tests.repository.test_tidy's table
+sys.path.insert(0, str(Path(__file__).parent.parent))  # for docs.extensions, and the table of import rules
 
 project = "coord"
 author = "coord's contributors"

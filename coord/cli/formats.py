@@ -1,5 +1,7 @@
 """The text formats of Stats, ACLs, lists and times, which are those of zkCli.
 
+Sans-I/O.
+
 Synopsis::
 
     parse_acl("world:anyone:r,digest:ann:K1f…=:cdrwa")

@@ -1,5 +1,7 @@
 """Splits what users type, in the shell and for `coord multi`, into commands and their words.
 
+Sans-I/O.
+
 The rules are zkCli's, so that a line pasted from there stores the same data:
 
 - A quote counts only at the beginning of a word, and the next one of its kind closes it. Elsewhere, quotes

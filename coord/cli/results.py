@@ -1,6 +1,6 @@
 """The results of commands: values that can be printed as text, like zkCli does, or as JSON.
 
-With ``--json``, each result is an object in one line.
+With ``--json``, each result is an object in one line. Sans-I/O.
 
 Text and JSON have the same content. In JSON, a znode's data is ``"data"`` if it is UTF-8, else
 ``"data_base64"``; it is null if it was not read. A znode with null data has empty data here, as for all

@@ -1,4 +1,7 @@
-"""The data that `session` and `connector` exchange: requests under way, and events of the session."""
+"""The data that `session` and `connector` exchange: requests under way, and events of the session.
+
+Sans-I/O.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Decides what to log while no server can be reached, and whether the servers have lost their data.
 
-Pure; times are seconds on the caller's clock.
+Sans-I/O; times are seconds on the caller's clock.
 
 - The first round without success is logged, with the reasons; later ones less and less often. A single
   attempt is worth a line only if its server has not failed for this reason before.

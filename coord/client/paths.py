@@ -1,5 +1,7 @@
 """Checks the paths that callers pass, and translates between them and the server's paths below the chroot.
 
+Sans-I/O.
+
 Synopsis::
 
     chroot = Chroot("/app")

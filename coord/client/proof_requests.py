@@ -1,7 +1,7 @@
 """The requests that prove a session, and what their replies mean.
 
 There are two: a sync, which also asks the server whether proofs are needed, and a write that changes nothing.
-`session_proof` decides when they are due.
+`session_proof` decides when they are due. Sans-I/O.
 
 Synopsis::
 

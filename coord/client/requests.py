@@ -1,4 +1,7 @@
-"""Turns a caller's arguments (flags, ACLs, paths) into request records, and checks them first."""
+"""Turns a caller's arguments (flags, ACLs, paths) into request records, and checks them first.
+
+Sans-I/O.
+"""
 
 from __future__ import annotations
 

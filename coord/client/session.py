@@ -2,6 +2,7 @@
 
 Handles the handshake, the order of requests and replies, pings, and everything that must be repeated on a new
 connection. It knows no sockets, clocks, tasks or chroots: the time is passed in as `now`, in seconds.
+Sans-I/O.
 
 The caller (`connector`) uses it like this::
 

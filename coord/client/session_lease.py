@@ -1,7 +1,7 @@
 """Computes how long a session can be relied on, and when to send a ping.
 
-Pure: works on the times at which requests were sent, acknowledged and received, in seconds on the caller's
-clock.
+Sans-I/O: works on the times at which requests were sent, acknowledged and received, in seconds on the
+caller's clock.
 
 An acknowledgement from a server without a quorum only shows that the connection works. The same is true of
 followers of Apache ZooKeeper, where a proof is needed (see `session_proof`).

@@ -1,6 +1,6 @@
 """Proves until when a session exists, for servers whose acknowledgements do not guarantee it.
 
-Decides which step of the proof is next, and when. Pure; times are seconds on the caller's clock.
+Decides which step of the proof is next, and when. Sans-I/O; times are seconds on the caller's clock.
 
 coord's servers acknowledge a session only as long as the leader keeps it, and confirm this when asked. A
 follower of Apache ZooKeeper answers pings by itself, even after it has lost the leader. The leader then hears

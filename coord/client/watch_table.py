@@ -1,4 +1,4 @@
-"""The client's table of armed watches, by path and kind. Pure.
+"""The client's table of armed watches, by path and kind. Sans-I/O.
 
 Decides which watches an event fires, which must be armed again on a new connection, and which end with the
 session. Paths include the chroot.

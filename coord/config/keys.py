@@ -1,5 +1,7 @@
 """The keys of zoo.cfg: which field of `Config` each one sets, and which values it takes.
 
+Sans-I/O.
+
 Synopsis::
 
     read_settings("tickTime=2000\\n", "zoo.cfg", notes.append)  # {"tick_time_ms": 2000}

@@ -1,5 +1,7 @@
 """Parses Java's properties files, the syntax of zoo.cfg.
 
+Sans-I/O.
+
 - Lines that start with `#` or `!` are comments.
 - A key ends at the first `=`, `:` or blank.
 - A line that ends in an odd number of backslashes continues on the next one.

@@ -1,7 +1,7 @@
 """The kinds of values in zoo.cfg: functions that convert a text to a checked value.
 
 They raise `Unexpected` with what they expect ("a port, 1 to 65535"), but never with the text itself, which
-may be a secret.
+may be a secret. Sans-I/O.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
 """Keys of ZooKeeper's zoo.cfg (3.4 to 3.9) that coord does not use.
 
+Sans-I/O.
+
 - `UNNEEDED` keys have no effect, which is noted in the log.
 - `OPEN` keys ask for safety or limits that coord does not have; each start warns of it.
 - `REFUSED` keys ask for protection that coord does not have, and stop the start.

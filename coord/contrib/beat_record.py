@@ -1,7 +1,7 @@
 """What the server knows of one entry of Celery's timetable.
 
 Owns the format, without a server, a clock or Celery; docs/design/frameworks.md ("Celery's beat") describes
-it.
+it. Sans-I/O.
 """
 
 from __future__ import annotations

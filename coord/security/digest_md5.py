@@ -1,7 +1,7 @@
 """The SASL mechanism DIGEST-MD5 (RFC 2831), for clients and servers. The caller passes in random nonces.
 
 The password is never sent: both sides prove that they know it, the server last. As in ZooKeeper, the messages
-that follow are neither signed nor encrypted.
+that follow are neither signed nor encrypted. Sans-I/O.
 
 Synopsis, with each side's tokens handed to the other::
 

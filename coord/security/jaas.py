@@ -1,6 +1,6 @@
 """Parses JAAS files, in which ZooKeeper's operators keep the users, passwords and principals of SASL.
 
-Follows Java's own parser. No error contains a word of the file: any of them may be a password.
+Follows Java's own parser. No error contains a word of the file: any of them may be a password. Sans-I/O.
 
 Synopsis::
 

@@ -1,5 +1,7 @@
 """Names Kerberos principals as ACLs do, by the rules of ZooKeeper's `security.auth_to_local`.
 
+Sans-I/O.
+
 A principal is ``bob@REALM`` or ``bob/host@REALM``. The first rule that applies shortens it, such as to
 ``bob``; then host and realm are added again, unless `kerberos.removeHostFromPrincipal` and
 `kerberos.removeRealmFromPrincipal` say otherwise. The rules are those of Hadoop, separated by blanks::

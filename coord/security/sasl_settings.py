@@ -1,7 +1,7 @@
 """How clients authenticate by SASL: the settings, and what all mechanisms have in common. Reads no files.
 
 ZooKeeper does not negotiate the mechanism. A server takes GSSAPI (Kerberos) if it has a principal, and
-DIGEST-MD5 otherwise.
+DIGEST-MD5 otherwise. Sans-I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """What TLS needs to know: certificates, keys, and whom to trust. Reads no files.
 
 The fields are those of ZooKeeper's keys `ssl.*`, and so are the defaults. `ssl.quorum.*` has the same ones,
-for the connections between members.
+for the connections between members. Sans-I/O.
 
 Synopsis::
 

@@ -1,7 +1,7 @@
 """The time that entries are stamped with: the machine's, unless its clock has just jumped.
 
 A jump is believed when it has lasted for ten minutes. So a time source that is wrong by hours for a while
-changes nothing, and a clock that was corrected is followed. All times are in ms.
+changes nothing, and a clock that was corrected is followed. All times are in ms. Sans-I/O.
 
 Synopsis::
 

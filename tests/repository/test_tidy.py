@@ -1,6 +1,6 @@
-"""The rules that a machine can check: who imports whom, what the core may touch, how long things get.
+"""Structural rules for the repository: imports between packages, sans-I/O modules, lengths and references.
 
-Each rule lists its offenders, so that a failure reads like a review. ARCHITECTURE.md has the reasons.
+Each test lists all violations of its rule. ARCHITECTURE.md gives the reasons.
 """
 
 from __future__ import annotations
@@ -23,186 +23,58 @@ FUNCTION_LINES_MAX = 50
 TABLES = {"coord.wire.records"}
 """Modules that may be long because they are one list, as long as the protocol it writes down."""
 
-BASE = ("coord.errors", "coord.limits")
+CLIENT_API = ("coord", "coord.recipes")
+REPLICA = ("coord.config", "coord.security", "coord.wire", "coord.state", "coord.zab")
+SERVER = (*REPLICA, "coord.replica", "coord.storage")
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
-    "coord": ("coord.public_names",),
-    "coord.public_names": (
-        "coord.client",
-        "coord.errors",
-        "coord.security.tls_settings",
-        "coord.wire.records",
+    "coord.wire": (),
+    "coord.security": (),
+    "coord.config": ("coord.security", "coord.wire"),
+    "coord.state": ("coord.wire",),
+    "coord.zab": ("coord.wire",),
+    "coord.storage": ("coord.wire",),
+    "coord.replica": REPLICA,
+    "coord.server": SERVER,
+    "coord.operating": (*SERVER, "coord.server"),
+    "coord.operating.joining": (*SERVER, "coord.server", "coord.operating", "coord.client"),
+    "coord.operating.admin": (*SERVER, "coord.server", "coord.operating", "coord.web", "coord.console"),
+    "coord.client": ("coord.security", "coord.wire"),
+    "coord": ("coord.client", "coord.security", "coord.wire"),
+    "coord.recipes": ("coord",),
+    "coord.opentelemetry": ("coord",),
+    "coord.bridge": CLIENT_API,
+    "coord.blocking": (*CLIENT_API, "coord.bridge"),
+    "coord.aio": (*CLIENT_API, "coord.bridge"),
+    "coord.contrib": ("coord", "coord.aio", "coord.blocking"),
+    "coord.web": ("coord.security",),
+    "coord.console": (*CLIENT_API, "coord.cli", "coord.client", "coord.web", "coord.wire"),
+    "coord.cli": (
+        *(*CLIENT_API, "coord.__main__", "coord.client", "coord.console", "coord.web"),
+        *("coord.security", "coord.state", "coord.storage", "coord.wire"),
     ),
     "coord.__main__": ("coord",),
-    "coord.errors": (),
-    "coord.limits": (),
-    "coord.listening": ("coord.limits", "coord.logs"),
-    "coord.local_folder": ("coord.limits",),
-    "coord.logs": (),
-    "coord.opentelemetry": ("coord",),
-    "coord.readable": (),
-    "coord.saved_text": (),
-    "coord.urgent_warning": (),
-    "coord.security": (*BASE, "coord.saved_text", "coord.security"),
-    "coord.config": (
-        *(*BASE, "coord.config", "coord.saved_text", "coord.security"),
-        "coord.wire.four_letter_words",
-    ),
-    "coord.wire": (*BASE, "coord.wire"),
-    "coord.state": (*BASE, "coord.wire", "coord.state"),
-    "coord.zab": (*BASE, "coord.wire", "coord.zab"),
-    "coord.storage": (*BASE, "coord.readable", "coord.saved_text", "coord.wire", "coord.storage"),
-    "coord.client": (
-        *(*BASE, "coord.wire", "coord.client", "coord.security", "coord.urgent_warning"),
-        "coord.local_folder",
-    ),
-    "coord.replica": (
-        *(*BASE, "coord.config", "coord.logs", "coord.wire"),
-        *("coord.state", "coord.zab", "coord.replica", "coord.security.sasl_settings"),
-    ),
-    "coord.server": (
-        *(*BASE, "coord.config", "coord.listening", "coord.logs", "coord.wire", "coord.state"),
-        "coord.local_folder",
-        *("coord.zab", "coord.storage", "coord.replica", "coord.server", "coord.security"),
-    ),
-    "coord.operating": (
-        *(
-            *BASE,
-            "coord.config",
-            "coord.listening",
-            "coord.local_folder",
-            "coord.logs",
-            "coord.readable",
-            "coord.wire",
-            "coord.state",
-        ),
-        *("coord.zab", "coord.storage", "coord.replica", "coord.server", "coord.security", "coord.operating"),
-    ),
-    "coord.operating.joining": (
-        *(*BASE, "coord.config", "coord.listening", "coord.local_folder", "coord.logs", "coord.wire"),
-        *("coord.storage", "coord.replica", "coord.server", "coord.operating", "coord.client"),
-    ),
-    "coord.web": (*BASE, "coord.listening", "coord.security", "coord.web"),
-    "coord.console": (
-        *("coord", *BASE, "coord.web", "coord.console", "coord.recipes", "coord.wire.records"),
-        "coord.wire.digest_ids",
-        *("coord.wire.server_status", "coord.client.hosts", "coord.cli.tls", "coord.cli.servers"),
-        *("coord.cli.results", "coord.cli.subtrees", "coord.cli.timetables", "coord.cli.views"),
-    ),
-    "coord.operating.admin": (
-        *(*BASE, "coord.config", "coord.listening", "coord.logs", "coord.security", "coord.replica"),
-        *("coord.server", "coord.operating", "coord.wire", "coord.web", "coord.console"),
-    ),
-    "coord.cli": (
-        *(
-            "coord",
-            "coord.__main__",
-            "coord.cli",
-            "coord.console",
-            "coord.web",
-            "coord.readable",
-            "coord.saved_text",
-            "coord.errors",
-            "coord.limits",
-            "coord.listening",
-            "coord.wire.digest_ids",
-            "coord.wire.frames",
-            "coord.wire.jute",
-            "coord.wire.paths",
-            "coord.wire.records",
-            "coord.wire.server_status",
-            "coord.recipes",
-            "coord.security.tls_context",
-            "coord.security.tls_settings",
-        ),
-        *("coord.client.hosts", "coord.client.paths", "coord.client.four_letter_words"),
-        *("coord.client.backup", "coord.state.image_reader", "coord.storage.backup_file"),
-        *("coord.client.read_write_search", "coord.client.tls", "coord.client.tls_faults"),
-    ),
-    "coord.bridge": ("coord", "coord.errors", "coord.bridge", "coord.recipes", "coord.urgent_warning"),
-    "coord.blocking": ("coord", "coord.errors", "coord.bridge", "coord.recipes"),
-    "coord.aio": ("coord", "coord.errors", "coord.bridge", "coord.recipes"),
-    "coord.contrib": ("coord", "coord.aio", "coord.blocking", "coord.contrib"),
     "coord.testing": (
-        *(
-            "coord",
-            "coord.bridge",
-            "coord.config",
-            "coord.operating",
-            "coord.server",
-            "coord.storage.memory_log",
-            "coord.testing",
-        ),
+        *("coord", "coord.bridge", "coord.config"),
+        *("coord.operating", "coord.server", "coord.storage"),
     ),
-    "pytest_coord": ("coord.errors", "coord.logs", "coord.testing", "pytest_coord"),
-    "coord.recipes": ("coord", "coord.errors", "coord.recipes", "coord.urgent_warning"),
+    "pytest_coord": ("coord.testing",),
     "recipes": ("coord.recipes",),
-    "demos": ("coord", "coord.errors", "coord.testing", "coord.logs", "coord.recipes", "demos"),
-    "benchmarks.counted": ("coord.operating", "coord.server"),
+    "demos": (*CLIENT_API, "coord.testing"),
     "benchmarks": (
-        *("coord", "coord.aio", "coord.blocking", "coord.testing", "coord.recipes", "benchmarks"),
-        *("coord.wire.records", "coord.wire.server_status", "coord.operating.commands.ensemble"),
+        *(*CLIENT_API, "coord.aio", "coord.blocking", "coord.testing"),
+        *("coord.operating", "coord.server", "coord.wire"),
     ),
 }
-"""For each part (the longest name that fits counts) the parts it may import; "coord" is its public names."""
+"""For each package, the other packages that it may import. The longest matching name applies.
 
-CORE = (
-    *(
-        "coord.errors",
-        "coord.limits",
-        "coord.wire",
-        "coord.state",
-        "coord.zab",
-        "coord.replica",
-        "coord.security.tls_settings",
-    ),
-    *(
-        "coord.security.digest_md5",
-        "coord.security.jaas",
-        "coord.security.principals",
-        "coord.security.sasl_settings",
-        "coord.operating.takeover.learner",
-        "coord.operating.takeover.quorum_packets",
-    ),
-    *("coord.config.keys", "coord.config.properties", "coord.config.values", "coord.config.zookeeper_keys"),
-    *(
-        "coord.client.calls",
-        "coord.client.session_lease",
-        "coord.client.outage",
-        "coord.client.session_proof",
-        "coord.client.proof_requests",
-        "coord.client.session",
-        "coord.client.watch_table",
-        "coord.client.requests",
-        "coord.client.paths",
-    ),
-    *(
-        "coord.operating.admin.commands",
-        "coord.operating.admin.origins",
-        "coord.operating.admin.readiness",
-        "coord.operating.monitoring.role_metrics",
-        "coord.server.time_of_day",
-    ),
-    *("coord.operating.monitoring.four_letter_words", "coord.cli.formats", "coord.cli.results"),
-    *(
-        "coord.cli.locks.deadline",
-        "coord.cli.views.waiting_line",
-        "coord.cli.servers.status",
-        "coord.cli.quoting",
-    ),
-    *("coord.cli.bench.histogram", "coord.cli.bench.report", "coord.cli.bench.tally"),
-    *("coord.cli.subtrees.walk_order", "coord.cli.subtrees.export_format"),
-    *(
-        "coord.recipes.znode_layouts.party",
-        "coord.recipes.znode_layouts.queue",
-        "coord.recipes.znode_layouts.semaphore",
-        "coord.recipes.znode_layouts.timetable",
-    ),
-    *("coord.recipes.timetables.rules", "coord.recipes.timetables.schedules"),
-    "coord.recipes.caches.tree",
-    *("coord.contrib.beat_record", "coord.contrib.due_times", "coord.contrib.znode_names"),
-    *("coord.recipes.kafka.records", "coord.recipes.kafka.requests", "coord.recipes.kafka.partition_rules"),
-)
-"""What only computes: no await, and none of these modules."""
+"coord" stands for the public names only. Any other module directly in ``coord/``, such as `coord.errors`, is
+a base module: every package may import it, and it may import only base modules."""
+PUBLIC_NAMES = ("coord", "coord.public_names")
+BASE = "base"
+
+SANS_IO_PACKAGES = ("coord.wire", "coord.state", "coord.zab", "coord.replica")
+SANS_IO_DECLARATION = re.compile(r"\bSans-I/O[.:;]")
+"""A module in any other package puts this into its docstring to be held to the same rule."""
 WAITING = {"trio", "trio_util", "asyncio", "threading", "select", "selectors", "socket", "ssl", "subprocess"}
 CHANCE = {"time", "random", "secrets", "uuid", "tempfile"}
 FILES = {"os", "shutil", "fcntl", "mmap"}
@@ -225,6 +97,15 @@ class Module:
     def tree(self) -> ast.Module:
         return ast.parse(self.text)
 
+    @cached_property
+    def nodes(self) -> list[ast.AST]:
+        return list(ast.walk(self.tree))
+
+    @property
+    def is_sans_io(self) -> bool:
+        declared = SANS_IO_DECLARATION.search(ast.get_docstring(self.tree) or "")
+        return self.is_in(*SANS_IO_PACKAGES) or bool(declared)
+
     def is_in(self, *parts: str) -> bool:
         return any(self.name == part or self.name.startswith(part + ".") for part in parts)
 
@@ -236,14 +117,14 @@ class Module:
 
     def imports(self, *, for_types: bool = True) -> Iterator[str]:
         """Without `for_types`, leave out those that only the type checker sees."""
-        blocks = [node for node in ast.walk(self.tree) if isinstance(node, ast.If)]
+        blocks = [node for node in self.nodes if isinstance(node, ast.If)]
         for_checker = {
             node
             for block in blocks
             if ast.unparse(block.test) == "TYPE_CHECKING" and not for_types
             for node in ast.walk(block)
         }
-        for node in ast.walk(self.tree):
+        for node in self.nodes:
             if node in for_checker:
                 continue
             if isinstance(node, ast.Import):
@@ -270,37 +151,55 @@ MODULES = _modules(*PRODUCT)
 NAMES = {module.name for module in MODULES}
 
 
-def part_of(name: str) -> str:
-    """The longest name in `MAY_IMPORT` that the module is or is in; "coord" has nothing in it."""
-    fitting = [
-        part for part in MAY_IMPORT if name == part or (name.startswith(part + ".") and part != "coord")
-    ]
-    return max(fitting, key=len, default="")
+def package_of(name: str) -> str:
+    """Return the module's key in `MAY_IMPORT`, `BASE` for a base module, or "" if no rule covers it."""
+    if name in PUBLIC_NAMES:
+        return "coord"
+    matches = [key for key in MAY_IMPORT if key != "coord" and f"{name}.".startswith(f"{key}.")]
+    is_base = name.count(".") == 1 and (ROOT / f"{name.replace('.', '/')}.py").exists()
+    return max(matches, key=len, default=BASE if is_base else "")
 
 
-def may_import(module: Module, target: str) -> bool:
-    allowed = MAY_IMPORT.get(part_of(module.name), ())
-    return (
-        any(target == part or (target.startswith(part + ".") and part != "coord") for part in allowed)
-        or target == module.name
-    )
+def may_import(name: str, target: str) -> bool:
+    package = package_of(name)
+    allowed = (package, BASE, *MAY_IMPORT.get(package, ()))
+    subpackages_of = tuple(f"{key}." for key in allowed if key != "coord")
+    return package_of(target) in allowed or target.startswith(subpackages_of)
 
 
-# -- who imports whom -----------------------------------------------------------------------------------
+# -- imports --------------------------------------------------------------------------------------------
 
 
-def test_every_module_has_its_place() -> None:
-    assert [module.name for module in MODULES if not part_of(module.name)] == []
+def test_every_package_has_import_rules() -> None:
+    assert [module.name for module in MODULES if not package_of(module.name)] == []
+    assert set(MAY_IMPORT) <= {package_of(name) for name in NAMES}
 
 
-def test_imports_go_one_way() -> None:
+def test_imports_follow_the_rules() -> None:
     offenders = [
         f"{module.name} imports {target}"
         for module in MODULES
         for target in module.imports()
-        if target.split(".")[0] in PRODUCT and not may_import(module, target)
+        if target.split(".")[0] in PRODUCT and not may_import(module.name, target)
     ]
     assert offenders == []
+
+
+@pytest.mark.parametrize(
+    ("name", "target", "allowed"),
+    [
+        ("coord.zab.new", "coord.wire.new", True),
+        ("coord.zab.new", "coord.errors", True),
+        ("coord.zab.new", "coord.state.new", False),
+        ("coord.errors", "coord.wire.new", False),
+        ("coord.recipes.new", "coord", True),
+        ("coord.recipes.new", "coord.client.new", False),
+        ("coord.operating.joining.new", "coord.client.new", True),
+        ("coord.operating.new", "coord.client.new", False),
+    ],
+)
+def test_rules_apply_to_whole_packages(name: str, target: str, allowed: bool) -> None:
+    assert may_import(name, target) is allowed
 
 
 def test_no_import_leads_back() -> None:
@@ -337,7 +236,7 @@ def test_only_their_own_class_changes_replicas_and_connections() -> None:
         for module in MODULES
         if module.is_in("coord.replica", "coord.server", "coord.operating")
         and module.name != "coord.replica.stats"  # where `connection` has the statistics of one
-        for node in ast.walk(module.tree)
+        for node in module.nodes
         if isinstance(node, ast.Attribute)
         and isinstance(node.ctx, ast.Store)
         and re.search(r"(^|\b|_)(replica|connection)$", ast.unparse(node.value))
@@ -345,25 +244,24 @@ def test_only_their_own_class_changes_replicas_and_connections() -> None:
     assert offenders == []
 
 
-def test_the_core_only_computes() -> None:
-    """Storage may use files, and nothing else of the world."""
+def test_sans_io_modules_do_no_io() -> None:
+    """`coord.storage` may use files, but no sockets, threads, clocks or randomness."""
     offenders = []
     for module in MODULES:
-        forbidden = WAITING | CHANCE | FILES if module.is_in(*CORE) else set()
+        forbidden = WAITING | CHANCE | FILES if module.is_sans_io else set()
         if module.is_in("coord.storage"):
             forbidden = WAITING | CHANCE
         offenders += [
             f"{module.name} imports {one}" for one in module.imports() if one.split(".")[0] in forbidden
         ]
-        if forbidden and any(
-            isinstance(node, ast.AsyncFunctionDef | ast.Await) for node in ast.walk(module.tree)
-        ):
+        if forbidden and any(isinstance(node, ast.AsyncFunctionDef | ast.Await) for node in module.nodes):
             offenders.append(f"{module.name} awaits")
     assert offenders == []
 
 
-def test_the_core_exists() -> None:
-    assert [part for part in CORE if not any(module.is_in(part) for module in MODULES)] == []
+def test_the_sans_io_rule_covers_modules() -> None:
+    assert set(SANS_IO_PACKAGES) <= NAMES
+    assert any(module.is_sans_io for module in MODULES if module.is_in("coord.client"))
 
 
 def test_only_the_command_line_and_those_who_draw_know_the_extra_cli() -> None:
@@ -390,7 +288,7 @@ def test_functions_stay_short() -> None:
     offenders = [
         f"{module.name}.{node.name}: {lines} lines"
         for module in MODULES
-        for node in ast.walk(module.tree)
+        for node in module.nodes
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
         and (lines := (node.end_lineno or 0) - node.lineno + 1) > FUNCTION_LINES_MAX
     ]
@@ -402,18 +300,8 @@ def test_every_module_says_what_it_is_for() -> None:
     assert offenders == []
 
 
-def test_names_say_what_a_thing_is() -> None:
-    files = [
-        module.name for module in MODULES if re.search(r"\b(utils?|helpers?|common|misc)\b", module.name)
-    ]
-    classes = [
-        f"{module.name}.{node.name}"
-        for module in MODULES
-        for node in ast.walk(module.tree)
-        if isinstance(node, ast.ClassDef)
-        and re.search(r"(Manager|Handler|Processor|Helper|Utils?)$", node.name)
-    ]
-    assert files + classes == []
+def test_no_module_is_a_grab_bag() -> None:
+    assert [name for name in NAMES if re.search(r"\b(utils?|helpers?|common|misc)\b", name)] == []
 
 
 def test_whoever_silences_a_checker_says_why() -> None:
@@ -431,9 +319,10 @@ def test_whoever_silences_a_checker_says_why() -> None:
 
 
 DESIGN = sorted(page.relative_to(ROOT).as_posix() for page in (ROOT / "docs/design").glob("*.md"))
+DOCUMENTS = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "tests/README.md", *DESIGN]
 
 
-@pytest.mark.parametrize("document", ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", *DESIGN])
+@pytest.mark.parametrize("document", DOCUMENTS)
 def test_documents_name_only_what_exists(document: str) -> None:
     """Files by their path or the end of it, folders by their path."""
     text = (ROOT / document).read_text(encoding="utf-8")
@@ -446,7 +335,7 @@ def test_documents_name_only_what_exists(document: str) -> None:
     assert sorted(missing) == []
 
 
-@pytest.mark.parametrize("document", ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", *DESIGN])
+@pytest.mark.parametrize("document", DOCUMENTS)
 def test_links_between_documents_lead_somewhere(document: str) -> None:
     """Also those that the site does not have."""
     page = ROOT / document

@@ -1,4 +1,4 @@
-"""A histogram of latencies with a limited error and a fixed size, based on Gil Tene's HdrHistogram. Pure.
+"""A histogram of latencies with a limited error and a fixed size, based on Gil Tene's HdrHistogram. Sans-I/O.
 
 Guarantees:
 

@@ -1,6 +1,6 @@
 """Formats the results of a measurement as text with a histogram, or as JSON.
 
-Pure: the caller decides whether the terminal can show more than ASCII.
+Sans-I/O: the caller decides whether the terminal can show more than ASCII.
 
 - A report is at most 80 columns wide. The histogram has at most `ROWS_MAX` rows, with round limits that grow
   by a factor. The length of a bar is proportional to the count, and every count above zero has a bar.

@@ -1,4 +1,4 @@
-"""Counts the latencies and errors of each operation. Pure.
+"""Counts the latencies and errors of each operation. Sans-I/O.
 
 Errors are counted by their kind. Their latencies are not included in those of the successful replies.
 """

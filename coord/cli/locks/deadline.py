@@ -1,4 +1,4 @@
-"""Computes until when a command may run under a lock. Pure.
+"""Computes until when a command may run under a lock. Sans-I/O.
 
 A command is ended in two steps when its lock or leadership can no longer be guaranteed.
 

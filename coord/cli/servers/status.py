@@ -1,6 +1,6 @@
 """The table of `coord top`: samples of each server's status, rates between them, cells and order.
 
-Pure: knows no sockets, clocks or terminals. What a server does not tell is None, and shown as ``-``.
+Sans-I/O: knows no sockets, clocks or terminals. What a server does not tell is None, and shown as ``-``.
 
 Synopsis::
 

@@ -1,6 +1,6 @@
 """The format of exported subtrees: a header, a record for each znode, and an end record with their number.
 
-Pure: reads and writes bytes.
+Sans-I/O: reads and writes bytes.
 
 Each record is a map: a line of JSON, or an item of a CBOR sequence (RFC 8742)::
 

@@ -1,7 +1,7 @@
 """The order in which a subtree is listed, which is that of zkCli: a znode's children by name, then the
 children of each.
 
-Pure: tells which znodes to read next.
+Sans-I/O: tells which znodes to read next.
 
 Parents come before their children. Only the pending paths are kept, with the children of a few that were read
 ahead, never the whole subtree. If a znode is deleted before its turn, it has no children.

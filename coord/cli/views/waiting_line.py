@@ -1,4 +1,4 @@
-"""Finds out who holds a lock and who waits, by the names of the znodes. Pure.
+"""Finds out who holds a lock and who waits, by the names of the znodes. Sans-I/O.
 
 A lock, a read/write lock, an election or a queue for permits is a line of sequential znodes. A semaphore also
 has znodes for its permits, in kazoo's or Curator's layout. `recipes.znode_layouts.line` and

@@ -1,7 +1,7 @@
 """The commands of ZooKeeper's AdminServer: functions that make an answer of an `Inspection`.
 
 Names, fields, their order and errors are those of ZooKeeper 3.9, because scripts read them. What coord cannot
-measure is left out, or is what ZooKeeper says of nothing (-1).
+measure is left out, or is what ZooKeeper says of nothing (-1). Sans-I/O.
 
 An answer is a dict for JSON, with two kinds of values besides, so that the server is not held up by what is
 slow:

@@ -2,7 +2,7 @@
 
 A page cannot read the answers of another origin. But its own name may lead to this machine (DNS rebinding),
 and it can cause requests that change something. So browsers must use an address, or a name that is this
-machine's own. Programs are not affected: they send none of the headers by which browsers are known.
+machine's own. Programs are not affected: they send none of the headers by which browsers are known. Sans-I/O.
 
 Synopsis::
 

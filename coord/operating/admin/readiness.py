@@ -1,4 +1,7 @@
-"""Whether a load balancer, or Kubernetes, should send clients to this server."""
+"""Whether a load balancer, or Kubernetes, should send clients to this server.
+
+Sans-I/O.
+"""
 
 from __future__ import annotations
 

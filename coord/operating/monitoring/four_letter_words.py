@@ -1,7 +1,7 @@
 """Four-letter words: a client sends four bytes, and gets a text before the connection is closed.
 
 The texts are exactly those of Apache ZooKeeper 3.8, because monitoring tools parse them. Everything in them
-comes from an `Inspection`.
+comes from an `Inspection`. Sans-I/O.
 
 A word that the configuration does not allow, or that needs a server which is serving, is refused in
 ZooKeeper's words. Only `crst` and `srst` (counters), `stmk` and `ydld` (the leader) change anything.

@@ -1,4 +1,7 @@
-"""The figures of a member's part in the ensemble, under ZooKeeper's names."""
+"""The figures of a member's part in the ensemble, under ZooKeeper's names.
+
+Sans-I/O.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 The leader first sends what the follower lacks: a snapshot, or transactions that are committed. Then each
 write comes as a proposal, and later as committed. The follower acknowledges proposals, or the leader gives it
-up; with the id of a server that is in no list, that is no vote.
+up; with the id of a server that is in no list, that is no vote. Sans-I/O.
 
 Synopsis::
 

@@ -1,7 +1,7 @@
 """The packets between ZooKeeper's leader and its followers.
 
 A packet is an int (its kind), a long (a zxid), a buffer and a list of ids, without a length before them. A
-leader sends no ids. A snapshot comes between two packets.
+leader sends no ids. A snapshot comes between two packets. Sans-I/O.
 
 Synopsis::
 

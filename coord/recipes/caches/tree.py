@@ -1,7 +1,7 @@
 """A copy of a tree of znodes, and the changes from one read to the next.
 
 Owns which znodes belong to the copy, how a read changes it, and the order of the changes. It works on paths,
-data and Stats, without a server.
+data and Stats, without a server. Sans-I/O.
 
 - The copy is a tree at every moment: it has no znode without its parent.
 - Each change leads from one valid tree to another: parents are added before their children, and children

@@ -1,6 +1,6 @@
 """Kafka's rules for assigning replicas and choosing leaders, as pure functions.
 
-Owns the decisions. `partition_leaders` knows which brokers are live, and writes the results.
+Owns the decisions. `partition_leaders` knows which brokers are live, and writes the results. Sans-I/O.
 
 - A leader is always live and, unless the caller allows an *unclean* election, in sync (in the ISR).
 - The ISR never loses its last member: only the replica that was in sync last can lead again.

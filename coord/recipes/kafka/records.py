@@ -2,7 +2,7 @@
 
 Owns the bytes that Kafka's own tools read and write below their chroot. The rules for writing them are in
 `partition_rules` (leaders), `brokers` (registration) and `controller_term` (elections). Requests to the
-controller are in `requests`.
+controller are in `requests`. Sans-I/O.
 
 - Written are version 5 for brokers, 3 for topics (2 without a topic id), and 1 for partition states and
   controllers. All older versions can be read.

@@ -1,7 +1,7 @@
 """The znodes of requests to Kafka's controller: their paths, and the JSON in them.
 
 Owns the requests of operators (below `/admin`), of partition leaders (`/isr_change_notification`), and of
-brokers that shut down. `controller` handles them.
+brokers that shut down. `controller` handles them. Sans-I/O.
 
 - Kafka's own requests are written as Kafka's tools do, in version 1. Kafka's brokers request a controlled
   shutdown through their own network protocol, which coord does not have. Instead it uses

@@ -1,6 +1,7 @@
 """When a job is due: at intervals, at times of day, or by a cron line.
 
 Only computes. A due time is a whole number of seconds since 1970, so all workers mean the same moment.
+Sans-I/O.
 
 - A time of day that daylight saving leaves out is due when the gap ends. One that comes twice is due the
   first time. That is what Debian's cron does, and `cronsim` does it for cron lines.

@@ -1,6 +1,6 @@
 """The members of a party: the names of their znodes, and the differences between views.
 
-Owns names and views, without a server. `party` registers and watches the members.
+Owns names and views, without a server. `party` registers and watches the members. Sans-I/O.
 
 - A znode is a member only if its name fits the layout and a session owns it. Other znodes on the path (a
   leader's, a parent of others, leftovers) are ignored. (Instances of services may be permanent.)

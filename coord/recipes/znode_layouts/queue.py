@@ -1,7 +1,7 @@
 """The znodes of a queue: the names of its entries, their data, and their order.
 
 Owns the layouts of kazoo's LockingQueue and of Curator's DistributedQueue and DistributedPriorityQueue,
-without a server. `queue` takes the items.
+without a server. `queue` takes the items. Sans-I/O.
 
 - An entry's name is its rank followed by the ten digits that the server appends. Other names are ignored.
 - Entries are sorted by name as text, as in kazoo and Curator: by rank, then by arrival. (The server's numbers

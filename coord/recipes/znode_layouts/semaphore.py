@@ -1,6 +1,6 @@
 """The znodes of a semaphore, and the encoding of its limit: kazoo's and Curator's.
 
-Owns paths and encodings, without a server.
+Owns paths and encodings, without a server. Sans-I/O.
 
 - kazoo has the leases below the semaphore's own path, the queue *beside* it, and the limit as text in the
   path's data.

@@ -1,57 +1,83 @@
-# Everything a newcomer needs is `make demo` and `make test`; both set up .venv first.
+# A newcomer needs only `make demo` and `make test`. Both set up .venv first.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-# The tests start some thousand processes of coord: without bytecode on the disk, each would compile it again.
+# The tests start thousands of Python processes. Without cached bytecode, each would compile coord again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo quick test nightly coverage lint format crash sim explore explore-recipes sim-mutants nemesis failover recipes-soak schedulers-soak systems suites bench bench-client bench-scale bench-recipes test-zookeeper docs screenshots clean
+.PHONY: help demo quick test test-console test-java test-docs test-nightly test-zookeeper matrix nightly coverage \
+	lint format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
+	recipes-soak schedulers-soak systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
 .DEFAULT_GOAL := help
 
 help:  ## this list
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /|/' | awk -F'|' '{ printf "%-18s%s\n", $$1, $$2 }'
+
+# Identifies an interpreter. The result is empty if the interpreter is missing or older than 3.11.
+identify = $(shell $(1) -c 'import sys; sys.version_info >= (3, 11) and print(sys.base_prefix, sys.version_info[:2])' 2>/dev/null)
+VENV_PYTHON := $(call identify,$(BIN)/python)
+WANTED_PYTHON := $(if $(filter file,$(origin PYTHON)),$(VENV_PYTHON),$(call identify,$(PYTHON)))
+
+# .venv is replaced if its Python is unusable, or if PYTHON names a different one.
+ifneq ($(or $(VENV_PYTHON),unusable),$(WANTED_PYTHON))
+$(VENV)/pyvenv.cfg: FORCE
+endif
+
+$(VENV)/pyvenv.cfg:
+	@test -n "$(call identify,$(PYTHON))" || { \
+		echo "coord needs Python 3.11 or newer, but '$(PYTHON) --version' prints: $$($(PYTHON) --version 2>&1)"; \
+		echo "Install a newer Python and name it, for example: make $(MAKECMDGOALS) PYTHON=python3.13"; exit 1; } >&2
+	@$(PYTHON) -m venv --clear $(VENV) || { rm -rf $(VENV); exit 1; }
 
 PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
-# Two steps, so that the demo begins after seconds. The commands of both are hidden: people read what is happening.
-$(VENV)/.runs: pyproject.toml
+# The installation has two steps, so that the demo does not wait for the test tools.
+$(VENV)/.runs: $(VENV)/pyvenv.cfg pyproject.toml
 	@echo "Installing coord into $(VENV), once. This takes less than a minute ..."
-	@$(PYTHON) -m venv $(VENV)
 	@$(PIP) install --upgrade pip
 	@$(PIP) install --editable '.[cli,admin]'
-	@$(BIN)/python -m compileall -q coord recipes  # else the first start does it, or every start if it may not write
+	@$(BIN)/python -m compileall -q coord recipes  # for processes that may not write bytecode
 	@touch $@
 
 $(VENV)/.ready: $(VENV)/.runs
 	@echo "Installing the tools for tests and documentation, once. This takes a minute or two ..."
-	@$(PIP) install --editable '.[dev]'
+	@$(PIP) install --no-compile --editable '.[dev]'
 	@touch $@
 
 demo: $(VENV)/.runs  ## a broker cluster on three servers: registration, elections, failures of both (40 s)
 	$(BIN)/coord demo
 
-# Several tests at a time, and one more than there are processors: some do nothing but wait.
-WORKERS := $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
+# There are more workers than cores, because many tests mostly wait.
+WORKERS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
 PYTEST := $(BIN)/python -m pytest --numprocesses $(WORKERS) --maxprocesses 8 --dist worksteal
-QUICK := tests/repository/test_tidy.py tests/unit/config tests/unit/wire tests/unit/state tests/unit/storage tests/unit/zab tests/unit/replica tests/unit/client tests/unit/recipes
 
-quick: lint  ## after each change: lint, types, the pure parts, the usual ways through client and recipes (1 minute)
-	COORD_TEST_EXTENT=quick $(PYTEST) --quiet --ignore-glob '*_stateful.py' --ignore tests/robustness/recipe_soak \
-		--ignore tests/unit/recipes/test_faults.py --ignore tests/unit/recipes/test_wakeups.py $(QUICK)
+quick: lint  ## after each change: lint, types, and the unit tests with few examples
+	COORD_TEST_EXTENT=quick $(PYTEST) --quiet tests/unit tests/repository/test_tidy.py
 
-test: lint  ## lint, types and every test (7 minutes)
+test: lint  ## lint, types, and every test without a marker of the next four targets
 	$(PYTEST)
 
-nightly: lint  ## every test, with fifty times as many examples, then all the long runs below (3 hours)
-	-$(BIN)/python -m pip install --quiet --editable '.[nightly]'
-	-$(BIN)/python -m pip install --quiet --editable '.[kerberos]'
-	COORD_TEST_EXTENT=nightly $(PYTEST) -m ""
-	$(BIN)/python -m tests.robustness.exploration --large --seconds 600
-	$(BIN)/python -m tests.robustness.recipe_exploration --contenders 3 --changes 3 --troubles 2 --seconds 600
-	$(BIN)/python -m tests.robustness.random_mutants
-	$(MAKE) sim explore explore-recipes sim-mutants crash nemesis recipes-soak schedulers-soak
-	$(MAKE) nemesis TLS=1
+test-console: $(VENV)/.ready  ## the console in a browser (needs Chromium)
+	$(PYTEST) --numprocesses auto -m "browser and not nightly" tests/integration/browser
+
+test-java: $(VENV)/.ready  ## the tests with Apache ZooKeeper, zkCli and Curator (needs a JDK and their jars)
+	$(PYTEST) --numprocesses auto -m "java and not (browser or nightly)"
+
+test-docs: $(VENV)/.ready  ## build the documentation site, and check its links and its API reference
+	$(BIN)/python -m pytest -m site tests/repository/docs
+
+test-nightly: $(VENV)/.ready  ## every test, including the slow ones, with many more examples
+	-$(PIP) install --editable '.[nightly]'
+	-$(PIP) install --editable '.[kerberos]'
+	COORD_TEST_EXTENT=nightly $(PYTEST) -m "" --timeout 3600 -o faulthandler_timeout=3900
+
+matrix:  ## the wheel and `make test` on each supported Python, in fresh copies (needs micromamba; ONLY="3.14 debian", BUSY=1)
+	.ci/matrix $(if $(BUSY),--busy) $(ONLY)
+
+nightly: lint  ## all long runs, one at a time; a failure does not stop the others (several hours)
+	$(MAKE) --keep-going test-nightly test-zookeeper sim explore explore-large explore-recipes sim-mutants \
+		random-mutants crash nemesis nemesis-tls recipes-soak schedulers-soak
 
 coverage: $(VENV)/.ready  ## what the tests reach, processes included: the lines that none does, and htmlcov/
 	$(PYTEST) --cov --cov-report=html --cov-report=term:skip-covered
@@ -66,17 +92,27 @@ sim: $(VENV)/.ready  ## ensembles and their clients in virtual time, with every 
 explore: $(VENV)/.ready  ## every order of events of three members, with one trouble (7 minutes)
 	$(BIN)/python -m tests.robustness.exploration
 
+explore-large: $(VENV)/.ready  ## scenarios of both explorers that are too large to finish, for ten minutes each
+	$(BIN)/python -m tests.robustness.exploration --large --seconds 600
+	$(BIN)/python -m tests.robustness.recipe_exploration --contenders 3 --changes 3 --troubles 2 --seconds 600
+
 explore-recipes: $(VENV)/.ready  ## every order of requests of contenders for locks and queues, with one trouble (7 minutes)
 	$(BIN)/python -m tests.robustness.recipe_exploration
 
 sim-mutants: $(VENV)/.ready  ## break the agreement on purpose, in one place after another: a seed, the explorer or a test must see it (5 minutes)
 	$(BIN)/python -m tests.robustness.simulation.mutants
 
+random-mutants: $(VENV)/.ready  ## change the rest of the source in 20 random places, and list the changes that no test detects
+	$(BIN)/python -m tests.robustness.random_mutants
+
 SECONDS ?= 600
 SET ?=
 nemesis: $(VENV)/.ready  ## real members killed, stopped and cut off under load; clients' histories are checked, then an ensemble that grows and shrinks (15 minutes; ONLY=KIND for one kind of trouble, TLS=1 with encryption, SET="KEY=VALUE ..." for zoo.cfg)
-	$(BIN)/python -m tests.robustness.nemesis --seconds $(SECONDS) --history histories/registers.edn $(if $(ONLY),--only "$(ONLY)") $(if $(TLS),--tls) $(addprefix --set ,$(SET))
+	$(BIN)/python -m tests.robustness.nemesis --seconds $(SECONDS) --history histories/registers$(if $(TLS),-tls).edn $(if $(ONLY),--only "$(ONLY)") $(if $(TLS),--tls) $(addprefix --set ,$(SET))
 	$(if $(ONLY)$(TLS)$(SET),,$(BIN)/python -m tests.integration.joining.scaling)
+
+nemesis-tls:  ## the same with TLS
+	$(MAKE) nemesis TLS=1
 
 KILLS ?= 20
 failover: $(VENV)/.ready  ## kill the leader 20 times under load: how long the clients of the others wait (1 minute)
@@ -110,8 +146,8 @@ bench-recipes: $(VENV)/.ready  ## the recipes beside kazoo's, on one server: han
 	$(BIN)/python -m benchmarks.recipes
 
 test-zookeeper: $(VENV)/.ready  ## the tests that judge the server, run against Apache ZooKeeper (needs Java and its jar)
-	COORD_TEST_ZOOKEEPER=1 $(BIN)/python -m pytest tests/unit/client tests/unit/recipes \
-		tests/integration/server/test_protocol.py tests/interop
+	COORD_TEST_ZOOKEEPER=1 $(BIN)/python -m pytest -m "not nightly" --timeout 900 -o faulthandler_timeout=960 \
+		tests/unit/client tests/unit/recipes tests/integration/server/test_protocol.py tests/interop
 
 docs: $(VENV)/.ready  ## the documentation as a site in docs/_build/html; warnings and broken links are errors (10 s)
 	$(BIN)/python -m sphinx --fail-on-warning --nitpicky --keep-going --quiet -b html docs docs/_build/html

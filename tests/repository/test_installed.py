@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -15,7 +16,7 @@ from hatchling.builders.wheel import WheelBuilder
 
 from coord.cli.checkout import checkout_version
 from tests.support.extent import by_night
-from tests.support.tools import require_module
+from tests.support.tools import missing_program
 
 ROOT = Path(__file__).parents[2]
 
@@ -48,13 +49,16 @@ VERSION = r"\d+\.\d+\.\d+\S*"
 Run = Callable[..., str]
 
 
+def build_wheel(source: Path, directory: Path) -> Path:
+    (wheel,) = WheelBuilder(str(source)).build(directory=str(directory), versions=["standard"])
+    return Path(wheel)
+
+
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder that somebody installs coord into."""
-    require_module("hatch_vcs")
+    """A directory with the contents of the wheel."""
     place = tmp_path_factory.mktemp("wheel")
-    (wheel,) = WheelBuilder(str(ROOT)).build(directory=str(place), versions=["standard"])
-    zipfile.ZipFile(wheel).extractall(place / "installed")
+    zipfile.ZipFile(build_wheel(ROOT, place)).extractall(place / "installed")
     return place / "installed"
 
 
@@ -111,16 +115,32 @@ def test_the_wheel_has_a_version(installed: Path) -> None:
     assert f"\nVersion: {found[1]}\n" in (information / "METADATA").read_text()
 
 
-def test_a_checkout_has_the_version_of_its_newest_tag(tmp_path: Path) -> None:
-    def git(*arguments: str) -> None:
-        identity = ("-c", "user.name=Ann", "-c", "user.email=ann@example.org")
-        subprocess.run(["git", *identity, *arguments], cwd=tmp_path, check=True, capture_output=True)
+def git(directory: Path, *arguments: str) -> None:
+    identity = ("-c", "user.name=test", "-c", "user.email=test@example.org")
+    subprocess.run(["git", *identity, *arguments], cwd=directory, check=True, capture_output=True)
 
+
+@pytest.mark.needs(missing_program("git"))
+def test_a_wheel_is_built_from_a_shallow_clone(tmp_path: Path) -> None:
+    origin = tmp_path / "origin"
+    (origin / "demos").mkdir(parents=True)
+    for name in ("pyproject.toml", "README.md", "LICENSE", "demos/scheduler.py"):
+        shutil.copy(ROOT / name, origin / name)
+    git(origin, "init")
+    git(origin, "add", ".")
+    git(origin, "commit", "--message=one")
+    git(origin, "commit", "--allow-empty", "--message=two")
+    git(tmp_path, "clone", "--depth=1", origin.as_uri(), "clone")
+    assert re.match(rf"coord-{VERSION}-py3", build_wheel(tmp_path / "clone", tmp_path).name)
+
+
+@pytest.mark.needs(missing_program("git"))
+def test_a_checkout_has_the_version_of_its_newest_tag(tmp_path: Path) -> None:
     assert checkout_version(tmp_path) == ""
-    git("init")
-    git("commit", "--allow-empty", "--message=one")
+    git(tmp_path, "init")
+    git(tmp_path, "commit", "--allow-empty", "--message=one")
     assert checkout_version(tmp_path) == ""
-    git("tag", "v1.2.0")
+    git(tmp_path, "tag", "v1.2.0")
     assert checkout_version(tmp_path) == "1.2.0"
-    git("commit", "--allow-empty", "--message=two")
+    git(tmp_path, "commit", "--allow-empty", "--message=two")
     assert re.fullmatch(r"1\.2\.0-1-g[0-9a-f]+", checkout_version(tmp_path))

@@ -231,6 +231,7 @@ def test_every_key_of_zoo_cfg_has_a_meaning() -> None:
 # -- the site -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.site
 def test_the_site_is_whole(tmp_path: Path) -> None:
     """As `make docs` builds it: every link leads somewhere, and the reference has every public name."""
     build = [sys.executable, "-m", "sphinx", "--fail-on-warning", "--nitpicky", "--keep-going", "-q"]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
 from pathlib import Path
 
 from coord.local_folder import OF_PROGRAMS
@@ -35,14 +34,6 @@ def test_its_commands_are_found() -> None:
     typed = "".join(block.text for block in blocks(TEXT) if not block.language)
     assert "\ncoord " in typed
     assert ". .venv/bin/activate" in typed.partition("\ncoord ")[0]
-
-
-def test_a_demo_says_first_that_it_installs() -> None:
-    command = ["make", "--no-print-directory", "--dry-run", "--always-make", "demo"]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
-    steps = done.stdout.splitlines()
-    assert steps[0].startswith('echo "Installing coord')
-    assert not [step for step in steps if "[dev]" in step], "a demo needs no tools for tests"
 
 
 def test_its_figures_are_the_measured_ones() -> None:

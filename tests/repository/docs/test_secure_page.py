@@ -26,6 +26,7 @@ from tests.repository.docs.documents import LANGUAGES, Block, Page
 from tests.support.certificates import Authority
 from tests.support.servers import HOST, free_ports
 from tests.support.strangers import done_by_strangers, is_open
+from tests.support.waiting import until
 
 DOCS = Path(__file__).parents[3] / "docs"
 KEYS_PAGE = DOCS / "reference" / "security_keys.md"
@@ -161,8 +162,7 @@ class Member:
         self._scope.cancel()
         await self._ended.wait()
         await self.start(keys)
-        while not self._server.replica.serving:
-            await trio.sleep(0.01)
+        await until(lambda: self._server.replica.serving)
 
 
 @pytest.mark.nightly

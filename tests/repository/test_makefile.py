@@ -1,0 +1,109 @@
+"""The Makefile creates a usable .venv, and the GitHub workflows run every group of tests."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.support.tools import missing_program
+from tests.support.waiting import WAIT_SECONDS
+
+pytestmark = pytest.mark.needs(missing_program("make"))
+
+ROOT = Path(__file__).parents[2]
+CREATE_VENV = ".venv/pyvenv.cfg"
+
+# Stands in for another interpreter: it reports another version, and leaves out pip, which is slow to install.
+OTHER_PYTHON = """#!/bin/sh
+case $1 in
+--version) echo "Python 3.{minor}.0" ;;
+-c) exec {python} -c "import sys; sys.version_info = (3, {minor}, 0); $2" ;;
+*) {python} "$@" --without-pip && rm .venv/bin/python && cp "$0" .venv/bin/python ;;
+esac
+"""
+
+
+@pytest.fixture
+def project(tmp_path):
+    for name in ("Makefile", "pyproject.toml"):
+        shutil.copy(ROOT / name, tmp_path)
+    for minor in (9, 11, 12):
+        script = tmp_path / f"python3.{minor}"
+        script.write_text(OTHER_PYTHON.format(minor=minor, python=sys.executable))
+        script.chmod(0o755)
+    return tmp_path
+
+
+def make(directory, *arguments):
+    # An outer make passes its variables, such as PYTHON, in the environment.
+    environment = {"PATH": os.environ["PATH"]}
+    return subprocess.run(
+        ["make", *arguments],
+        cwd=directory,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=WAIT_SECONDS,
+    )
+
+
+def version_in(project):
+    return subprocess.check_output([project / ".venv/bin/python", "--version"], text=True).strip()
+
+
+@pytest.mark.parametrize(("python", "said"), [("./python3.9", "Python 3.9.0"), ("./missing", "./missing")])
+def test_an_unusable_python_is_refused_before_anything_is_created(project, python, said):
+    result = make(project, "demo", f"PYTHON={python}")
+    assert result.returncode != 0
+    assert "coord needs Python 3.11 or newer" in result.stderr
+    assert said in result.stderr
+    assert "make demo PYTHON=" in result.stderr
+    assert not (project / ".venv").exists()
+
+
+@pytest.mark.parametrize("previous", ["./python3.9", "./python3.11"])
+def test_a_venv_of_another_python_is_replaced(project, previous):
+    subprocess.run([previous, "-m", "venv", ".venv"], cwd=project, check=True)
+    (project / ".venv/.runs").touch()
+    assert make(project, CREATE_VENV, "PYTHON=./python3.12").returncode == 0
+    assert version_in(project) == "Python 3.12.0"
+    assert not (project / ".venv/.runs").exists()
+
+
+@pytest.mark.parametrize("arguments", [[], ["PYTHON=./python3.12"], ["PYTHON=./python3.9"]])
+def test_a_usable_venv_is_kept(project, arguments):
+    assert make(project, CREATE_VENV, "PYTHON=./python3.12").returncode == 0
+    (project / ".venv/.runs").touch()
+    make(project, CREATE_VENV, *arguments)
+    assert version_in(project) == "Python 3.12.0"
+    assert (project / ".venv/.runs").exists()
+
+
+def test_the_demo_does_not_install_the_test_tools(project):
+    steps = make(project, "--dry-run", "demo", "PYTHON=./python3.12").stdout
+    assert "install --editable" in steps
+    assert "[dev]" not in steps
+
+
+def test_the_nightly_workflow_has_a_job_for_each_nightly_target():
+    makefile = (ROOT / "Makefile").read_text().replace("\\\n", "")
+    targets = re.search(r"--keep-going (test-nightly .*)", makefile)[1].split()
+    workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())
+    assert workflow["jobs"]["nightly"]["strategy"]["matrix"]["target"] == targets
+
+
+def test_each_marker_that_make_test_leaves_out_has_a_target_in_ci():
+    options = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
+    left_out = re.search(r"-m 'not \((.*)\)'", options["addopts"])[1].split(" or ")
+    descriptions = dict(marker.split(": ", 1) for marker in options["markers"])
+    jobs = (ROOT / ".ci/run").read_text() + (ROOT / ".github/workflows/nightly.yml").read_text()
+    targets = [re.search(r"run by `make ([\w-]+)`", descriptions[marker])[1] for marker in left_out]
+    assert [target for target in targets if target not in jobs] == []

@@ -3,45 +3,70 @@ on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: "17 2 * * *"
+  workflow_call: # from release.yml
 
 permissions:
   contents: read
 
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
 jobs:
   test:
+    name: make test, Python ${{ matrix.python }}
     runs-on: ubuntu-latest
-    timeout-minutes: 40
+    timeout-minutes: 25
     strategy:
       fail-fast: false
       matrix:
         python: ["3.11", "3.12", "3.13", "3.14"]
+    env:
+      COORD_TEST_REQUIRE_TOOLS: "1"
+      PYTEST_ADDOPTS: --durations=15 --junitxml=build/test.xml
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-          allow-prereleases: true
-      - run: sudo env "PATH=$PATH" .ci/run
-
-  docs:
-    runs-on: ubuntu-latest
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+          cache: pip
+      - run: .ci/install
+      - run: make test
+      - uses: actions/upload-artifact@v6
+        if: always()
         with:
-          python-version: "3.11"
-      - run: make docs
+          name: results-${{ matrix.python }}
+          path: build/*.xml
 
-  nightly:
-    if: github.event_name == 'schedule'
+  # The Java tests are written for Debian 12's ZooKeeper and Curator. The container also runs the tests that
+  # need root and namespaces.
+  debian:
+    name: .ci/run, Debian 12
     runs-on: ubuntu-latest
-    timeout-minutes: 350
+    timeout-minutes: 30
+    container:
+      image: debian:12
+      options: --init --privileged
+    env:
+      LANG: C.UTF-8
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - run: .ci/install
+      - run: .ci/run
+      - uses: actions/upload-artifact@v6
+        if: always()
         with:
-          python-version: "3.11"
-      - run: sudo apt-get install --yes krb5-kdc krb5-admin-server libkrb5-dev # a Kerberos realm for the tests
-      - run: sudo env "PATH=$PATH" make nightly
+          name: results-debian
+          path: build/*.xml
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 25
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+          cache: pip
+      - run: make .venv/.ready
+      - run: .venv/bin/python -m pytest --numprocesses auto tests/unit tests/integration/local tests/repository/docs/test_readme.py

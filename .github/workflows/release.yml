@@ -7,21 +7,26 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    uses: ./.github/workflows/ci.yml
+
   package:
+    needs: test
     runs-on: ubuntu-latest
     timeout-minutes: 20
+    permissions:
+      contents: write # to create the release
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # the version is that of the newest tag
-      - uses: actions/setup-python@v5
+          fetch-depth: 0 # the version comes from the newest tag
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
       - run: pip install build && python -m build
       - run: pip install dist/*.whl && test "$(coord --version)" = "coord ${GITHUB_REF_NAME#v}"
       - run: docker build -f contrib/container/Containerfile -t coord dist
       - run: docker compose -f contrib/compose/compose.yaml up --wait --wait-timeout 120
-      - uses: actions/upload-artifact@v4
-        with:
-          name: dist
-          path: dist
+      - run: gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --notes "CHANGELOG.md lists the changes."
+        env:
+          GH_TOKEN: ${{ github.token }}

@@ -33,7 +33,7 @@ from coord.state.quotas import Quota
 if TYPE_CHECKING:
     from coord.operating.monitoring.certificate_watch import CertificateInUse, CertificateWatch
 
-RELEASED = "2026-11-22"
+RELEASED = "2026-11-28"
 
 
 class Inspection:

@@ -1,0 +1,53 @@
+name: Nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: nightly
+
+jobs:
+  # One job for each target of `make nightly`, so that a failure does not hide the other results.
+  nightly:
+    name: make ${{ matrix.target }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 350
+    container:
+      image: debian:12
+      options: --init --privileged
+    strategy:
+      fail-fast: false
+      matrix:
+        target:
+          - test-nightly
+          - test-zookeeper
+          - sim
+          - explore
+          - explore-large
+          - explore-recipes
+          - sim-mutants
+          - random-mutants
+          - crash
+          - nemesis
+          - nemesis-tls
+          - recipes-soak
+          - schedulers-soak
+    env:
+      COORD_TEST_REQUIRE_TOOLS: "1"
+      LANG: C.UTF-8
+    steps:
+      - uses: actions/checkout@v7
+      - run: .ci/install nightly
+      - run: mkdir -p build && make ${{ matrix.target }} 2>&1 | tee build/output.log
+        shell: bash # with pipefail
+      - uses: actions/upload-artifact@v6
+        if: always()
+        with:
+          name: ${{ matrix.target }}
+          path: |
+            build/output.log
+            histories/

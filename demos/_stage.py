@@ -45,6 +45,8 @@ from typing import IO, Final, NamedTuple
 import trio
 from trio_util import AsyncValue
 
+from coord.child_python import child_environment, module_command
+
 ACTOR: Final = "actor"
 """The first argument of a process that is an actor."""
 COLUMNS: Final = 80
@@ -221,8 +223,8 @@ async def open_actor(
     """Start a process that runs `demo`. Its outputs are ours unless they are given, and its input is a
     pipe."""
     return await trio.lowlevel.open_process(
-        [sys.executable, "-P", "-m", "coord", "demo", demo, *arguments],
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},  # and no modules of the current folder
+        module_command("coord", "demo", demo, *arguments),
+        env=child_environment(),
         stdin=subprocess.PIPE,  # an actor ends when its input does
         process_group=0,  # Ctrl-C is only for the demo; and a frozen actor dies when its group is orphaned
         stdout=stdout,

@@ -21,9 +21,9 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import IO, Final
 
+from coord.child_python import child_environment, module_command
 from coord.local_folder import BUSY, OF_PROGRAMS, SERVING, STARTING, CannotServe, connect_in
 
 FAILED_SECONDS: Final = 2.0
@@ -31,7 +31,10 @@ FAILED_SECONDS: Final = 2.0
 START_SECONDS: Final = 60.0
 """how long a program waits for the server; then others may look"""
 
-_KEPT: Final = ("HOME", "LANG", "LC_ALL", "LC_CTYPE", "LD_LIBRARY_PATH", "PATH", "PYTHONPATH", "TMPDIR", "TZ")
+_KEPT: Final = (
+    *("HOME", "LANG", "LC_ALL", "LC_CTYPE", "PATH", "TMPDIR", "TZ", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH"),
+    *("PYTHONHOME", "PYTHONPLATLIBDIR", "PYTHONUSERBASE"),
+)
 """Variables that the server inherits. Others might configure it, or speak to the program's own systemd."""
 
 _starting: Final = set[tuple[int, str]]()
@@ -206,15 +209,17 @@ def _bury_ended() -> None:
 
 
 def _spawn(home: str, output: int) -> int:
-    python = _interpreter()
-    command = [python, "-P", "-m", "coord.operating.commands.local_server", home]
+    try:
+        command = module_command("coord.operating.commands.local_server", home)
+    except OSError as error:
+        raise CannotServe(f"no server can be started: {error}; run `coord serve` instead") from None
     # The number must not be one of the standard streams, or the new process would lose it.
     output = fcntl.fcntl(output, fcntl.F_DUPFD_CLOEXEC, 3)
     try:
         return _posix_spawn()(
-            python,
+            command[0],
             command,
-            _environment(),
+            child_environment({name: os.environ[name] for name in _KEPT if name in os.environ}),
             file_actions=[
                 (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
                 (os.POSIX_SPAWN_DUP2, output, 1),
@@ -235,23 +240,3 @@ def _posix_spawn() -> Callable[..., int]:
     main thread."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey.get_original("os", "posix_spawn") if monkey else os.posix_spawn
-
-
-def _interpreter() -> str:
-    """The Python that runs this program. Inside of uWSGI and others, `sys.executable` is theirs."""
-    if getattr(sys, "frozen", False):
-        raise CannotServe("a packed program cannot start a server: start `coord serve` for this folder")
-    name = f"python{sys.version_info.major}.{sys.version_info.minor}"
-    places = [sys.executable, *(f"{prefix}/bin/{name}" for prefix in (sys.prefix, sys.base_prefix))]
-    for place in places:
-        if place and Path(place).name.startswith(("python", "pypy")) and os.access(place, os.X_OK):
-            return place
-    raise CannotServe(f"there is no {name} in {sys.prefix}/bin to start a server with")
-
-
-def _environment() -> dict[str, str]:
-    kept = {name: os.environ[name] for name in _KEPT if name in os.environ}
-    package = Path(__file__).parents[2]
-    if package.name not in ("site-packages", "dist-packages"):  # it may be there for this program only
-        kept["PYTHONPATH"] = os.pathsep.join(filter(None, (kept.get("PYTHONPATH"), str(package))))
-    return kept

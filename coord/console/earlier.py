@@ -8,10 +8,7 @@ Synopsis::
 from __future__ import annotations
 
 import json
-import os
-import sys
 from contextlib import suppress
-from pathlib import Path
 from subprocess import DEVNULL, PIPE
 from typing import Final
 
@@ -19,8 +16,8 @@ import trio
 from starlette.requests import Request
 from starlette.responses import Response
 
-import coord
 from coord import NoNode
+from coord.child_python import child_environment, module_command
 from coord.client.hosts import parse_connect_string
 from coord.console.access import identities_of
 from coord.console.arguments import text
@@ -61,11 +58,9 @@ def earlier_versions(console: Console) -> Endpoint:
 
 async def _find(query: bytes, say: Say) -> None:
     """If the process is killed, the last line is missing, and the page says so."""
-    home = str(Path(coord.__file__).parents[1])
-    paths = os.pathsep.join(filter(None, (home, os.environ.get("PYTHONPATH", ""))))
     process = await trio.lowlevel.open_process(
-        [sys.executable, "-P", "-m", FINDER],
-        env={**os.environ, "PYTHONPATH": paths},
+        module_command(FINDER),
+        env=child_environment(),
         stdin=PIPE,
         stdout=PIPE,
         stderr=DEVNULL,

@@ -51,6 +51,7 @@ PING_NS: Final = 5_000_000_000
 NOT_YET: Final = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 """raised by a non-blocking socket, plain or with TLS, that has nothing to read or no room"""
 
+_FD_SETSIZE: Final = 1024
 _READ, _WRITE = selectors.EVENT_READ, selectors.EVENT_WRITE
 _LENGTH_AND_XID = Struct(">ii")
 _REPLY = Struct(">iiqi")
@@ -177,8 +178,12 @@ class Engine:
 
     def _wait(self, seconds: float) -> list[tuple[selectors.SelectorKey, int]]:
         """Wait for sockets. The selector's timeouts have a resolution of milliseconds, which is too coarse
-        for a rate."""
-        if self._rate is not None and hasattr(self._selector, "fileno"):
+        for a rate. `select.select` is more precise, but takes only low descriptors."""
+        if (
+            self._rate is not None
+            and hasattr(self._selector, "fileno")
+            and self._selector.fileno() < _FD_SETSIZE
+        ):
             select.select([self._selector], [], [], seconds)
             seconds = 0
         return self._selector.select(seconds)

@@ -27,17 +27,16 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from math import inf
-from pathlib import Path
 from types import TracebackType
 from typing import Final, NamedTuple, Self
 
 import click
 import trio
 
+from coord.child_python import script_command
 from coord.cli.job import ExitWith
 from coord.cli.locks import watchdog
 from coord.cli.locks.deadline import Moments
@@ -118,10 +117,8 @@ class Supervisor:
     # -- its life -------------------------------------------------------------------------------------
 
     def __enter__(self) -> Self:
-        # -I -S: import only what it needs, so that it starts quickly.
-        program = [sys.executable, "-I", "-S", str(Path(watchdog.__file__).resolve())]
         self._watchdog = subprocess.Popen(
-            program,
+            script_command(watchdog),
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             start_new_session=True,

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import argparse
 import errno
-import os
 import random
 import signal
 import socket
@@ -26,6 +25,7 @@ from typing import NamedTuple
 
 import trio
 
+from coord.child_python import child_environment, module_command
 from coord.config import Config
 from coord.errors import ConfigError
 from coord.limits import TICK_TIME_MS
@@ -66,7 +66,7 @@ class LocalMember:
     @property
     def command(self) -> list[str]:
         """The command that runs this member until its standard input is closed."""
-        return [sys.executable, "-P", "-m", "coord", "serve", "--until-input-ends", str(self.config_file)]
+        return module_command("coord", "serve", "--until-input-ends", str(self.config_file))
 
 
 class Status(NamedTuple):
@@ -201,8 +201,8 @@ async def start_process(member: LocalMember) -> trio.Process:
     Ctrl-C in the terminal does not reach it."""
     with member.log_file.open("ab") as log:
         return await trio.lowlevel.open_process(
-            member.command,  # with -P: it imports nothing from the current folder
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
+            member.command,
+            env=child_environment(),
             stdin=subprocess.PIPE,
             stdout=log,
             stderr=log,

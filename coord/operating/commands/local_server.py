@@ -28,6 +28,7 @@ from typing import Final
 
 import trio
 
+from coord.child_python import archive
 from coord.config import Config
 from coord.errors import CoordError
 from coord.local_folder import BUSY, OF_PROGRAMS, SERVING, SOCKET
@@ -74,7 +75,7 @@ def main(argv: Sequence[str]) -> int:
     if free_bytes(home) < ROOM_BYTES:
         return _fail("the disk is full")
     if python := _newer_python(home):
-        os.execv(python, [python, "-P", "-m", MODULE, *argv])
+        os.execve(python, [python, "-P", "-m", MODULE, *argv], _for_another_python())
     _belong_to_nobody()
     try:
         _log_to(home / "server.log")
@@ -99,10 +100,18 @@ def _newer_python(home: Path) -> str:
         return ""
     says = f"import {MODULE}; from {installed_version.__module__} import *; print(installed_version())"
     try:
-        answer = subprocess.run([python, "-P", "-c", says], capture_output=True, check=False, text=True)
+        answer = subprocess.run(
+            [python, "-P", "-c", says], env=_for_another_python(), capture_output=True, check=False, text=True
+        )
     except OSError:
         return ""
     return python if answer.stdout.strip() == version else ""
+
+
+def _for_another_python() -> dict[str, str]:
+    """Return the environment without this interpreter's import path, which leads to the older coord."""
+    own = ("PYTHONPATH", "PYTHONHOME", "PYTHONPLATLIBDIR")
+    return {name: value for name, value in os.environ.items() if name not in own}
 
 
 def _log_to(file: Path) -> None:
@@ -190,7 +199,7 @@ async def _until_unwanted(returning: DiskFailure, home: Path, idle_seconds: floa
 def _replaced_at() -> float:
     """When the files of coord were written; 0 if they are gone. Then the server goes on as long as it can."""
     try:
-        return os.stat(__file__).st_ctime
+        return os.stat(archive() or __file__).st_ctime
     except OSError:
         return 0
 

@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import logging
 import subprocess
-import sys
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -27,12 +26,13 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from coord.child_python import child_environment, module_command
 from coord.config import Config
 from coord.config.membership import READER_STEP
 from coord.logs import fields
 from coord.operating.instruments import view_of
 from coord.server.backoff import Backoff
-from coord.server.disk.background_process import ProcessFailed, environment, need_files
+from coord.server.disk.background_process import ProcessFailed, need_files
 from coord.server.disk.code_version import own_code
 from coord.server.disk.failure import errors_in
 
@@ -101,8 +101,8 @@ class Readers:
         server = self._server()
         assert server is not None
         config = config_of(self._config, number, server.port, server.secure_port)
-        command = [sys.executable, "-P", "-m", "coord.operating.readers.reader"]
-        variables = {name: value for name, value in environment().items() if name != "NOTIFY_SOCKET"}
+        command = module_command("coord.operating.readers.reader")
+        variables = {name: value for name, value in child_environment().items() if name != "NOTIFY_SOCKET"}
         start = partial(trio.run_process, command, env=variables, stdin=subprocess.PIPE, check=False)
         async with trio.open_nursery() as nursery:
             process: trio.Process = await nursery.start(start)

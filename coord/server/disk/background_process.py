@@ -19,12 +19,12 @@ import os
 import sys
 import time
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from threading import Thread
 from typing import Any, Final
 
 import trio
 
+from coord.child_python import child_environment, module_command
 from coord.errors import CoordError
 from coord.server.disk.code_version import own_code
 
@@ -50,8 +50,8 @@ async def run(module: str, request: Mapping[str, object]) -> Any:
     need_files()
     try:
         child = await trio.run_process(
-            [sys.executable, "-P", "-m", module],
-            env=environment(),
+            module_command(module),
+            env=child_environment(),
             stdin=json.dumps({**request, "code": own_code(), "server": os.getpid()}).encode(),
             capture_stdout=True,
             capture_stderr=True,
@@ -76,14 +76,6 @@ def need_files() -> None:
     finally:
         for number in files:
             os.close(number)
-
-
-def environment() -> dict[str, str]:
-    """The environment for a child that must find the same coord as this process, and nothing in the current
-    folder."""
-    home = str(Path(__file__).parents[3])
-    paths = [home, *filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))]
-    return {**os.environ, "PYTHONPATH": os.pathsep.join(paths)}
 
 
 def serve(work: Callable[[dict[str, Any]], object]) -> int:

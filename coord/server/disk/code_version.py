@@ -7,10 +7,13 @@ A server asks for both as soon as it serves, because an upgrade replaces the fil
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from functools import cache
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
+
+from coord.child_python import archive
 
 _PARTS: Final = (
     *("errors.py", "limits.py", "wire/*.py", "state/*.py", "storage/*.py"),
@@ -22,6 +25,9 @@ _PARTS: Final = (
 def own_code() -> str:
     home = Path(__file__).parents[2]
     hashed = sha256(sys.version.encode())
+    if archive():
+        with suppress(OSError):  # it was deleted, and then no child can start either
+            hashed.update(Path(archive()).read_bytes())
     for part in _PARTS:
         for path in sorted(home.glob(part)):
             hashed.update(path.read_bytes())

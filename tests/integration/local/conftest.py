@@ -1,43 +1,59 @@
-"""A folder for a local server, which has ended when the test has."""
+"""A directory for a local server, which ends with the test."""
 
 from __future__ import annotations
 
 import os
 import shutil
-import time
+import signal
+import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import wait_until
+
+PROGRAM = """
+import sys
+from coord.blocking import Once, connect
+
+with connect(sys.argv[1]) as zk, Once(zk, "/jobs/report").turn("today") as grant:
+    print("reporting" if grant else "done already")
+"""
 
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Iterator[Path]:
     folder = tmp_path / "app"
     yield folder
-    servers = servers_of(folder)
-    shutil.rmtree(folder, ignore_errors=True)  # which ends the server
-    for server in servers:
-        wait_for_end(server)
+    kill_servers(folder)
+    shutil.rmtree(folder, ignore_errors=True)
 
 
-def wait_for_end(server: int) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while Path(f"/proc/{server}").exists():
-        assert time.monotonic() < deadline, "the server does not end"
-        time.sleep(0.01)
+def kill_servers(folder: Path) -> None:
+    """Kill the local servers in or below the directory, and wait until they have ended."""
+
+    def none_is_left() -> bool:
+        for server in (servers := servers_of(folder)):
+            with suppress(ProcessLookupError):
+                os.kill(server, signal.SIGKILL)
+        return not servers
+
+    wait_until(none_is_left, f"the servers of {folder} end")
 
 
 def servers_of(folder: Path) -> list[int]:
-    """The processes that serve the folder, or are about to."""
-    found = []
-    for process in map(int, filter(str.isdigit, os.listdir("/proc"))):
-        try:
-            command = Path(f"/proc/{process}/cmdline").read_bytes().split(b"\0")
-        except OSError:
-            continue
-        if b"coord.operating.commands.local_server" in command and os.fsencode(folder / "coord") in command:
-            found.append(process)
-    return found
+    """Return the processes that serve this directory or one below it, or are about to."""
+    command = os.fsencode(f"coord.operating.commands.local_server {folder}/")
+    return [process for process, line in _command_lines() if command in line]
+
+
+def _command_lines() -> Iterator[tuple[int, bytes]]:
+    if not os.path.isdir("/proc/self"):  # macOS. Small Linux images have no `ps`.
+        for line in subprocess.check_output(["ps", "-axww", "-o", "pid=,command="]).splitlines():
+            yield int(line.split()[0]), line
+        return
+    for process in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            yield int(process), Path(f"/proc/{process}/cmdline").read_bytes().replace(b"\0", b" ")

@@ -22,7 +22,7 @@ from pathlib import Path
 
 import trio
 
-from tests.integration.local.conftest import servers_of, wait_for_end
+from tests.integration.local.conftest import kill_servers, servers_of
 from tests.robustness.recipe_soak.living import Contender
 from tests.robustness.recipe_soak.order import KAZOO_PATH, Order, Work
 from tests.robustness.recipe_soak.records import Findings, broken_promises
@@ -91,9 +91,7 @@ def main() -> int:
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="coord-kills-") as directory:
         wrong = trio.run(lambda: run(Path(directory), options.kills, seed=options.seed))
-        servers = servers_of(Path(directory, "app"))
-    for server in servers:
-        wait_for_end(server)
+        kill_servers(Path(directory, "app"))
     print(f"{options.kills} kills, --seed {options.seed}, {time.monotonic() - began:.0f} s")
     print(*(f"WRONG: {one}" for one in wrong), sep="\n") if wrong else print("all well")
     return 1 if wrong else 0

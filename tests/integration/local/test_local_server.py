@@ -20,10 +20,10 @@ from coord.operating.commands.local_server import MODULE
 from coord.storage import newest_version
 from recipes import Lock
 from tests.integration.local import kills
-from tests.integration.local.conftest import servers_of, wait_for_end
+from tests.integration.local.conftest import servers_of
 from tests.support.extent import extent
 from tests.support.tools import require_module
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 VERSIONS = "nothing 0.1.1.dev5+gabc 0.1.1.dev12 0.1.1rc1 0.1.1 0.2.dev1 0.2 0.10"
 """from the oldest to the newest"""
@@ -164,7 +164,7 @@ def test_it_ends_when_nobody_uses_it(folder: Path) -> None:
     for _ in range(2):  # the second one finds what the first has left
         started = subprocess.run([sys.executable, "-m", MODULE, home, "0"], capture_output=True, text=True)
         assert started.stdout.startswith("serving ")
-        wait_for_end(int(started.stdout.split()[1]))
+        wait_until(lambda: not servers_of(folder))
         assert "nobody has used this server" in (home / "server.log").read_text()
         assert outputs([program(folder)])[0] in ("reporting", "done already")
         os.kill(servers_of(folder)[0], signal.SIGKILL)

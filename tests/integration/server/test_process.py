@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.server.disk.background_process import environment
+from coord.child_python import child_environment
 from coord.server.disk.code_version import own_code
 from coord.server.network.client_sockets import ACCEPT_AGAIN_SECONDS
 from coord.wire.frames import pack_frame
@@ -338,7 +338,7 @@ def test_the_snapshot_s_process_runs_nothing_from_the_folder_the_server_is_in(tm
     (tmp_path / "json.py").write_text("raise SystemExit('not this one')")
     done = subprocess.run(
         [sys.executable, "-P", "-m", "coord.server.disk.snapshot_from_log"],
-        env=environment(),
+        env=child_environment(),
         cwd=tmp_path,
         input=json.dumps(
             {

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.server.disk.background_process import ProcessFailed, environment, run
+from coord.child_python import child_environment
+from coord.server.disk.background_process import ProcessFailed, run
 from coord.server.disk.code_version import own_code
 from coord.server.disk.snapshotting import _make
 from coord.server.disk.writer import MemoryDisk
@@ -31,9 +32,11 @@ async def test_an_installed_snapshot_replaces_the_one_that_is_due(tmp_path: Path
 
 
 @pytest.mark.trio
-async def test_a_process_that_ends_without_a_word_was_killed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_process_that_ends_without_a_word_was_killed(monkeypatch, tmp_path: Path) -> None:
     """If memory runs out, the system kills it."""
-    monkeypatch.setattr(sys, "executable", "false")
+    (tmp_path / "python").write_text("#!/bin/sh\nkill -9 $$\n")
+    (tmp_path / "python").chmod(0o755)
+    monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
     with pytest.raises(ProcessFailed, match="its process was killed"):
         await run("coord.server.disk.snapshot_from_log", {})
 
@@ -41,7 +44,7 @@ async def test_a_process_that_ends_without_a_word_was_killed(monkeypatch: pytest
 def test_a_process_ends_with_its_server(tmp_path: Path) -> None:
     arguments = "tests.unit.replica.endless_work", {"folder": str(tmp_path)}
     program = f"import trio; from {run.__module__} import run; trio.run(run, *{arguments})"
-    with subprocess.Popen([sys.executable, "-c", program], env=environment()) as server:
+    with subprocess.Popen([sys.executable, "-c", program], env=child_environment()) as server:
         wait_until((tmp_path / "begun").exists, "the beginning of the work")
         assert is_locked(tmp_path)
         server.kill()

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import resource
 import socket
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from struct import Struct
 
 import pytest
@@ -225,6 +227,19 @@ def test_at_a_rate_requests_take_turns_and_wait_for_room() -> None:
         assert engine.tally.done == 1
         engine.stop()
         assert engine.backlog > 1000
+
+
+def test_a_rate_works_with_more_than_1024_open_files() -> None:
+    with ExitStack() as stack:
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (max(2048, limits[0]), limits[1]))
+        stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
+        for _ in range(1024):
+            stack.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+        engine, (peer,) = stack.enter_context(engaged())
+        engine.start(workload(), rate=1e6)
+        engine.run(0.001)
+        assert peer.heard() == [(FIRST_XID, Op.GET_DATA)]
 
 
 def test_at_a_rate_a_latency_counts_from_when_the_request_was_due() -> None:

@@ -493,7 +493,7 @@ class Connector:
 
 
 def _reason(error: Exception) -> str:
-    return str(error) or tls_fault(error) or "the connection broke"
+    return str(error) or tls_fault(error, established=True) or "the connection broke"
 
 
 def reply_of(call: Call) -> bytes:

@@ -76,7 +76,8 @@ async def _open_tls_stream(
         await secure.do_handshake()
     except trio.BrokenResourceError as error:
         await trio.aclose_forcefully(stream)
-        raise OSError(tls_fault(error) or "it broke off the TLS handshake; is this port for TLS?") from None
+        why = tls_fault(error, established=False)
+        raise OSError(why or "it broke off the TLS handshake; is this port for TLS?") from None
     except BaseException:
         await trio.aclose_forcefully(stream)
         raise

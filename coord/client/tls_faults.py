@@ -3,7 +3,7 @@
 Synopsis::
 
     except trio.BrokenResourceError as error:
-        why = tls_fault(error) or "the connection broke"
+        why = tls_fault(error, established=True) or "the connection broke"
 """
 
 from __future__ import annotations
@@ -12,24 +12,26 @@ import re
 import ssl
 from typing import Final
 
-_NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
+from coord.security.tls_records import NOT_TLS, record_fault
+
 _ALERT: Final = re.compile(r"(?:SSLV3|TLSV1|TLSV13)_ALERT_(\w+)")
 """what the other side has reported"""
 
 
-def tls_fault(error: BaseException) -> str:
-    """Return what the server, or its certificate, lacks; "" if TLS is not the reason for the error."""
+def tls_fault(error: BaseException, *, established: bool) -> str:
+    """Return what the server, or its certificate, lacks; "" if TLS is not the reason for the error.
+    `established` says whether the handshake had succeeded."""
     cause = error if isinstance(error, ssl.SSLError) else error.__cause__
     if isinstance(cause, ssl.SSLCertVerificationError):
         return f"its certificate is not accepted: {cause.verify_message.rstrip('.')}"
     if not isinstance(cause, ssl.SSLError) or isinstance(cause, ssl.SSLEOFError):
         return ""
     reason = cause.reason or ""
-    if reason in _NOT_TLS:
-        return "it does not speak TLS on this port"
+    if fault := record_fault(reason, established=established):
+        return fault if fault == NOT_TLS else f"TLS failed: {fault}"
     alert = _ALERT.search(reason)
     if alert is None:
-        return f"TLS failed: {_words(reason)}"
+        return f"TLS failed: {_words(reason) or 'the connection broke'}"
     if "CERTIFICATE" in alert[1] or alert[1] == "UNKNOWN_CA":
         return f"it demands a client certificate that it accepts ({_words(alert[1])})"
     hint = "; perhaps it demands a client certificate" if alert[1] == "HANDSHAKE_FAILURE" else ""

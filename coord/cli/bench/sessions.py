@@ -93,14 +93,16 @@ async def _open(host: Host, auth: Credentials, path: str) -> socket.socket:
         raise ConnectionLost(f"{host}: {error.strerror or error}") from None
     sock = socket.socket(fileno=stream.socket.detach())
     sock.setblocking(False)
+    established = False
     try:
         sock = encrypted(sock, host)
         if isinstance(sock, ssl.SSLSocket):
             await _when_ready(sock, sock.do_handshake)
+        established = True
         await _greet(sock, auth, path)
     except (OSError, trio.EndOfChannel) as error:
         sock.close()
-        why = tls_fault(error)
+        why = tls_fault(error, established=established)
         text = f": {why}" if why else " closed the connection of a new client"
         raise ConnectionLost(f"{host}{text}") from None
     except ProtocolError as error:

@@ -25,7 +25,7 @@ from coord.errors import ProtocolError
 from coord.limits import MEMBER_UNSENT_BYTES_MAX
 from coord.server.network.poller import READ, WRITE
 from coord.server.network.selector import SocketSelector
-from coord.server.network.tls_layer import TlsLayer, reason_of
+from coord.server.network.tls_layer import TlsLayer
 from coord.wire.peer_codec import FROM_FOLLOWERS, FROM_LEADERS, Message, MessageReader, frames_of
 from coord.wire.peer_messages import LinkMessage, NewLeader
 from coord.zab.links import Link
@@ -155,7 +155,8 @@ class MemberLink:
         except BlockingIOError:
             pass
         except ssl.SSLError as error:
-            self.cut(f"TLS failed: {reason_of(error)}")
+            assert self._tls is not None
+            self.cut(self._tls.explain(error))
         except OSError:
             self._end()
 

@@ -33,7 +33,7 @@ from coord.security.hostnames import names_host
 from coord.security.renewed_context import RenewedContext
 from coord.security.tls_context import accepting
 from coord.security.tls_settings import TlsSettings
-from coord.server.network.tls_layer import HANDSHAKE_RECORD, TlsLayer, reason_of
+from coord.server.network.tls_layer import HANDSHAKE_RECORD, TlsLayer
 
 
 class TlsPort:
@@ -110,7 +110,7 @@ class TlsChannel:
                 self._port.handshakes.pop(self, None)
                 self._port.replica.totals.unsuccessful_handshake += 1
                 self._connection.service.refused(self._connection)
-            self._connection.close(f"TLS failed: {reason_of(error)}")
+            self._connection.close(tls.explain(error))
             return
         if not self.is_open and tls.established:
             self.is_open = True

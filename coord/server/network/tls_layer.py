@@ -13,6 +13,8 @@ import ssl
 from collections.abc import Mapping
 from typing import Any, Final
 
+from coord.security.tls_records import record_fault
+
 RECORD_BYTES: Final = 16 * 1024
 """the most that TLS encrypts in one piece"""
 HANDSHAKE_RECORD: Final = 0x16
@@ -103,13 +105,13 @@ class TlsLayer:
         """the other side's certificate as `ssl` describes it"""
         return self._tls.getpeercert() or {}
 
-
-def reason_of(error: ssl.SSLError) -> str:
-    """Why a handshake has failed, in plain words where they are known."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not accepted: {error.verify_message}"
-    reason = error.reason or ""
-    return _REASONS.get(reason, reason.lower().replace("_", " ") or "the connection broke")
+    def explain(self, error: ssl.SSLError) -> str:
+        """Return the log message for an error that this object has raised."""
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return f"TLS failed: its certificate is not accepted: {error.verify_message}"
+        reason = error.reason or ""
+        known = _REASONS.get(reason) or record_fault(reason, established=self.established)
+        return f"TLS failed: {known or reason.lower().replace('_', ' ') or 'the connection broke'}"
 
 
 _REASONS: Final = {

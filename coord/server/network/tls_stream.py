@@ -16,7 +16,7 @@ import ssl
 import trio
 
 from coord.limits import RECEIVE_BYTES_MAX
-from coord.server.network.tls_layer import TlsLayer, reason_of
+from coord.server.network.tls_layer import TlsLayer
 
 
 class TlsStream(trio.abc.Stream):
@@ -45,7 +45,7 @@ class TlsStream(trio.abc.Stream):
             self.received += self.layer.receive(bytes(data))
         except ssl.SSLError as error:
             await self._flush()
-            raise trio.BrokenResourceError(f"TLS failed: {reason_of(error)}") from error
+            raise trio.BrokenResourceError(self.layer.explain(error)) from error
         await self._flush()
 
     async def _flush(self) -> None:
@@ -64,7 +64,7 @@ class TlsStream(trio.abc.Stream):
         try:
             self.layer.send(memoryview(data))
         except ssl.SSLError as error:  # what was received last was wrong
-            raise trio.BrokenResourceError(f"TLS failed: {reason_of(error)}") from error
+            raise trio.BrokenResourceError(self.layer.explain(error)) from error
         await self._flush()
 
     async def wait_send_all_might_not_block(self) -> None:

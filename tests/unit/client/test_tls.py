@@ -134,7 +134,7 @@ async def test_why_a_connection_has_ended(plain: str, authority: Authority) -> N
             damaged.set()
             await zk.session.state.wait_value(coord.SessionState.SUSPENDED)
         nursery.cancel_scope.cancel()
-    assert seen.reasons[0].startswith("TLS failed: ")
+    assert seen.reasons[0] == "TLS failed: a damaged record was received"
 
 
 def test_an_expired_certificate_is_a_warning(authority: Authority, caplog: pytest.LogCaptureFixture) -> None:

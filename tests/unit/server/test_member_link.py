@@ -60,4 +60,4 @@ async def test_messages_of_any_size_pass_a_narrow_line(tmp_path: Path) -> None:
                     running.start_soon(link.run, partial(take, side))
             nursery.cancel_scope.cancel()
     assert heard == (sizes, sizes)
-    assert links[1].reason.startswith("TLS failed: ")
+    assert links[1].reason == "TLS failed: a damaged record was received"

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import ssl
 from pathlib import Path
 
 import pytest
 
+from coord.client.tls_faults import tls_fault
 from coord.replica.clients.connection import Connection
 from coord.replica.interfaces import ConnectionPhase
 from coord.security.tls_context import connecting
@@ -62,3 +64,43 @@ def test_the_end_is_answered(tmp_path: Path) -> None:
     assert client.connection.phase is ConnectionPhase.CLOSING
     client.tls.receive(client.channel.take_outbox())
     assert client.tls.ended
+
+
+@pytest.mark.parametrize("version", ["TLSv1.2", "TLSv1.3"])
+@pytest.mark.parametrize(
+    "damaged",
+    [b"\x17\x03\x03\x00\x20" + bytes(32), b"\x17\x03\x03\xff\xff" + bytes(32), b"\x17\x09\x09\x00\x01x"],
+    ids=["content", "length", "version"],
+)
+@pytest.mark.parametrize("receiver", ["server", "client"])
+def test_a_damaged_record_is_reported_as_such(
+    tmp_path: Path, version: str, damaged: bytes, receiver: str
+) -> None:
+    """After the handshake, the peer is known to speak TLS, whichever reason this version of OpenSSL gives."""
+    client = Client(tmp_path, protocols=(version,))
+    if receiver == "server":
+        client.channel.receive(damaged)
+        reason = client.connection.close_reason
+    else:
+        with pytest.raises(ssl.SSLError) as raised:
+            client.tls.receive(damaged)
+        reason = tls_fault(raised.value, established=True)
+    assert reason == "TLS failed: a damaged record was received"
+
+
+def test_both_sides_report_that_the_peer_received_a_damaged_record(tmp_path: Path) -> None:
+    client = Client(tmp_path)
+    client.channel.receive(b"\x17\x03\x03\x00\x20" + bytes(32))
+    with pytest.raises(ssl.SSLError) as raised:
+        client.tls.receive(client.channel.take_outbox())
+    assert client.tls.explain(raised.value) == "TLS failed: the peer received a damaged record"
+    assert tls_fault(raised.value, established=True) == client.tls.explain(raised.value)
+
+
+def test_both_sides_report_a_peer_that_answers_in_plain_text(tmp_path: Path) -> None:
+    tls = TlsLayer(connecting(Authority(tmp_path).server_settings()), server_side=False, server_hostname="a")
+    tls.begin()
+    with pytest.raises(ssl.SSLError) as raised:
+        tls.receive(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+    assert "it does not speak TLS on this port" in tls.explain(raised.value)
+    assert "it does not speak TLS on this port" in tls_fault(raised.value, established=False)

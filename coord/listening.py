@@ -1,22 +1,35 @@
-"""Opens the ports of a server: for clients, for other members, and for HTTP.
+"""Opens the ports of a server (for clients, for other members, and for HTTP), and configures connections.
+
+The peer can reset a connection at any moment, even before it is accepted. macOS then fails `setsockopt`,
+`getpeername` and similar calls, which Linux allows. `set_option` and `host_at` hide that difference: the next
+read or write reports the reset, as it does on Linux.
 
 Synopsis::
 
     listening = listen("0.0.0.0", 2181)  # by IPv4 and IPv6
     connection, peer = listening.accept()
-    plain_address(peer[0])  # "10.0.0.7", though the socket says "::ffff:10.0.0.7"
+    set_option(connection, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    host_at(connection.getpeername)  # "10.0.0.7", though the socket says "::ffff:10.0.0.7"
 """
 
 from __future__ import annotations
 
+import errno
 import logging
 import socket
+from collections.abc import Callable
 from ipaddress import ip_address
+from typing import TYPE_CHECKING, Any, Final
 
 from coord.limits import LISTEN_BACKLOG
 from coord.logs import fields
 
+if TYPE_CHECKING:
+    import trio
+
 log = logging.getLogger("coord.server")
+
+_WAS_RESET: Final = (errno.EINVAL, errno.ECONNRESET, errno.ENOTCONN)
 
 
 def listen(address: str, port: int, backlog: int = 0, *, shared: bool = False) -> socket.socket:
@@ -41,6 +54,24 @@ def listen(address: str, port: int, backlog: int = 0, *, shared: bool = False) -
     listening = socket.create_server((address, port), family=family, backlog=backlog, reuse_port=shared)
     warn_if_only_here(address, listening.getsockname()[0])
     return listening
+
+
+def set_option(connection: socket.socket | trio.SocketStream, level: int, option: int, value: int) -> None:
+    """Set a socket option, unless the connection has been reset."""
+    try:
+        connection.setsockopt(level, option, value)
+    except OSError as error:
+        if error.errno not in _WAS_RESET:
+            raise
+
+
+def host_at(end: Callable[[], Any]) -> str:
+    """Return the IP address of one end of a connection, or "" if the connection has been reset. `end` is the
+    socket's `getsockname` or `getpeername`."""
+    try:
+        return plain_address(end()[0])
+    except OSError:
+        return ""
 
 
 def warn_if_only_here(name: str, address: str) -> None:

@@ -34,7 +34,7 @@ class BrokerProcesses(ABC):
     async def kill(self, broker: int) -> None:
         process = self.processes.pop(broker)
         self.stopped.discard(broker)
-        with suppress(ProcessLookupError):  # it has ended by itself
+        with suppress(ProcessLookupError, PermissionError):  # it has ended; macOS says EPERM of a zombie
             os.killpg(process.pid, signal.SIGKILL)
         await process.wait()
 

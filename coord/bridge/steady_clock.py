@@ -29,9 +29,12 @@ class SteadyClock(trio.abc.Clock):
 
 
 if hasattr(time, "clock_gettime"):  # those tools leave it alone
+    # Like trio's clock, it must stop during a suspension, which the client adds. On macOS, CLOCK_MONOTONIC
+    # does not stop.
+    _CLOCK: int = getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC)
 
     def _seconds() -> float:
-        return time.clock_gettime(time.CLOCK_MONOTONIC)
+        return time.clock_gettime(_CLOCK)
 
 else:
     _seconds = time.perf_counter

@@ -21,6 +21,7 @@ import trio
 from coord.cli.job import Output
 from coord.cli.output import OutputFailed
 from coord.cli.results import Verbatim
+from coord.storage.files import sync_data
 
 FOR_THE_OWNER: Final = 0o600
 """For a copy of data that ACLs protect, which also has hashes of passwords."""
@@ -46,7 +47,7 @@ async def output_file(out: Output, file: str | None, *, mode: int = 0o666) -> As
             with _failing_as_output(part):
                 await stream.flush()
                 if not is_device:
-                    await trio.to_thread.run_sync(os.fsync, stream.fileno())
+                    await trio.to_thread.run_sync(sync_data, stream.fileno())
         if not is_device:
             with _failing_as_output(file):
                 os.replace(part, file)

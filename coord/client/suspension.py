@@ -16,8 +16,8 @@ from __future__ import annotations
 import time
 from typing import Final
 
-_PAIRS: Final = (("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"), ("CLOCK_MONOTONIC", "CLOCK_UPTIME_RAW"))
-"""(a clock that continues, one that stops): Linux, macOS"""
+_PAIRS: Final = (("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"), ("CLOCK_MONOTONIC_RAW", "CLOCK_UPTIME_RAW"))
+"""(a clock that continues, one that stops): Linux, macOS. NTP adjusts both clocks of a pair, or neither."""
 
 LEAST_SECONDS: Final = 0.01
 """A smaller difference is just the time between reading the two clocks."""

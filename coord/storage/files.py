@@ -127,16 +127,29 @@ def reading(file: Path) -> Iterator[None]:
 def sync_data(fd: int) -> None:
     """Make the contents and the size of an open file durable."""
     if sys.platform == "darwin":
-        fcntl.fcntl(fd, fcntl.F_FULLFSYNC)  # fsync leaves the bytes in the drive's cache
+        _full_fsync(fd)
     else:
         os.fdatasync(fd)
+
+
+def _full_fsync(fd: int) -> None:
+    """Like `os.fsync`, which on macOS leaves the data in the drive's cache."""
+    if sys.platform == "darwin":
+        try:
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
+            return
+        except OSError as error:
+            # Some file systems, such as SMB, offer only fsync. An I/O error must not be retried.
+            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):
+                raise
+    os.fsync(fd)
 
 
 def fsync_directory(directory: Path) -> None:
     """Make the names in `directory` durable."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(fd)
+        _full_fsync(fd)
     finally:
         os.close(fd)
 

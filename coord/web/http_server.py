@@ -224,7 +224,10 @@ class _Server:
             return stream
         if self._http_too:
             with trio.move_on_after(HANDSHAKE_SECONDS):
-                first = await stream.socket.recv(1, socket.MSG_PEEK)
+                try:
+                    first = await stream.socket.recv(1, socket.MSG_PEEK)
+                except OSError:  # the client has reset the connection
+                    return None
                 if first != _TLS_HANDSHAKE:
                     return stream if first else None
         return trio.SSLStream(stream, self._tls(), server_side=True, https_compatible=True)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
 import sys
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -102,11 +103,14 @@ class StandardInput(Speaker):
 
     async def _wait_readable(self) -> None:
         try:
-            await trio.lowlevel.wait_readable(self._file)
+            # A regular file is always readable, but kqueue does not report its end.
+            if not stat.S_ISREG(os.fstat(self._file).st_mode):
+                await trio.lowlevel.wait_readable(self._file)
+                return
         except OSError as error:
-            if error.errno != errno.EPERM:  # a regular file, which is always readable
+            if error.errno not in (errno.EPERM, errno.EINVAL):  # epoll and kqueue refuse, say, /dev/null
                 raise
-            await trio.lowlevel.checkpoint()
+        await trio.lowlevel.checkpoint()
 
 
 class DumbTerminal(StandardInput):

@@ -45,6 +45,9 @@ SWITCH_SECONDS = 0.0005
 """How long the loop may wait for a thread that computes, for example one that restores a snapshot. Python's
 default is 5 ms."""
 
+_MACOS_OPEN_MAX = 10240
+"""The number of open files that every version of macOS allows a process."""
+
 _EPILOG = """\
 Without a file the server listens on 127.0.0.1:2181, and keeps its data in the folder coord-data.
 
@@ -225,9 +228,13 @@ async def _end_of_input() -> None:
 
 def allow_open_files() -> None:
     """Raise the limit of open files as far as the system allows, as Java does: each client needs one."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with suppress(ValueError, OSError):  # not every system takes its own upper limit
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    # macOS reports an unlimited hard limit, but refuses or ignores a soft limit above its real maximum.
+    for wanted in (hard, _MACOS_OPEN_MAX):
+        if wanted != resource.RLIM_INFINITY and wanted > soft != resource.RLIM_INFINITY:
+            with suppress(ValueError, OSError):
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+                return
 
 
 def read_members(text: str) -> list[tuple[str, int]]:

@@ -31,7 +31,7 @@ from coord.errors import (
     SessionExpired,
 )
 from coord.limits import MEMBER_CONNECT_SECONDS, RULES_KNOWN
-from coord.listening import plain_address
+from coord.listening import host_at
 from coord.replica.members.introduction import About, AboutMyself, Stranger
 from coord.server.network.handshake import NOBODY, Identity, introduce_as_client
 from coord.server.network.member_sockets import reason_of
@@ -144,13 +144,13 @@ class Others:
         """Raises `Stranger`, `OSError`, `trio.TooSlowError`."""
         with trio.fail_after(MEMBER_CONNECT_SECONDS):
             plain = await trio.open_tcp_stream(address.ip, address.host.port)
+        from_here = host_at(plain.socket.getsockname)  # if it is "", the handshake fails
         try:
             stream = await self._tls.connect(plain, address.host.name)
             member, theirs = await introduce_as_client(stream, self._me, about)
         except BaseException:
             await trio.aclose_forcefully(plain)
             raise
-        from_here = plain_address(plain.socket.getsockname()[0])
         return stream, Answer(address, member, theirs, from_here)
 
     def client(self, answers: Sequence[Answer], about: AboutMyself) -> AbstractAsyncContextManager[Client]:

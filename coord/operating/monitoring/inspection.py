@@ -267,8 +267,11 @@ class Inspection:
     @property
     def open_files(self) -> int:
         """number of open file descriptors; -1 if the system does not tell"""
-        try:  # Linux 6.2 and later know the number; to list the files takes long with many clients
-            return os.stat("/proc/self/fd").st_size or len(os.listdir("/dev/fd"))
+        with suppress(OSError):  # Linux 6.2 and later report the number; listing is slow with many clients
+            if count := os.stat("/proc/self/fd").st_size:
+                return count
+        try:
+            return len(os.listdir("/dev/fd"))
         except OSError:  # not on this platform
             return -1
 

@@ -12,6 +12,11 @@ import socket
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import Final
+
+from coord.listening import is_everywhere
+
+CONNECT_SECONDS: Final = 1.0
 
 
 def processes_with(files: Iterable[Path]) -> dict[int, Path]:
@@ -38,7 +43,15 @@ def is_in_use(host: str, port: int) -> bool:
         socket.create_server((host, max(port, 0))).close()
     except OSError as error:
         return error.errno == errno.EADDRINUSE
-    return False
+    if port <= 0:
+        return False
+    # macOS allows the bind if the other process listens by another address, such as that of all interfaces.
+    address = "localhost" if is_everywhere(host) else host
+    try:
+        socket.create_connection((address, port), CONNECT_SECONDS).close()
+    except OSError:
+        return False
+    return True
 
 
 def until_ended(processes: Iterable[int], pause_ms: int) -> Iterator[None]:

@@ -23,7 +23,7 @@ from coord.limits import (
     OUTBOX_BYTES_FATAL,
     RECEIVE_BYTES_MAX,
 )
-from coord.listening import plain_address
+from coord.listening import host_at, plain_address, set_option
 from coord.local_folder import peer_of
 from coord.replica.clients.connection import Connection
 from coord.replica.interfaces import FOLDER_HOST, ConnectionPhase
@@ -301,9 +301,12 @@ class Listener:
 
     def _admit(self, sock: socket.socket, peer: Any) -> tuple[Connection, TlsChannel | None] | None:
         """As `admit`, for a client that has connected. `peer`: its address, as the system says it."""
-        if not self._is_open_at(sock.getsockname()[0], peer[0]):
+        here = host_at(sock.getsockname)
+        if not peer or not here:  # macOS has no addresses for a connection that was reset in the queue
             return None
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if not self._is_open_at(here, peer[0]):
+            return None
+        set_option(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return admit(self._replica, peer[0], peer[1], self._tls)
 
     def _is_open_at(self, address: str, host: str) -> bool:

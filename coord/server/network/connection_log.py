@@ -14,7 +14,7 @@ import trio
 
 from coord.config import Config
 from coord.config.guards import clients_are_proven, members_need_certificates
-from coord.listening import plain_address
+from coord.listening import host_at
 from coord.logs import fields
 from coord.replica.repeated_lines import RepeatedLines
 from coord.server.network.handshake import Purpose
@@ -84,10 +84,7 @@ def _now_ms() -> int:
 
 def host_of(stream: trio.SocketStream) -> str:
     """Return the address at the other end; ``?`` if the connection is over."""
-    try:
-        return plain_address(str(stream.socket.getpeername()[0]))
-    except OSError:
-        return "?"
+    return host_at(stream.socket.getpeername) or "?"
 
 
 def warn_of_settings(config: Config, voters: int) -> None:

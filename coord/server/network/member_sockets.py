@@ -12,6 +12,7 @@ import trio
 
 from coord.limits import MEMBER_SILENCE_SECONDS
 from coord.listening import listen as open_port
+from coord.listening import set_option
 
 _ABSENT = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """The machine has no such address, as where IPv6 is switched off and `localhost` has an address of it."""
@@ -56,15 +57,18 @@ def tune(stream: trio.SocketStream) -> None:
     """Send small messages at once, and notice a machine that has gone without closing its connections. May
     raise OSError."""
     socket = trio.socket
-    stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
-    stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, True)
-    seconds = MEMBER_SILENCE_SECONDS
+    set_option(stream, socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
+    set_option(stream, socket.SOL_SOCKET, socket.SO_KEEPALIVE, True)
+    half = max(1, MEMBER_SILENCE_SECONDS // 2)
     for name, value in (  # as far as the system has them
-        *(("TCP_KEEPIDLE", max(1, seconds // 2)), ("TCP_KEEPINTVL", 1)),
-        *(("TCP_KEEPCNT", max(1, seconds // 2)), ("TCP_USER_TIMEOUT", seconds * 1000)),
+        ("TCP_KEEPIDLE", half),
+        ("TCP_KEEPALIVE", half),  # the name of TCP_KEEPIDLE on macOS
+        ("TCP_KEEPINTVL", 1),
+        ("TCP_KEEPCNT", half),
+        ("TCP_USER_TIMEOUT", MEMBER_SILENCE_SECONDS * 1000),
     ):
         if hasattr(socket, name):
-            stream.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+            set_option(stream, socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def reason_of(error: Exception) -> str:

@@ -1,8 +1,9 @@
 """What the programs and the server of a data folder agree on: the socket in it, some files, and what a server
 says to the program that has started it.
 
-The path of a socket has at most 107 bytes. For a longer one, both sides open the folder and name the socket
-by way of that.
+It also owns the record of who serves the directory: programs or `coord serve` (see docs/design/local.md).
+
+The path of a socket has at most 103 bytes on macOS. Both sides reach a longer one through a short alias.
 
 Synopsis::
 
@@ -16,9 +17,10 @@ from __future__ import annotations
 
 import os
 import socket
+import stat
 import struct
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -33,18 +35,51 @@ COMMANDS: Final = "commands"
 STARTING: Final = "starting"
 """The lock of this file is held by whoever starts the server. It says why that has failed."""
 OF_PROGRAMS: Final = "started-by-programs"
-"""This file is in folders whose server is started by programs. In all others, `coord serve` serves."""
+"""The marker of a directory whose server is started by programs. Earlier versions read nothing else."""
+LOCAL_EPOCHS: Final = "local-epochs"
+"""A copy of the file `epochs`, made by the last local server. Any other server's start makes them differ."""
 
 SERVING: Final = "serving "
 """What the server says, followed by the number of its process, when programs can connect to it."""
 BUSY: Final = "busy: "
 """The same, followed by the reason, if a later attempt may succeed."""
 
-PATH_BYTES_MAX: Final = 107
+PATH_BYTES_MAX: Final = 103
+
+_SHARED: Final = stat.S_IWGRP | stat.S_IWOTH
 
 
 class CannotServe(OSError):
     """There is no server, and no further attempt to start one can help."""
+
+
+def is_marked_local(home: Path) -> bool:
+    """Return whether the directory has the sticky bit of `mark_local`. Raises `OSError`."""
+    return home.stat().st_mode & (stat.S_ISVTX | _SHARED) == stat.S_ISVTX
+
+
+def mark_local(home: Path) -> None:
+    """Record that programs start the server here, in a way that outlasts the deletion of any file. Raises
+    `OSError`."""
+    (home / LOCAL_EPOCHS).write_bytes((home / "epochs").read_bytes())
+    mode = stat.S_IMODE(home.stat().st_mode)
+    if not mode & _SHARED:  # otherwise the bit would restrict the other writers
+        home.chmod(mode | stat.S_ISVTX)
+
+
+def unmark_local(home: Path) -> None:
+    """Undo `mark_local`. Raises `OSError`."""
+    if is_marked_local(home):
+        home.chmod(stat.S_IMODE(home.stat().st_mode) & ~stat.S_ISVTX)
+    (home / LOCAL_EPOCHS).unlink(missing_ok=True)
+
+
+def another_server_has_run(home: Path) -> bool:
+    """Return whether a server has started since `mark_local`, as far as the remaining files show."""
+    try:
+        return (home / LOCAL_EPOCHS).read_bytes() != (home / "epochs").read_bytes()
+    except FileNotFoundError:
+        return False
 
 
 @contextmanager
@@ -71,7 +106,8 @@ def listen_in(folder: Path, socket_name: str = SOCKET) -> Iterator[socket.socket
 
 def connect_in(folder: str | Path, socket_name: str = SOCKET) -> socket.socket:
     """Return a connection to the server of this folder. Raises `OSError`: `FileNotFoundError` or
-    `ConnectionRefusedError` if there is none, `BlockingIOError` if too many clients come at once."""
+    `ConnectionRefusedError` if there is none. A full listen backlog gives `BlockingIOError` on Linux, and
+    `ConnectionRefusedError` on macOS."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         sock.setblocking(False)
@@ -107,6 +143,30 @@ def _named(folder: str | Path, socket_name: str) -> Iterator[str]:
         return
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        yield f"/proc/self/fd/{fd}/{socket_name}"
+        if os.path.isdir(f"/proc/self/fd/{fd}"):
+            yield f"/proc/self/fd/{fd}/{socket_name}"
+        else:
+            with _short_link(folder) as link:
+                yield f"{link}/{socket_name}"
     finally:
         os.close(fd)
+
+
+@contextmanager
+def _short_link(folder: str | Path) -> Iterator[str]:
+    """Yield a short symbolic link to the directory. Raises `CannotServe`."""
+    import tempfile  # slow to import, and rarely needed
+
+    with ExitStack() as stack:
+        try:
+            parent = tempfile.gettempdir()
+            if len(os.fsencode(parent)) > PATH_BYTES_MAX - len(f"/coord-12345678/d/{COMMANDS}"):
+                parent = "/tmp"
+            link = stack.enter_context(tempfile.TemporaryDirectory(prefix="coord-", dir=parent)) + "/d"
+            os.symlink(os.path.abspath(folder), link)
+        except OSError as error:
+            raise CannotServe(
+                f"the socket's path in {folder} has more than {PATH_BYTES_MAX} bytes, and no temporary link "
+                f"to it can be created ({error}): use a shorter path"
+            ) from None
+        yield link

@@ -13,23 +13,45 @@ Synopsis::
 from __future__ import annotations
 
 import fcntl
+import logging
 import os
 import pwd
 import selectors
 import signal
+import stat
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import IO, Final
 
 from coord.child_python import child_environment, module_command
-from coord.local_folder import BUSY, OF_PROGRAMS, SERVING, STARTING, CannotServe, connect_in
+from coord.local_folder import (
+    BUSY,
+    OF_PROGRAMS,
+    SERVING,
+    STARTING,
+    CannotServe,
+    another_server_has_run,
+    connect_in,
+    is_marked_local,
+    unmark_local,
+)
+
+logger = logging.getLogger("coord.client")
 
 FAILED_SECONDS: Final = 2.0
 """So long after a server could not be started, nobody tries again."""
 START_SECONDS: Final = 60.0
 """how long a program waits for the server; then others may look"""
+REFUSED_SECONDS: Final = 10.0
+"""How long a program retries a refused connection while a process holds the lock of the data directory."""
+RETRY_SECONDS: Final = 0.02
+
+_SERVER_FILES: Final = ("owner", "epochs", "extent", "log")
+"""Any of these shows that a server has run in the directory."""
+_LIKE_TMP: Final = stat.S_ISVTX | stat.S_IWOTH
 
 _KEPT: Final = (
     *("HOME", "LANG", "LC_ALL", "LC_CTYPE", "PATH", "TMPDIR", "TZ", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH"),
@@ -44,19 +66,29 @@ _started: Final = set[int]()
 
 
 def check_owner(home: str) -> None:
-    """Raise `CannotServe` if the folder `home` belongs to another user: this one must neither trust what is
-    in it, nor leave files there."""
-    try:
-        owner, me = os.stat(home).st_uid, os.geteuid()
-    except FileNotFoundError:
+    """Raise `CannotServe` if the directory `home` belongs to another user, or if root would create it in the
+    directory of another user. This user must neither trust the files there nor leave any."""
+    me = os.geteuid()
+    for path in (Path(home), *Path(home).parents):
+        try:
+            found = path.stat()
+        except FileNotFoundError:
+            continue
+        except OSError as error:
+            raise CannotServe(f"{home}: {error.strerror}") from None
+        if found.st_uid == me:
+            return
+        problem = f"{path} belongs to {_name_of(found.st_uid)}, and this program runs as {_name_of(me)}"
+        if path == Path(home):
+            raise CannotServe(
+                f"{problem}: run it as that user, use another directory, or change the owner with `chown -R`"
+            )
+        if me == 0 and found.st_mode & _LIKE_TMP != _LIKE_TMP:
+            raise CannotServe(
+                f"{problem}, which would lock that user out: run it as that user, or create {home} first if "
+                "only root is to use it"
+            )
         return
-    except OSError as error:
-        raise CannotServe(f"{home}: {error.strerror}") from None
-    if owner != me:
-        raise CannotServe(
-            f"{home} belongs to {_name_of(owner)}, and this program runs as {_name_of(me)}: name a folder of "
-            "its own, or run it as that user"
-        )
 
 
 def _name_of(user: int) -> str:
@@ -76,7 +108,7 @@ def start(home: str) -> bool:
             return False
         if _is_served(home):
             return True
-        _leave_to_operators(home)
+        _claim(Path(home))
         _raise_failure(home, file.read() if _age(file) < FAILED_SECONDS else "")
         said = _launch(home)
         file.truncate(0)
@@ -89,13 +121,32 @@ def start(home: str) -> bool:
 
 
 def _is_served(home: str) -> bool:
+    """Return whether a server listens. On macOS, a server with a full backlog refuses connections too."""
+    deadline = time.monotonic() + REFUSED_SECONDS
+    while True:
+        try:
+            connect_in(home).close()
+        except FileNotFoundError:
+            return False
+        except ConnectionRefusedError:
+            if time.monotonic() > deadline or not _is_in_use(home):
+                return False
+            time.sleep(RETRY_SECONDS)
+            continue
+        except BlockingIOError:  # the backlog is full
+            pass
+        return True
+
+
+def _is_in_use(home: str) -> bool:
+    """Return whether a process holds the lock of the data directory."""
     try:
-        connect_in(home).close()
-    except (FileNotFoundError, ConnectionRefusedError):
-        return False
-    except BlockingIOError:  # too many clients come at once
-        pass
-    return True
+        with open(os.path.join(home, "lock"), "rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            fcntl.flock(file, fcntl.LOCK_UN)  # closing is not enough if another thread has just forked
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 def _make_folder(home: str) -> None:
@@ -109,18 +160,23 @@ def _make_folder(home: str) -> None:
         raise CannotServe(f"the folder {folder} cannot be used: {error.strerror}") from None
 
 
-def _leave_to_operators(home: str) -> None:
-    """Raise `OSError` if `coord serve` has served the folder. Its other clients would lose their sessions
-    while programs have a server without ports."""
-    if os.path.exists(os.path.join(home, OF_PROGRAMS)):
+def _claim(home: Path) -> None:
+    """Make sure that the marker `OF_PROGRAMS` exists, or raise `OSError` if the directory belongs to `coord
+    serve`. Its other clients would lose their sessions while programs have a server without ports."""
+    was_local = is_marked_local(home)
+    has_data = any((home / name).exists() for name in _SERVER_FILES)
+    if was_local and not has_data:
+        logger.warning("all data in %s was deleted; the local server starts empty", home)
+        unmark_local(home)
+    if (home / OF_PROGRAMS).exists():
         return
-    if os.path.exists(os.path.join(home, "owner")):
+    if has_data and (not was_local or another_server_has_run(home)):
+        unmark_local(home)  # `coord serve` of an earlier version does not do it
         raise OSError(
             "its server is `coord serve`, which does not run; to let programs start one of their own, create "
             f"the file {home}/{OF_PROGRAMS}"
         )
-    with open(os.path.join(home, OF_PROGRAMS), "w"):
-        pass
+    (home / OF_PROGRAMS).touch()
 
 
 def _age(file: IO[str]) -> float:

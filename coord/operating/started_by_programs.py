@@ -1,7 +1,7 @@
 """Who serves a data folder: a server that its programs start, or `coord serve`.
 
-The file `OF_PROGRAMS` says it. `coord serve` deletes it, which ends the server that programs have started,
-and takes its place. From then on programs wait for `coord serve`.
+`coord serve` removes the record of a local server (`coord.local_folder`), which ends that server, and takes
+its place. From then on programs wait for `coord serve`.
 """
 
 from __future__ import annotations
@@ -10,10 +10,11 @@ import fcntl
 import logging
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.local_folder import OF_PROGRAMS, STARTING
+from coord.local_folder import OF_PROGRAMS, STARTING, unmark_local
 from coord.logs import fields
 from coord.storage.files import DirectoryInUse, lock_directory
 from coord.storage.ownership import give_away, open_closed
@@ -39,6 +40,8 @@ def take_folder(home: Path) -> None:
         starting = open_closed(str(home / STARTING), os.O_WRONLY | os.O_CREAT)
         give_away(starting, home / STARTING)
         fcntl.lockf(starting, fcntl.LOCK_EX)
+        with suppress(OSError):  # only the owner may; programs then notice this server by its epoch
+            unmark_local(home)
         (home / OF_PROGRAMS).unlink()
     except OSError:  # above all, there is no such folder or file
         return
@@ -55,6 +58,14 @@ def wait_until_free(home: Path) -> None:
                 return
         except DirectoryInUse:
             time.sleep(LOOK_SECONDS)
+
+
+def refresh_access_times(home: Path) -> None:
+    """Mark everything in the directory as used, so that a tmp cleaner does not delete a part of the data."""
+    with suppress(OSError):  # the directory was deleted
+        for path in (home, *home.rglob("*")):
+            with suppress(OSError):  # the file was purged
+                os.utime(path, ns=(time.time_ns(), path.lstat().st_mtime_ns), follow_symlinks=False)
 
 
 def network_disk(home: Path) -> str:

@@ -31,12 +31,12 @@ import trio
 from coord.child_python import archive
 from coord.config import Config
 from coord.errors import CoordError
-from coord.local_folder import BUSY, OF_PROGRAMS, SERVING, SOCKET
+from coord.local_folder import BUSY, OF_PROGRAMS, SERVING, SOCKET, mark_local
 from coord.logs import TextFormatter, fields
 from coord.operating.admin.readiness import why_not_ready
 from coord.operating.commands.serve import SWITCH_SECONDS, allow_open_files, serve
 from coord.operating.instruments import AllInstruments, view_of
-from coord.operating.started_by_programs import network_disk, wait_until_free
+from coord.operating.started_by_programs import network_disk, refresh_access_times, wait_until_free
 from coord.server.disk.code_version import installed_version
 from coord.server.disk.failure import DiskFailure, errors_in
 from coord.server.disk.forked_process import close_files_but
@@ -57,6 +57,8 @@ REPLACED_SECONDS: Final = 10.0
 LOG_BYTES_MAX: Final = 1 << 20
 LOOK_SECONDS: Final = 0.25
 """between two looks whether the server is still wanted"""
+REFRESH_SECONDS: Final = 3600.0
+"""The interval at which the access times of the files are updated. Tmp cleaners wait for days."""
 SERVES_SECONDS: Final = 0.005
 """between two looks whether it serves yet"""
 
@@ -83,7 +85,9 @@ def main(argv: Sequence[str]) -> int:
         return _fail(f"{error.filename}: {error.strerror}")
     log.info("started by a program", extra=fields(folder=home, python=sys.executable))
     sys.setswitchinterval(SWITCH_SECONDS)
-    return _run(home, idle_seconds)
+    status = _run(home, idle_seconds)
+    refresh_access_times(home)
+    return status
 
 
 def _fail(reason: str) -> int:
@@ -175,10 +179,15 @@ async def _until_unwanted(returning: DiskFailure, home: Path, idle_seconds: floa
     """Say that the server serves, and return when it is to end."""
     while why_not_ready(view_of(returning.server)):  # noqa: ASYNC110  no event tells it, and it is soon
         await trio.sleep(SERVES_SECONDS)
+    with suppress(OSError):  # then only the marker records it
+        mark_local(home)  # now, while the starting program's lock keeps `coord serve` out
     _say_goodbye_to_starter()
     start_in_thread(_import_the_rest)
-    used, ours = trio.current_time(), _replaced_at()
+    used, ours, refreshed = trio.current_time(), _replaced_at(), 0.0
     while True:
+        if abs(time() - refreshed) > REFRESH_SECONDS:
+            refreshed = time()
+            start_in_thread(refresh_access_times, home)
         await trio.sleep(LOOK_SECONDS)
         now, server = trio.current_time(), returning.server
         if server is None or server.replica.clients.connections:

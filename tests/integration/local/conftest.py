@@ -12,7 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.waiting import wait_until
+import coord
+from coord.errors import LocalServerFailed
+from tests.support.waiting import time_limit, until, wait_until
 
 PROGRAM = """
 import sys
@@ -24,28 +26,48 @@ with connect(sys.argv[1]) as zk, Once(zk, "/jobs/report").turn("today") as grant
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Iterator[Path]:
-    folder = tmp_path / "app"
-    yield folder
-    kill_servers(folder)
-    shutil.rmtree(folder, ignore_errors=True)
+def directory(tmp_path: Path) -> Iterator[Path]:
+    directory = tmp_path / "app"
+    yield directory
+    kill_servers(directory)
+    shutil.rmtree(directory, ignore_errors=True)
 
 
-def kill_servers(folder: Path) -> None:
+async def ask_until_answered(zk: coord.Client) -> None:
+    """A request that a killed server has read is lost with it."""
+
+    async def is_answered() -> bool:
+        with suppress(coord.ConnectionLost), time_limit("a server answers"):
+            await zk.sync("/")
+            return True
+        return False
+
+    await until(is_answered, "a server answers")
+
+
+async def refused(directory: Path) -> str:
+    """Return why no server can be started in the directory."""
+    with pytest.raises(LocalServerFailed) as refusal:
+        async with coord.connect(f"local:{directory}"):
+            pass
+    return str(refusal.value)
+
+
+def kill_servers(directory: Path) -> None:
     """Kill the local servers in or below the directory, and wait until they have ended."""
 
     def none_is_left() -> bool:
-        for server in (servers := servers_of(folder)):
+        for server in (servers := servers_of(directory)):
             with suppress(ProcessLookupError):
                 os.kill(server, signal.SIGKILL)
         return not servers
 
-    wait_until(none_is_left, f"the servers of {folder} end")
+    wait_until(none_is_left, f"the servers of {directory} end")
 
 
-def servers_of(folder: Path) -> list[int]:
+def servers_of(directory: Path) -> list[int]:
     """Return the processes that serve this directory or one below it, or are about to."""
-    command = os.fsencode(f"coord.operating.commands.local_server {folder}/")
+    command = os.fsencode(f"coord.operating.commands.local_server {directory}/")
     return [process for process, line in _command_lines() if command in line]
 
 

@@ -27,7 +27,7 @@ from tests.robustness.recipe_soak.living import Contender
 from tests.robustness.recipe_soak.order import KAZOO_PATH, Order, Work
 from tests.robustness.recipe_soak.records import Findings, broken_promises
 from tests.robustness.recipe_soak.store import Store
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import until
 
 LIBRARIES = ("coord", "threads", "asyncio", "threads")
 OF_SERVERS = 0.7
@@ -48,9 +48,9 @@ async def run(directory: Path, kills: int, *, seed: int = 0, timeout: float = 4.
         async with trio.open_nursery() as living:
             for one in contenders:
                 living.start_soon(live, one, wrong)
-            for _ in range(kills):
+            for kill in range(kills):
                 await progress(contenders, 1)
-                if chance.random() < OF_SERVERS:
+                if kill == 0 or (kill > 1 and chance.random() < OF_SERVERS):  # two kills cover both
                     for server in servers_of(folder):
                         os.kill(server, signal.SIGKILL)
                 else:
@@ -78,9 +78,7 @@ async def live(one: Contender, wrong: list[str]) -> None:
 async def progress(contenders: list[Contender], rounds: int) -> None:
     """Wait until so many further rounds are done."""
     before = sum(one.rounds for one in contenders)
-    with trio.fail_after(WAIT_SECONDS):
-        while sum(one.rounds for one in contenders) < before + rounds:
-            await trio.sleep(0.01)
+    await until(lambda: sum(one.rounds for one in contenders) >= before + rounds, f"{rounds} more rounds")
 
 
 def main() -> int:

@@ -66,24 +66,24 @@ def child_path(*flags: str, cwd: Path, then: str = "", before: str = "", **varia
     return json.loads(output(sys.executable, *flags, "-c", code, cwd=cwd, **variables))
 
 
-def test_a_program_that_edits_its_path_starts_a_server(folder, bare_python, tmp_path) -> None:
+def test_a_program_that_edits_its_path_starts_a_server(directory, bare_python, tmp_path) -> None:
     """This is the layout of pex and shiv. The script's own modules must not reach the server."""
     (tmp_path / "resource.py").write_text("")  # only the server imports the module of this name
     (tmp_path / "msvcrt.py").write_text(  # the standard library tries to import it
         "import sys\nraise SystemExit(__file__) if sys.flags.safe_path else ModuleNotFoundError()"
     )
     (tmp_path / "job.py").write_text(f"import sys; sys.path += {[str(ROOT), str(SITE)]}{PROGRAM}")
-    assert output(bare_python, tmp_path / "job.py", f"local:{folder}", cwd=ROOT / "docs") == "reporting\n"
+    assert output(bare_python, tmp_path / "job.py", f"local:{directory}", cwd=ROOT / "docs") == "reporting\n"
 
 
-def test_a_zipapp_starts_its_children(folder, bare_python, tmp_path) -> None:
+def test_a_zipapp_starts_its_children(directory, bare_python, tmp_path) -> None:
     """They are the local server, a background process and the watchdog of `coord lock`. The dependencies
     stay outside, because a zip file cannot hold cbor2's extension module."""
     with zipfile.ZipFile(tmp_path / "app.pyz", "w") as app:
         app.writestr("__main__.py", f"import sys; sys.path.append({str(SITE)!r}){SNAPSHOT_AND_LOCK}")
         for file in (*ROOT.glob("coord/**/*.py"), *ROOT.glob("recipes/**/*.py")):
             app.write(file, file.relative_to(ROOT))
-    assert output(bare_python, "app.pyz", folder, cwd=tmp_path) == "[]\nlocked\n"
+    assert output(bare_python, "app.pyz", directory, cwd=tmp_path) == "[]\nlocked\n"
 
 
 def test_a_replaced_zipapp_is_other_code(tmp_path) -> None:
@@ -100,7 +100,7 @@ def test_a_replaced_zipapp_is_other_code(tmp_path) -> None:
     assert len(hashes) == 2
 
 
-def test_the_user_site_directory_reaches_the_server(folder, tmp_path) -> None:
+def test_the_user_site_directory_reaches_the_server(directory, tmp_path) -> None:
     user = Path(sysconfig.get_path("purelib", sysconfig.get_preferred_scheme("user"), {"userbase": tmp_path}))
     user.mkdir(parents=True)
     (user / "packages.pth").write_text(f"{ROOT}\n{SITE}\n")
@@ -108,7 +108,7 @@ def test_the_user_site_directory_reaches_the_server(folder, tmp_path) -> None:
         f"import sys; print(sys.orig_argv, file=open('{tmp_path}/ran', 'a'))"
     )
     python = Path(sys.executable).resolve()  # a virtual environment ignores that directory
-    said = output(python, "-c", PROGRAM, f"local:{folder}", cwd=tmp_path, PYTHONUSERBASE=str(tmp_path))
+    said = output(python, "-c", PROGRAM, f"local:{directory}", cwd=tmp_path, PYTHONUSERBASE=str(tmp_path))
     assert said == "reporting\n"
     assert "commands.local_server" in (tmp_path / "ran").read_text()
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 import sys
-from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 
@@ -14,24 +14,23 @@ import pytest
 import trio
 
 import coord
-from coord.errors import LocalServerFailed
 from coord.local_folder import OF_PROGRAMS, STARTING, connect_in
 from coord.operating.commands.local_server import MODULE
 from coord.storage import newest_version
 from recipes import Lock
 from tests.integration.local import kills
-from tests.integration.local.conftest import servers_of
-from tests.support.extent import extent
+from tests.integration.local.conftest import PROGRAM, ask_until_answered, kill_servers, refused, servers_of
+from tests.support.extent import NIGHTLY
 from tests.support.tools import require_module
-from tests.support.waiting import WAIT_SECONDS, wait_until
+from tests.support.waiting import WAIT_SECONDS, until, wait_until
 
 VERSIONS = "nothing 0.1.1.dev5+gabc 0.1.1.dev12 0.1.1rc1 0.1.1 0.2.dev1 0.2 0.10"
 """from the oldest to the newest"""
 
 NEWER = """#!{python}
-import sys
-from contextlib import suppress
-from itertools import pairwise
+import os, sys
+assert "PYTHONPATH" not in os.environ, "it leads to the older version"
+sys.path.insert(0, "{root}")
 from coord.server.disk import code_version
 
 code_version.installed_version = lambda: "{version}"
@@ -45,66 +44,42 @@ else:
 """
 """plays the Python of another version"""
 
-PROGRAM = """
-import sys
-from contextlib import suppress
-from itertools import pairwise
-from coord.blocking import Once, connect
 
-with connect(sys.argv[1]) as zk, Once(zk, "/jobs/report").turn("today") as grant:
-    print("reporting" if grant else "done already")
-"""
-
-
-def program(folder, **options):
-    command = [sys.executable, "-c", PROGRAM, f"local:{folder}"]
+def program(directory, **options):
+    command = [sys.executable, "-c", PROGRAM, f"local:{directory}"]
     return subprocess.Popen(command, stdout=subprocess.PIPE, text=True, **options)
-
-
-async def ask_until_answered(zk: coord.Client) -> None:
-    """A request that a killed server has read is lost with it."""
-    with trio.fail_after(WAIT_SECONDS):
-        while True:
-            with suppress(coord.ConnectionLost):
-                return await zk.sync("/")
 
 
 def outputs(programs: list[subprocess.Popen[str]]) -> list[str]:
     return sorted(one.communicate(timeout=WAIT_SECONDS)[0].strip() for one in programs)
 
 
-async def until(condition) -> None:
-    with trio.fail_after(WAIT_SECONDS):
-        while not condition():
-            await trio.sleep(0.01)
-
-
-def test_programs_that_come_at_once(folder: Path) -> None:
-    said = outputs([program(folder) for _ in range(4)])
+def test_programs_that_come_at_once(directory: Path) -> None:
+    said = outputs([program(directory) for _ in range(4)])
     assert said == ["done already"] * 3 + ["reporting"]
-    assert (folder / "coord/server.log").read_text().count("started by a program") == 1
+    assert (directory / "coord/server.log").read_text().count("started by a program") == 1
 
 
 @pytest.mark.trio
-async def test_a_killed_server_is_replaced(folder: Path) -> None:
+async def test_a_killed_server_is_replaced(directory: Path) -> None:
     """Its clients notice a pause."""
-    async with coord.connect(f"local:{folder}") as zk, Lock(zk, "/lock") as grant:
+    async with coord.connect(f"local:{directory}") as zk, Lock(zk, "/lock") as grant:
         session = zk.session.id
-        (server,) = servers_of(folder)
+        (server,) = servers_of(directory)
         os.kill(server, signal.SIGKILL)
         await ask_until_answered(zk)
-        assert servers_of(folder) != [server]
+        assert servers_of(directory) != [server]
         assert (zk.session.id, grant.lost) == (session, False)
 
 
 @pytest.mark.trio
-async def test_two_hundred_clients(folder: Path) -> None:
+async def test_two_hundred_clients(directory: Path) -> None:
     """More than `maxClientCnxns` allows to one host."""
     connected = 0
 
     async def client(task_status) -> None:
         nonlocal connected
-        async with coord.connect(f"local:{folder}") as zk:
+        async with coord.connect(f"local:{directory}") as zk:
             await zk.create("/all/one-", sequential=True, make_parents=True)
             connected += 1
             task_status.started()
@@ -119,14 +94,15 @@ async def test_two_hundred_clients(folder: Path) -> None:
 
 
 @pytest.mark.trio
-async def test_a_path_that_no_socket_may_have(folder: Path) -> None:
-    deep = folder.joinpath(*["d" * 100] * 3)
+async def test_a_path_that_no_socket_may_have(directory: Path) -> None:
+    deep = directory.joinpath(*["d" * 100] * 3)
     async with coord.connect(f"local:{deep}#/jobs") as zk:
         await zk.create("/a", b"", make_parents=True)
         assert (zk.chroot, zk.session.server) == ("/jobs", f"local:{deep}")
 
 
-def test_it_belongs_to_nobody(folder: Path, tmp_path: Path) -> None:
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads the state of the process from /proc")
+def test_it_belongs_to_nobody(directory: Path, tmp_path: Path) -> None:
     """The program that starts it has a terminal, a pipe, limits and signals of its own."""
     here, there = os.pipe()
     os.set_inheritable(there, True)
@@ -140,12 +116,12 @@ def test_it_belongs_to_nobody(folder: Path, tmp_path: Path) -> None:
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
 
-    starter = program(folder, cwd=tmp_path, pass_fds=[there], preexec_fn=prepare)
+    starter = program(directory, cwd=tmp_path, pass_fds=[there], preexec_fn=prepare)
     os.close(there)
     assert outputs([starter]) == ["reporting"]
     assert os.read(here, 1) == b"", "the server keeps a pipe open"
     os.close(here)
-    (server,) = servers_of(folder)
+    (server,) = servers_of(directory)
     about = Path(f"/proc/{server}")
     status = dict(line.split(":\t", 1) for line in (about / "status").read_text().splitlines())
     assert (status["Umask"], int(status["SigBlk"], 16), int(status["SigIgn"], 16) >> 14 & 1) == ("0077", 0, 0)
@@ -157,83 +133,45 @@ def test_it_belongs_to_nobody(folder: Path, tmp_path: Path) -> None:
     assert cpu.split()[3] != "30"
 
 
-def test_it_ends_when_nobody_uses_it(folder: Path) -> None:
-    home = folder / "coord"
+def test_it_ends_when_nobody_uses_it(directory: Path) -> None:
+    home = directory / "coord"
     home.mkdir(parents=True)
     (home / OF_PROGRAMS).touch()
-    for _ in range(2):  # the second one finds what the first has left
-        started = subprocess.run([sys.executable, "-m", MODULE, home, "0"], capture_output=True, text=True)
-        assert started.stdout.startswith("serving ")
-        wait_until(lambda: not servers_of(folder))
-        assert "nobody has used this server" in (home / "server.log").read_text()
-        assert outputs([program(folder)])[0] in ("reporting", "done already")
-        os.kill(servers_of(folder)[0], signal.SIGKILL)
-
-
-def test_coord_serve_takes_its_place(folder: Path) -> None:
-    """Programs go on with the data, and then wait for `coord serve` if it is away."""
-
-    async def main() -> None:
-        async with coord.connect(f"local:{folder}") as zk, Lock(zk, "/lock") as grant:
-            file = folder / "zoo.cfg"
-            file.write_text(f"dataDir={folder}\nclientPort=0\nclientPortAddress=127.0.0.1\n")
-            serving = [sys.executable, "-m", "coord", "serve", file]
-            with subprocess.Popen(serving, stderr=subprocess.DEVNULL) as server:
-                try:
-                    await until(lambda: not servers_of(folder))
-                    await ask_until_answered(zk)
-                    assert not grant.lost
-                    assert not (folder / "coord" / OF_PROGRAMS).exists()
-                finally:
-                    server.terminate()
-            with pytest.raises(trio.TooSlowError, match="its server is `coord serve`, which does not run"):
-                async with coord.connect(f"local:{folder}", patience=0.5):
-                    pass
-            (folder / "coord" / OF_PROGRAMS).touch()
-            await ask_until_answered(zk)
-
-    trio.run(main)
-
-
-async def refused(folder: Path) -> str:
-    with pytest.raises(LocalServerFailed) as refusal:
-        async with coord.connect(f"local:{folder}"):
-            pass
-    return str(refusal.value)
+    started = subprocess.run(
+        [sys.executable, "-m", MODULE, home, "0"], capture_output=True, text=True, timeout=WAIT_SECONDS
+    )
+    assert started.stdout.startswith("serving ")
+    wait_until(lambda: not servers_of(directory))
+    assert "nobody has used this server" in (home / "server.log").read_text()
+    assert outputs([program(directory)]) == ["reporting"], "the next server finds what this one has left"
 
 
 @pytest.mark.trio
-async def test_folders_that_cannot_be_used(folder: Path, tmp_path: Path) -> None:
+async def test_folders_that_cannot_be_used(directory: Path, tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     assert "Not a directory" in await refused(tmp_path / "file/app")
-    (folder / "coord").mkdir(parents=True)
-    (folder / "coord" / OF_PROGRAMS).touch()
-    (folder / "coord/log").touch()  # and not a folder
-    assert str(folder / "coord/log") in await refused(folder)
-    assert (folder / "coord" / STARTING).read_text(), "others need not try the same at once"
+    (directory / "coord").mkdir(parents=True)
+    (directory / "coord" / OF_PROGRAMS).touch()
+    (directory / "coord/log").touch()  # and not a directory
+    assert str(directory / "coord/log") in await refused(directory)
+    assert (directory / "coord" / STARTING).read_text(), "others need not try the same at once"
 
 
 @pytest.mark.trio
-async def test_a_folder_of_another_user(folder: Path) -> None:
-    if os.geteuid():
-        pytest.skip("only root can give a folder away")
-    (folder / "coord").mkdir(parents=True)
-    os.chown(folder / "coord", 12345, -1)
-    assert "belongs to user 12345, and this program runs as root" in await refused(folder)
-
-
-@pytest.mark.trio
-async def test_the_newest_version_serves(folder: Path, tmp_path: Path) -> None:
+async def test_the_newest_version_serves(directory: Path, tmp_path: Path) -> None:
     """A program of an older version uses the interpreter of a newer one, if that is still what it was."""
-    home, newer = folder / "coord", tmp_path / "python3.99"
+    home, newer = directory / "coord", tmp_path / "python3.99"
     home.mkdir(parents=True)
     newest_version.note(home, "99.1", str(newer))
     for version, uses in (("99.1", True), ("99.0", False)):
-        newer.write_text(NEWER.format(python=sys.executable, version=version, used=tmp_path / "used"))
+        root = Path(coord.__file__).parents[1]
+        newer.write_text(
+            NEWER.format(python=sys.executable, root=root, version=version, used=tmp_path / "used")
+        )
         newer.chmod(0o755)
-        async with coord.connect(f"local:{folder}"):
+        async with coord.connect(f"local:{directory}"):
             assert (tmp_path / "used").exists() is uses
-        os.kill(servers_of(folder)[0], signal.SIGKILL)
+        kill_servers(directory)
         (tmp_path / "used").unlink(missing_ok=True)
 
 
@@ -248,24 +186,15 @@ def test_which_version_is_newer(tmp_path: Path) -> None:
     assert newest_version.newer_than(tmp_path, "0.1") == ("", ""), "somebody else may have written this"
 
 
-def test_programs_without_standard_streams(folder: Path) -> None:
-    """The pipe to the server must not be taken for one of them."""
-    code = f"import os\nfor one in 0, 1, 2: os.close(one)\n{PROGRAM}"
-    command = [sys.executable, "-c", code.replace("print(", "(lambda said: None)("), f"local:{folder}"]
-    assert subprocess.run(command, timeout=WAIT_SECONDS, check=False).returncode == 0
-    assert len(servers_of(folder)) == 1
-
-
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGSTOP])
-def test_keys_in_the_terminal_of_who_starts_it(folder: Path, number: signal.Signals) -> None:
+def test_keys_in_the_terminal_of_who_starts_it(directory: Path, number: signal.Signals) -> None:
     """Ctrl-C and Ctrl-Z are for the program, also while the server starts. Here it ignores the first."""
     code = f"import signal\nsignal.signal(signal.SIGINT, signal.SIG_IGN)\n{PROGRAM}"
-    command = [sys.executable, "-c", code, f"local:{folder}"]
+    command = [sys.executable, "-c", code, f"local:{directory}"]
     starter = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True)
-    while not servers_of(folder):
-        assert starter.poll() is None
+    wait_until(lambda: servers_of(directory), "the program starts a server")
     os.killpg(starter.pid, number)
-    other = program(folder)
+    other = program(directory)
     if number == signal.SIGSTOP:
         assert outputs([other]) == ["reporting"]
         os.killpg(starter.pid, signal.SIGCONT)
@@ -287,47 +216,47 @@ resource.setrlimit(resource.RLIMIT_NOFILE, (2048, resource.getrlimit(resource.RL
 files = [os.open(os.devnull, os.O_RDONLY) for _ in range(1100)]
 """
 PRELUDES = {
-    "uwsgi": "import sys; sys.executable = '/usr/bin/env'",
-    "conda": WITHOUT_SETSID,
+    "conda and uWSGI": f"{WITHOUT_SETSID}import sys; sys.executable = '/usr/bin/env'",
     "many files": MANY_FILES,
+    "no standard streams": "import os, sys; sys.stdout = open(os.dup(1), 'w'); os.closerange(0, 3)",
     "gevent": "from gevent import monkey; monkey.patch_all(thread=False, select=False)",
 }
 
 
 @pytest.mark.parametrize("host", PRELUDES)
-def test_unusual_programs_start_a_server(folder: Path, host: str) -> None:
+def test_unusual_programs_start_a_server(directory: Path, host: str) -> None:
     if host == "gevent":
         require_module("gevent")
-    command = [sys.executable, "-c", PRELUDES[host] + PROGRAM, f"local:{folder}"]
+    command = [sys.executable, "-c", PRELUDES[host] + PROGRAM, f"local:{directory}"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
-    assert (done.stdout, done.stderr) == ("reporting\n", "")
+    assert (done.returncode, done.stdout, done.stderr) == (0, "reporting\n", "")
 
 
 @pytest.mark.trio
-async def test_a_server_whose_files_are_gone(folder: Path) -> None:
+async def test_a_server_whose_files_are_gone(directory: Path) -> None:
     """A server ends with its folder, and does not touch that of its successor."""
-    async with coord.connect(f"local:{folder}"):
-        (first,) = servers_of(folder)
-        os.rename(folder, f"{folder}-old")
-        async with coord.connect(f"local:{folder}") as zk:
-            await until(lambda: first not in servers_of(folder))
+    async with coord.connect(f"local:{directory}"):
+        (first,) = servers_of(directory)
+        os.rename(directory, f"{directory}-old")
+        async with coord.connect(f"local:{directory}") as zk:
+            await until(lambda: first not in servers_of(directory))
             await zk.create("/a", b"")
-            connect_in(folder / "coord").close()
+            connect_in(directory / "coord").close()
 
 
 @pytest.mark.trio
-async def test_the_socket_is_for_its_owner(folder: Path) -> None:
-    async with coord.connect(f"local:{folder}") as zk:
-        assert (folder / "coord/clients").stat().st_mode & 0o777 == 0o600
-        assert (folder / "coord").stat().st_mode & 0o777 == 0o700
+async def test_the_socket_is_for_its_owner(directory: Path) -> None:
+    async with coord.connect(f"local:{directory}") as zk:
+        assert (directory / "coord/clients").stat().st_mode & 0o777 == 0o600
+        assert (directory / "coord").stat().st_mode & 0o777 == 0o700
         (about,) = [
-            line for line in (folder / "coord/server.log").read_text().splitlines() if "opened" in line
+            line for line in (directory / "coord/server.log").read_text().splitlines() if "opened" in line
         ]
-        assert f"client=local:{os.getpid()}" in about
+        assert f"client=local:{os.getpid() if hasattr(socket, 'SO_PEERCRED') else 0}" in about
         await zk.create("/mine", b"", acl=[coord.ACL(coord.Perms.ALL, coord.Id("ip", "127.0.0.1"))])
         assert await zk.get("/mine")
 
 
 @pytest.mark.trio
-async def test_programs_and_servers_are_killed(folder: Path) -> None:
-    assert await kills.run(folder.parent, extent(30)) == []
+async def test_programs_and_servers_are_killed(directory: Path) -> None:
+    assert await kills.run(directory.parent, 200 if NIGHTLY else 2) == []

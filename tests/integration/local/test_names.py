@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pwd
+from types import SimpleNamespace
 
 import pytest
 
@@ -24,13 +25,21 @@ def test_a_folder(text: str, folder: str, chroot: str) -> None:
     assert parse_connect_string(text) == ([Host(folder, IN_FOLDER)], chroot)
 
 
-def test_the_folder_of_the_user(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_folder_of_the_user(monkeypatch: pytest.MonkeyPatch, tmp_path) -> None:
     """No variable changes it: the user's programs must meet, whoever has started them."""
     monkeypatch.setenv("HOME", "/elsewhere")
     monkeypatch.setenv("XDG_DATA_HOME", "/elsewhere")
-    own = f"{pwd.getpwuid(os.geteuid()).pw_dir}/.local/share/coord"
+    monkeypatch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_dir=str(tmp_path)))
+    own = f"{tmp_path}/.local/share/coord"
     assert parse_connect_string("local:") == ([Host(own, IN_FOLDER)], "")
     assert parse_connect_string("local:#/jobs") == ([Host(own, IN_FOLDER)], "/jobs")
+
+
+@pytest.mark.parametrize("users", [{}, {os.geteuid(): SimpleNamespace(pw_dir="/nonexistent")}])
+def test_a_user_without_a_home_directory(monkeypatch: pytest.MonkeyPatch, users) -> None:
+    monkeypatch.setattr(pwd, "getpwuid", users.__getitem__)
+    with pytest.raises(BadArguments, match="this user has no home"):
+        parse_connect_string("local:")
 
 
 def test_hosts_called_local() -> None:

@@ -1,15 +1,21 @@
-"""What a member is, as a value that can be compared.
+"""The state key of a member: a value that is equal for members that will always behave the same.
 
-Two members are equal if they will always do the same. So running numbers are made small first (`renumber`),
-and what only counts time is left out: time-outs are events of their own.
+The key includes every field of every object that the member refers to. It refuses a type whose state it
+cannot inspect. These are the deliberate exceptions:
+
+- `renumber` normalizes tickets and resets tick counters, because timeouts are events of their own.
+- `_SKIPPED` lists fields, and `_SAME` classes, that do not influence the member's behaviour.
+- An election (`Looking`) has no state, and a state machine is represented by its zxid and digest.
+- The order of a plain dict or set is ignored.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable
 from enum import Enum
-from types import FunctionType, MethodType
+from functools import cache, partial
+from types import FunctionType, MemberDescriptorType, MethodType
 from typing import Any, Final
 
 from coord.state.machine import Machine
@@ -22,60 +28,100 @@ from tests.robustness.exploration.member import Member
 
 _ATOMS: Final = frozenset({int, str, bytes, bool, float, type(None)})
 _LISTS: Final = frozenset({list, tuple, deque})
+_DICTS: Final = frozenset({dict, defaultdict, Counter})
+_MISSING: Final = object()
 _SKIPPED: Final = {
     "Peer": {"timing", "is_known", "takes_early_commits", "may_relay", "_roster_in"},
     "Member": {"first", "sent"},
     "WholeMember": {"first", "sent", "config"},
     "Client": {"sent"},
 }
-"""what is always the same"""
+"""fields that are constant during an exploration, or empty between two events"""
 _SAME: Final = {
     *("Config", "ConnectionStats", "ConnectThrottle", "QuotaWarnings", "RefusalLog", "RoleTimes"),
     *("RulesLog", "SegmentEnds", "ServerStats", "SlowRequests", "StateComparison", "Summary"),
 }
 """classes whose objects make no difference to what a member does"""
 
-
 _LARGE: Final = ("coord.replica", "coord.state", "tests.robustness.exploration")
 """modules whose objects refer to each other"""
 
 
 def frozen(value: Any, seen: dict[int, int] | None = None) -> Any:
-    """`seen`: the objects that others refer to, and that are in it already."""
+    """Return the key of `value`. `seen` numbers the shared objects that the key already contains."""
     kind = type(value)
     if kind in _ATOMS:
         return value
     seen = {} if seen is None else seen
-    if kind in _LISTS or isinstance(value, tuple):
+    if kind in _LISTS:
         return [one if type(one) in _ATOMS else frozen(one, seen) for one in value]
-    if isinstance(value, dict):
-        return _in_order([frozen(key, seen), frozen(one, seen)] for key, one in value.items())
+    if kind in _DICTS:
+        return _in_order(_items(value, seen))
     if kind is set or kind is frozenset:
         return _in_order(frozen(one, seen) for one in value)
+    if kind is OrderedDict:
+        return _items(value, seen)
+    if kind is range or kind is bytearray or isinstance(value, Enum):
+        return repr(value)
     if kind is Looking:
         return "looks"  # nobody votes here
     if kind is Machine:
         return [value.zxid, value.digest]  # the log says the rest
-    if isinstance(value, Enum):
-        return value.name
     if kind.__name__ in _SAME:
         return kind.__name__
-    if kind is Peer or kind.__module__.startswith(_LARGE):
+    if kind is MethodType:
+        return [value.__name__, frozen(value.__self__, seen)]
+    if kind is partial:
+        return frozen([value.func, value.args, value.keywords], seen)
+    if isinstance(value, type) or (kind is FunctionType and "<" not in value.__qualname__):
+        return f"{value.__module__}.{value.__qualname__}"
+    return _frozen_object(value, seen)
+
+
+def _frozen_object(value: Any, seen: dict[int, int]) -> list[Any]:
+    kind = type(value)
+    fields = _fields(kind, tuple(getattr(value, "__dict__", ())))
+    if (kind is Peer or kind.__module__.startswith(_LARGE)) and not isinstance(value, tuple):
         if id(value) in seen:
             return ["seen", seen[id(value)]]
         seen[id(value)] = len(seen)
-    if isinstance(value, MethodType):
-        return [value.__name__, frozen(value.__self__, seen)]
-    if isinstance(value, FunctionType | type):
-        return value.__qualname__
-    fields = _fields.get(kind)
-    if fields is None:
-        skipped = _SKIPPED.get(kind.__name__, set())
-        fields = _fields[kind] = [name for name in _names(value) if name not in skipped]
-    return [kind.__name__, *[frozen(getattr(value, name, None), seen) for name in fields]]
+    key: list[Any] = [kind.__name__]
+    if isinstance(value, tuple | list | deque):
+        key.append(frozen(list(value), seen))
+    elif isinstance(value, dict):
+        key.append(_in_order(_items(value, seen)))
+    for name, default in fields:
+        field = getattr(value, name, _MISSING)
+        if field is not default:
+            key += name, field if type(field) in _ATOMS else frozen(field, seen)
+    return key
 
 
-_fields: dict[type, list[str]] = {}
+@cache
+def _fields(kind: type, assigned: tuple[str, ...]) -> list[tuple[str, Any]]:
+    """Return the names and class defaults of the fields of an object whose `__dict__` has these names.
+
+    A field that has its default is omitted from the key, whether or not it was assigned."""
+    if kind is object or not all(map(_is_transparent, kind.__mro__)):
+        raise AssertionError(
+            f"the state key cannot inspect {kind.__module__}.{kind.__qualname__}. "
+            "Add a case for it to frozen(), or list it in _SAME if it does not influence behaviour"
+        )
+    defaults = {name: getattr(kind, name, _MISSING) for name in assigned}
+    for base in kind.__mro__:
+        slots = [name for name, one in vars(base).items() if isinstance(one, MemberDescriptorType)]
+        defaults |= dict.fromkeys(slots, _MISSING)
+    return [(name, defaults[name]) for name in sorted(defaults.keys() - _SKIPPED.get(kind.__name__, set()))]
+
+
+def _is_transparent(base: type) -> bool:
+    """Whether `_frozen_object` sees all the state that this base class adds to an object."""
+    package = base.__module__.partition(".")[0]
+    return base in (object, dict, *_LISTS) or package in ("coord", "tests", "abc", "typing")
+
+
+def _items(mapping: dict[Any, Any], seen: dict[int, int]) -> list[Any]:
+    return [[frozen(key, seen), frozen(one, seen)] for key, one in mapping.items()]
 
 
 def _in_order(values: Iterable[Any]) -> list[Any]:
@@ -84,14 +130,6 @@ def _in_order(values: Iterable[Any]) -> list[Any]:
         return sorted(found)
     except TypeError:
         return sorted(found, key=repr)
-
-
-def _names(value: Any) -> Iterable[str]:
-    if hasattr(value, "FIELDS"):
-        found: Iterable[str] = value.FIELDS
-        return found
-    slots = [name for one in type(value).__mro__ for name in getattr(one, "__slots__", ())]
-    return [name for name in (*slots, *getattr(value, "__dict__", {})) if not name.startswith("__")]
 
 
 def renumber(member: Member | Client) -> None:

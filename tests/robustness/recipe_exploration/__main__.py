@@ -1,4 +1,4 @@
-"""Let contenders of each recipe play every order of events, up to some changes and troubles.
+"""Explore the orders of requests of a few contenders, with a bounded number of changes and troubles.
 
 Synopsis::
 
@@ -34,7 +34,10 @@ class Outcome(NamedTuple):
     failure: str = ""
 
 
-def explore(recipe: str, *, contenders: int, changes: int, troubles: int, seconds: float = inf) -> Outcome:
+def explore(
+    recipe: str, *, changes: int, troubles: int, contenders: int = 0, seconds: float = inf
+) -> Outcome:
+    contenders = contenders or CONTENDERS[recipe].contenders
     began, ways = time.monotonic(), 0
     for way in orders(changes, troubles):
         if time.monotonic() - began > seconds:
@@ -53,7 +56,7 @@ def main() -> int:
         prog="python -m tests.robustness.recipe_exploration", description=__doc__.split("\n")[0]
     )
     parser.add_argument("recipes", nargs="*", metavar="recipe", help=f"of {', '.join(CONTENDERS)}")
-    parser.add_argument("--contenders", type=int, default=2)
+    parser.add_argument("--contenders", type=int, default=0, help="default: as many as each scenario needs")
     parser.add_argument("--changes", type=int, default=2, help="how often somebody else's request is first")
     parser.add_argument(
         "--troubles", type=int, default=1, help="how many replies, requests or sessions are lost"

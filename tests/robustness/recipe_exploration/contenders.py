@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from math import inf
+from typing import Final, NamedTuple
 
 import trio
 
@@ -15,6 +16,9 @@ PATH: Final = "/line"
 DONE: Final = "/done"
 ITEMS: Final = 2
 TAKE_SECONDS: Final = 20.0
+SHORT_SECONDS: Final = 0.25
+LONG_SECONDS: Final = 0.5
+"""Virtual time passes only when every contender is blocked, so only the order of these two matters."""
 
 
 class Room:
@@ -22,6 +26,8 @@ class Room:
 
     def __init__(self) -> None:
         self.inside: list[str] = []
+        self.peak = 0
+        """the most contenders that were inside at the same time"""
 
     @contextmanager
     def entered(self, kind: str, beside: dict[str, int]) -> Iterator[None]:
@@ -29,6 +35,7 @@ class Room:
         for other in self.inside:
             assert self.inside.count(other) <= beside.get(other, 0), f"a {kind} beside {self.inside}"
         self.inside.append(kind)
+        self.peak = max(self.peak, len(self.inside))
         try:
             yield
         finally:
@@ -42,6 +49,23 @@ async def lock(zk: Client, number: int, room: Room) -> None:
     async with Lock(zk, PATH):
         with room.entered("holder", {}):
             await zk.exists("/")
+
+
+async def lock_with_a_timeout(zk: Client, number: int, room: Room) -> None:
+    """The second contender gives up while the holder stays, so a predecessor leaves without a release."""
+    with trio.move_on_after(SHORT_SECONDS if number == 1 else inf):
+        async with Lock(zk, PATH):
+            with room.entered("holder", {}):
+                await trio.sleep(LONG_SECONDS)
+
+
+async def two_readers(zk: Client, number: int, room: Room) -> None:
+    """The first two contenders read and the others write. The second reader leaves before the first."""
+    both = ReadWriteLock(zk, PATH)
+    kind, side, beside = ("reader", both.read, {"reader": 1}) if number < 2 else ("writer", both.write, {})
+    async with side:
+        with room.entered(kind, beside):
+            await trio.sleep(SHORT_SECONDS if number else LONG_SECONDS)
 
 
 async def read_write_lock(zk: Client, number: int, room: Room) -> None:
@@ -91,11 +115,20 @@ async def nothing(zk: Client) -> None:
     pass
 
 
-CONTENDERS: Final[dict[str, tuple[Contend, Callable[[Client], Awaitable[None]]]]] = {
-    "lock": (lock, nothing),
-    "read-write lock": (read_write_lock, nothing),
-    "semaphore": (semaphore, nothing),
-    "election": (election, nothing),
-    "queue": (queue, put_items),
+class Scenario(NamedTuple):
+    contend: Contend
+    """what each contender does"""
+    prepare: Callable[[Client], Awaitable[None]] = nothing
+    contenders: int = 2
+    """how many contenders the scenario needs"""
+
+
+CONTENDERS: Final = {
+    "lock": Scenario(lock),
+    "lock with a timeout": Scenario(lock_with_a_timeout, contenders=3),
+    "read-write lock": Scenario(read_write_lock),
+    "two readers": Scenario(two_readers, contenders=3),
+    "semaphore": Scenario(semaphore),
+    "election": Scenario(election),
+    "queue": Scenario(queue, put_items),
 }
-"""by the recipe: what each contender does, and what is done before"""

@@ -25,6 +25,7 @@ from tests.robustness.recipe_exploration.server import (
     NO_REPLY,
     NO_REQUEST,
     NO_SESSION,
+    MemoryServer,
     Wires,
 )
 
@@ -34,17 +35,19 @@ EXPIRED_SECONDS: Final = 30.0
 """after these, there is nothing left of a session that was lost"""
 
 
-def play(recipe: str, contenders: int, way: Way) -> None:
+def play(recipe: str, contenders: int, way: Way) -> Room:
     """Raises an error, usually an AssertionError in a group, if the recipe breaks its promise."""
     trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING = True
     trio._core._run._r.seed(0)
     random.seed(0)
-    trio.run(_play, recipe, contenders, way, clock=MockClock(autojump_threshold=0))
+    room = Room()
+    trio.run(_play, recipe, contenders, way, room, clock=MockClock(autojump_threshold=0))
+    return room
 
 
-async def _play(recipe: str, contenders: int, way: Way) -> None:
-    contend, prepare = CONTENDERS[recipe]
-    wires, room = Wires(contenders), Room()
+async def _play(recipe: str, contenders: int, way: Way, room: Room) -> None:
+    contend, prepare, _ = CONTENDERS[recipe]
+    wires = Wires(contenders, MemoryServer())
     async with trio.open_nursery() as serving, AsyncExitStack() as stack:
         serving.start_soon(_beat, wires)
         serving.start_soon(_answer, wires)
@@ -61,7 +64,7 @@ async def _play(recipe: str, contenders: int, way: Way) -> None:
         with trio.move_on_after(EXPIRED_SECONDS):
             while wires.ephemerals:
                 await trio.sleep(BEAT_SECONDS)
-        assert not wires.ephemerals, f"everybody had his turn, but there are {wires.ephemerals}"
+        assert not wires.ephemerals, f"all contenders have finished, but {wires.ephemerals} still exist"
         await stack.aclose()
         serving.cancel_scope.cancel()
 

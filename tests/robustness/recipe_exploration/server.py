@@ -102,8 +102,8 @@ class Line(trio.abc.Stream):
 class Wires:
     """The lines of all clients."""
 
-    def __init__(self, clients: int) -> None:
-        self.server = MemoryServer()
+    def __init__(self, clients: int, server: MemoryServer) -> None:
+        self.server = server
         self.lines: dict[int, Line] = {}
         self.numbers = dict.fromkeys(range(FIRST_CLIENT, FIRST_CLIENT + clients), 0)
         self.away_until = dict.fromkeys(self.numbers, 0.0)

@@ -10,12 +10,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.recipes.timetables.rules import (
+    WAITING_MAX,
     Idle,
     Job,
     Step,
     asked,
     begun,
     ended,
+    has_settled,
     next_step,
     paused,
     resumed,
@@ -148,6 +150,39 @@ def test_a_job_that_always_takes_too_long_has_no_endless_queue() -> None:
     (place,) = server.state.schedules.values()
     assert len(place.owed) <= 100
     assert len(server.state.encode()) < 3000
+
+
+def test_the_oldest_due_times_are_dropped_when_too_many_are_owed() -> None:
+    server = Server(job(overrun=WAITING_MAX))
+    server.now += 60
+    for _ in range(2):  # each run takes so long that its due times alone fill the backlog
+        assert server.look()
+        server.now += WAITING_MAX * 60
+        server.end()
+    newest = 1 + 2 * WAITING_MAX
+    assert server.do_all() == list(range(newest - WAITING_MAX + 1, newest + 1))
+
+
+def test_a_due_time_has_settled_only_after_its_run() -> None:
+    """`coord once` exits when its due time has settled. After a long run, that due time may be owed."""
+    server = Server(job(overrun=2))
+
+    def settled() -> list[int]:
+        return [
+            minute for minute in range(1, 5) if has_settled(server.state, server.mine, NOON + 60 * minute)
+        ]
+
+    server.now += 60
+    assert server.look()
+    assert settled() == []
+    server.now += 2 * 60
+    server.end()
+    assert server.look()
+    assert settled() == [1], "minute 2 is running, and minute 3 is owed"
+    server.end()
+    assert settled() == [1, 2]
+    assert server.do_all() == [3]
+    assert settled() == [1, 2, 3]
 
 
 def test_a_run_that_nobody_is_at_is_done_again_and_named() -> None:

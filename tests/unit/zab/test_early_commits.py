@@ -108,6 +108,22 @@ def test_a_slow_disk_does_not_hold_up_its_member() -> None:
     assert sum("3 -> 1  EarlyCommit" in line for line in table.heard) == 1
 
 
+def test_a_reminder_commits_only_what_a_quorum_has_on_disk() -> None:
+    """An `EarlyCommit` depends on the follower's disk. A reminder must not turn it into a `Commit`."""
+    table = serving(3)
+    table.seats[1].disk_waits = True
+    table.propose(3, b"on two disks")
+    table.quiet()
+    durable = table.peer(3).committed
+    table.seats[2].disk_waits = True
+    table.propose(3, b"only on the leader's disk")
+    table.quiet()
+    assert table.peer(1).committed < durable
+    table.tick(3)
+    table.quiet()
+    assert [table.peer(member).committed for member in (1, 2, 3)] == [durable] * 3
+
+
 def test_a_member_that_is_gone_may_have_committed() -> None:
     """Its acknowledgement is lost with its link. A client may have read what it has committed."""
     table = serving(3)

@@ -537,6 +537,21 @@ def test_a_quorum_is_not_asked_of_members_that_do_not_follow_yet() -> None:
     assert not leading.quorum_answered(number)
 
 
+def test_a_late_pong_does_not_answer_a_newer_ping() -> None:
+    """Its sender may follow another leader by now, so a linearizable read must not rely on it."""
+    table = serving()
+    leading = table.leading(3)
+    table.held = lambda sender, to, message: isinstance(message, Pong)
+    older = leading.ask_quorum()
+    table.tick(3)
+    table.quiet()
+    newer = leading.ask_quorum()
+    table.held = lambda sender, to, message: isinstance(message, Ping)
+    table.quiet()
+    assert leading.quorum_answered(older)
+    assert not leading.quorum_answered(newer)
+
+
 def test_a_quorum_answers() -> None:
     table = serving()
     leading = table.leading(3)

@@ -1,0 +1,124 @@
+"""A lock is never granted on the stale state of a follower. Three members run in memory, without sockets."""
+
+from __future__ import annotations
+
+from collections import deque
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from coord.zab.quorum import Majority
+from coord.zab.roster import Roster
+from recipes import Lock
+from tests.robustness.exploration.whole import WholeMember
+from tests.robustness.recipe_exploration.server import FIRST_CLIENT, Wires
+
+PATH = "/line"
+FOLLOWER, LEADER = 1, 3
+HOLDER, WAITER, LAST = range(FIRST_CLIENT, FIRST_CLIENT + 3)
+
+
+class Ensemble:
+    """A server for `Wires`. `WAITER` is connected to `FOLLOWER`, and the other clients to the leader."""
+
+    def __init__(self):
+        roster = Roster(Majority([1, 2, 3]), frozenset())
+        self.members = {number: WholeMember(number, roster) for number in (1, 2, 3)}
+        self.inboxes = {number: deque() for number in self.members}
+        self.lagging = set()
+        """the members that receive nothing from other members"""
+        self.sent = []
+        for member in self.members.values():
+            member.upgrade()
+        self.members[LEADER].lead()
+        for number in (1, 2):
+            self.members[number].follow(LEADER, number)
+        self.beat()
+        self.members[LEADER].raise_rules()
+        self.beat()
+
+    @property
+    def lines(self):
+        return {link for member in self.members.values() for link in member.lines}
+
+    def deliver(self, client, number, item):
+        self.members[FOLLOWER if client == WAITER else LEADER].deliver(client, number, item)
+        self.beat()
+
+    def beat(self):
+        """Run disks and links until nothing is left to do."""
+        while any(self._step(member) for member in self.members.values()):
+            pass
+
+    def _step(self, member):
+        if member.sent:
+            link, item = member.sent.pop(0)
+            if link.member in self.members:
+                self.inboxes[link.member].append((member.id, link.number, item))
+            else:
+                self.sent.append((link, item))
+        elif member.work is not None:
+            member.written()
+        elif self.inboxes[member.id] and member.id not in self.lagging:
+            member.deliver(*self.inboxes[member.id].popleft())
+        else:
+            return False
+        return True
+
+
+async def answer(wires, delayed):
+    """Deliver the requests of all clients that are not in `delayed`."""
+    while True:
+        wires.asked = trio.Event()
+        while ready := [client for client in wires.waiting if client not in delayed]:
+            wires.answer(ready[0])
+        await wires.asked.wait()
+
+
+@pytest.mark.trio
+async def test_a_waiter_does_not_trust_a_follower_that_missed_the_deletion_of_its_znode():
+    ensemble, delayed, holders = Ensemble(), set(), []
+    wires = Wires(3, ensemble)
+    release = {client: trio.Event() for client in wires.numbers}
+
+    async def hold(client):
+        async with Lock(clients[client], PATH):
+            holders.append(client)
+            await release[client].wait()
+            holders.remove(client)
+
+    async def settled_holders():
+        wires.beat()
+        wires.asked.set()
+        await wait_all_tasks_blocked()
+        return holders
+
+    async with trio.open_nursery() as serving, AsyncExitStack() as stack:
+        serving.start_soon(answer, wires, delayed)
+        clients = {client: await stack.enter_async_context(wires.client(client)) for client in wires.numbers}
+        async with trio.open_nursery() as contending:
+            for client in (HOLDER, WAITER, LAST):
+                contending.start_soon(hold, client)
+                assert await settled_holders() == [HOLDER]
+
+            delayed.add(WAITER)
+            release[HOLDER].set()
+            assert await settled_holders() == []
+            assert wires.waiting == [WAITER], "the waiter is about to read the line"
+
+            ensemble.lagging.add(FOLLOWER)
+            waiter, _ = await Lock(clients[HOLDER], PATH).contenders()
+            await clients[HOLDER].delete(waiter.path)
+            assert await settled_holders() == [LAST]
+
+            delayed.clear()  # on the follower, the waiter's znode still exists and is first
+            assert await settled_holders() == [LAST]
+            ensemble.lagging.clear()
+            assert await settled_holders() == [LAST]
+            release[LAST].set()
+            assert await settled_holders() == [WAITER]
+            release[WAITER].set()
+        await stack.aclose()
+        serving.cancel_scope.cancel()

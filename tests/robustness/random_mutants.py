@@ -28,8 +28,8 @@ from typing import Final, NamedTuple
 from tests.robustness.simulation.mutants import ROOT, copy_sources, seen_by_tests
 
 PLACES: Final = ("bridge", "cli", "client", "config", "operating", "recipes", "server", "storage")
-TESTS: Final = (*PLACES, "joining", "local", "takeover", "web")
-"""the folders that are asked"""
+"""the packages of coord that are mutated"""
+TIERS: Final = ("tests/unit", "tests/integration")
 PATIENCE_SECONDS: Final = 900
 
 OPPOSITES: Final[dict[type[ast.cmpop], str]] = {
@@ -95,6 +95,13 @@ def applied(change: Change) -> str:
     return (before + change.instead.encode() + after).decode()
 
 
+def selections(place: str) -> list[list[str]]:
+    """Return pytest's arguments for the package's own tests, which detect most mutants, and for the rest."""
+    own = [f"{tier}/{place}" for tier in TIERS if (ROOT / tier / place).is_dir()]
+    assert own, f"expected tests of coord/{place} in a directory named {place} below one of {TIERS}"
+    return [own, [*TIERS, *(f"--ignore={directory}" for directory in own)]]
+
+
 def seen(change: Change) -> str | None:
     """By which test; None if all pass. A test counts only if it fails a second time, and passes without the
     change."""
@@ -103,8 +110,8 @@ def seen(change: Change) -> str | None:
         copy = Path(folder, "coord")
         copy_sources(copy)
         (copy / change.file.relative_to(ROOT)).write_text(applied(change))
-        for folders in ([place], [one for one in TESTS if one != place]):  # most die in the first, and sooner
-            cases = ["-n2", *(f"tests/{one}" for one in folders)]
+        for selection in selections(place):
+            cases = ["-n2", *selection]
             while by := _fails(copy, cases):
                 if not by.startswith("tests/") or (_fails(copy, [by]) and not _fails(ROOT, [by])):
                     return by

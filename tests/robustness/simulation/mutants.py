@@ -9,8 +9,10 @@ Synopsis::
 
     python -m tests.robustness.simulation.mutants
     python -m tests.robustness.simulation.mutants --only "no Truncate" --seeds 50
+    python -m tests.robustness.simulation.mutants --check
 
-Exit status 1 if a mutant lives.
+Every run first checks that the mutants, including those of the timetable, still match the sources. The exit
+status is 1 if one does not, or if a mutant survives.
 """
 
 from __future__ import annotations
@@ -23,15 +25,22 @@ import subprocess
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Final, NamedTuple
 
+from tests.robustness.exploration.scenarios import LARGE, SCENARIOS
+
 ROOT: Final = Path(__file__).parents[3]
 OWN: Final = Path(__file__).with_suffix(".txt")
+TIMETABLE: Final = ROOT / "tests/robustness/timetable_mutants.txt"
+TIMETABLE_TESTS: Final = [
+    f"tests/unit/recipes/test_{name}.py" for name in ("timetable_rules", "timetable_stateful", "timetable")
+]
+"""the tests that must detect the mutants of `TIMETABLE`; see tests/robustness/test_timetable_mutants.py"""
 EXPLORE_SECONDS: Final = 900
 """for scenarios that are too large to see their end"""
 
@@ -153,6 +162,43 @@ def mutated(mutant: Mutant, root: Path) -> tuple[Path, str]:
     return file, text.replace(mutant.old, mutant.new)
 
 
+def problems(mutant: Mutant, root: Path = ROOT) -> Iterator[str]:
+    """Yield the reasons why the mutant cannot be applied to the sources, or cannot be judged."""
+    file = root / mutant.file
+    if not file.is_file():
+        yield f"{mutant.file} does not exist"
+    elif (count := file.read_text().count(mutant.old)) != 1:
+        yield f"expected its text once in {mutant.file}, but found it {count} times"
+    elif mutant.new == mutant.old:
+        yield "it changes nothing"
+    else:
+        try:
+            compile(mutated(mutant, root)[1], file, "exec")
+        except SyntaxError as error:
+            yield f"the mutated file does not compile: {error}"
+    if mutant.scenario and mutant.scenario not in SCENARIOS | LARGE:
+        yield f"the explorer has no scenario {mutant.scenario!r}"
+    if bool(mutant.test) != bool(mutant.reason):
+        yield "it must have both `test` and `reason`, or neither"
+    if mutant.test and not _test_exists(mutant.test, root):
+        yield f"the test {mutant.test} does not exist"
+
+
+def _test_exists(test: str, root: Path) -> bool:
+    path, _, name = test.partition("::")
+    return (root / path).is_file() and (not name or f"def {name}(" in (root / path).read_text())
+
+
+def check() -> bool:
+    """Print which mutants are out of date. Return True if none is."""
+    listed = [(file.name, mutant) for file in (OWN, TIMETABLE) for mutant in mutants(file)]
+    found = [f"{file}: {mutant.name}: {problem}" for file, mutant in listed for problem in problems(mutant)]
+    found += [f"{one} does not exist" for one in TIMETABLE_TESTS if not _test_exists(one, ROOT)]
+    summary = "Update these entries." if found else f"All {len(listed)} mutants match the sources."
+    print(*found, summary, sep="\n", flush=True)
+    return not found
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.robustness.simulation.mutants", description=__doc__.split("\n")[0]
@@ -160,7 +206,12 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument("--seeds", type=int, default=1000, help="give up after so many (default 1000)")
     parser.add_argument("--only", help="only mutants with this in their name")
     parser.add_argument("--processes", type=int, default=2)
+    parser.add_argument("--check", action="store_true", help="only check that the mutants match the sources")
     arguments = parser.parse_args(argv)
+    if not check():
+        return 1
+    if arguments.check:
+        return 0
     chosen = [mutant for mutant in mutants() if not arguments.only or arguments.only in mutant.name]
     judges: Counter[str] = Counter()
     with ThreadPoolExecutor(arguments.processes) as pool:

@@ -9,12 +9,11 @@ import pytest
 from coord.wire.peer_messages import Ack, Proposal
 from coord.zab.links import Link
 from coord.zab.peer import Work
-from tests.robustness.exploration.scenarios import LARGE, SCENARIOS
 from tests.robustness.simulation.__main__ import outcomes, play
 from tests.robustness.simulation.chronicle import Violation
 from tests.robustness.simulation.cluster import Cluster
 from tests.robustness.simulation.disk import Disk, decode, encode
-from tests.robustness.simulation.mutants import ROOT, mutants, mutated, verdict
+from tests.robustness.simulation.mutants import ROOT, Mutant, problems, verdict
 
 SEEDS = 10
 """`make nightly` plays a thousand (`make sim`)"""
@@ -37,24 +36,38 @@ def test_a_seed_says_it_all() -> None:
     assert play("peers", 3) == play("peers", 3)
 
 
-def test_every_mutant_has_its_place() -> None:
-    for mutant in mutants():
-        file, text = mutated(mutant, ROOT)
-        compile(text, file, "exec")
-
-
-def test_every_mutant_has_a_judge_that_exists() -> None:
-    for mutant in mutants():
-        assert not mutant.scenario or mutant.scenario in SCENARIOS | LARGE, mutant.name
-        assert bool(mutant.test) == bool(mutant.reason), mutant.name
-        file, _, name = mutant.test.partition("::")
-        assert not file or f"def {name}(" in (ROOT / file).read_text(), mutant.name
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, ""),
+        ({"scenario": "crash", "test": "test_a.py::test_a", "reason": "it needs a clock"}, ""),
+        ({"module": "moved"}, "moved.py does not exist"),
+        ({"old": "renamed = 1"}, "found it 0 times"),
+        ({"old": " = "}, "found it 2 times"),
+        ({"new": "a = 1"}, "changes nothing"),
+        ({"new": "a ="}, "does not compile"),
+        ({"scenario": "renamed"}, "no scenario 'renamed'"),
+        ({"test": "test_a.py::test_a"}, "both `test` and `reason`"),
+        ({"test": "test_a.py::test_b", "reason": "it needs a clock"}, "test_a.py::test_b does not exist"),
+        ({"test": "test_b.py::test_a", "reason": "it needs a clock"}, "test_b.py::test_a does not exist"),
+    ],
+)
+def test_an_outdated_mutant_is_reported(changes, expected, tmp_path):
+    mutant = Mutant("example", "example", "a = 1", "a = 0")
+    (tmp_path / mutant.file).parent.mkdir(parents=True)
+    (tmp_path / mutant.file).write_text("a = 1\nb = 2\n")
+    (tmp_path / "test_a.py").write_text("def test_a(): ...\n")
+    found = list(problems(mutant._replace(**changes), tmp_path))
+    assert [expected in problem for problem in found] == ([True] if expected else []), found
 
 
 def test_a_mutant_lives_unless_its_judge_sees_it() -> None:
-    mutant = next(one for one in mutants() if one.name == "say Ack at once")
-    assert verdict(mutant, seeds=1).startswith("seed 0: Violation: ")
-    assert verdict(mutant._replace(new=mutant.old), seeds=1) == ""
+    """This mutant appends to a module, so that it does not depend on the module's text."""
+    mutant = Mutant("one disk is a quorum", "leading", "", "")
+    source = (ROOT / mutant.file).read_text()
+    bug = "agreed = lambda quorum, acknowledged: max(acknowledged.values())\n"
+    assert verdict(mutant._replace(old=source, new=source + bug), seeds=1).startswith("seed 0: Violation: ")
+    assert verdict(mutant._replace(old=source, new=source), seeds=1) == ""
 
 
 def test_the_checkers_look() -> None:

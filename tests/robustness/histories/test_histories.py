@@ -12,21 +12,24 @@ import trio
 import coord
 from coord.testing import embedded_server
 from tests.robustness.histories.edn import Seen, write
-from tests.robustness.nemesis.workload import Journal, Worker
+from tests.robustness.histories.linearizability import check
+from tests.robustness.nemesis.workload import INITIAL, Journal, Worker
 from tests.support.tools import require
+from tests.support.waiting import until
 
 CHECKER = Path(__file__).with_name("porcupine")
 
 
 @pytest.fixture(scope="module")
 def porcupine(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """With an empty build cache this takes half a minute, so only nightly tests use it."""
     go = shutil.which("go")
     if go is None:
         require("Porcupine is a Go module, and Go is not installed")
     program = tmp_path_factory.mktemp("porcupine") / "check"
     built = subprocess.run([go, "build", "-o", program, "."], cwd=CHECKER, capture_output=True, text=True)
     if "dial tcp" in built.stderr or "lookup " in built.stderr:
-        pytest.skip(f"the module Porcupine cannot be fetched: {built.stderr.splitlines()[-1]}")
+        require(f"the module Porcupine cannot be fetched: {built.stderr.splitlines()[-1]}")
     assert built.returncode == 0, built.stderr
     return program
 
@@ -56,10 +59,11 @@ def test_a_history_is_written_as_jepsen_does(tmp_path: Path) -> None:
     ]
 
 
-@pytest.mark.trio
-async def test_porcupine_agrees_that_registers_are_linearizable(porcupine: Path, tmp_path: Path) -> None:
+@pytest.fixture
+async def journal() -> Journal:
+    """What five clients saw while their connections were dropped."""
     journal = Journal()
-    async with embedded_server() as server, trio.open_nursery() as nursery:
+    async with embedded_server() as server:
         async with coord.connect(server.connect_string) as zk:
             for path in ("/numbered", "/ephemeral"):
                 await zk.create(path)
@@ -69,17 +73,35 @@ async def test_porcupine_agrees_that_registers_are_linearizable(porcupine: Path,
             async with coord.connect(server.connect_string) as zk:
                 await Worker(number, 0, journal).run(zk)
 
-        for number in range(5):
-            nursery.start_soon(work, number)
-        while journal.done["writes"] < 100:
+        def drop_connections_and_count() -> bool:
             server.drop_connections()
-            await trio.sleep(0.1)
-        nursery.cancel_scope.cancel()
+            return journal.done["writes"] >= 100
+
+        async with trio.open_nursery() as nursery:
+            for number in range(5):
+                nursery.start_soon(work, number)
+            await until(drop_connections_and_count, "100 writes are acknowledged", interval=0.1)
+            nursery.cancel_scope.cancel()
+    return journal
+
+
+@pytest.mark.trio
+async def test_registers_are_linearizable_while_connections_are_dropped(journal: Journal) -> None:
+    check(journal.operations, INITIAL)
+    assert {seen.register for seen in journal.history()} == set(journal.all_registers)
+
+
+@pytest.mark.nightly
+@pytest.mark.trio
+async def test_porcupine_agrees_that_registers_are_linearizable(
+    porcupine: Path, journal: Journal, tmp_path: Path
+) -> None:
     history = tmp_path / "history.edn"
     count = write(history, journal.history())
     assert judged(porcupine, history) == f"{count} operations on 4 registers are linearizable\n"
 
 
+@pytest.mark.nightly
 def test_porcupine_finds_a_lost_write(porcupine: Path, tmp_path: Path) -> None:
     history = tmp_path / "history.edn"
     seen = [

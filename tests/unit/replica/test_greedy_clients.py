@@ -7,11 +7,10 @@ does: one for the sockets that are ready, then one for what is left over.
 
 from __future__ import annotations
 
-import sys
+import cProfile
 from collections.abc import Callable
+from functools import cache
 from struct import pack
-from types import FrameType
-from typing import Any
 
 import pytest
 
@@ -144,20 +143,12 @@ class DurableAtOnce:
         return True
 
 
-class Calls:
-    """Counts the calls of functions while it is entered."""
-
-    def __init__(self) -> None:
-        self.count = 0
-
-    def __enter__(self) -> None:
-        sys.setprofile(self._note)
-
-    def __exit__(self, *_: object) -> None:
-        sys.setprofile(None)
-
-    def _note(self, _frame: FrameType, event: str, _argument: Any) -> None:
-        self.count += event in ("call", "c_call")
+@cache
+def many_children() -> dict[str, Node]:
+    """The children of /many. They are built once and shared by all tests, since no request changes them."""
+    tree = Member().replica.machine.tree
+    acl = tree.acls.intern(OPEN_UNSAFE)
+    return {f"/many/{number}": Node(b"", acl, 1, 0, 0) for number in range(MANY)}
 
 
 def member_with_much() -> Member:
@@ -168,11 +159,17 @@ def member_with_much() -> Member:
     ann.say(Op.CREATE, CreateRequest("/large", LARGE, OPEN_UNSAFE, 0))
     ann.say(Op.SET_ACL, SetACLRequest("/acl", (*ADDRESSES, *OPEN_UNSAFE), -1))
     member.settle()
-    tree, zxid = member.replica.machine.tree, member.replica.machine.zxid
-    acl, above = tree.acls.intern(OPEN_UNSAFE), tree.nodes["/many"]
-    for number in range(MANY):
-        tree.add(f"/many/{number}", Node(b"", acl, zxid, 0, 0), "/many", above)
+    nodes = member.replica.machine.tree.nodes
+    nodes.update(many_children())  # `Tree.add` would hash each of them, and no test here reads the digest
+    nodes["/many"].children, nodes["/many"].creates = dict.fromkeys(many_children()), MANY
     return member
+
+
+def test_clients_see_the_shared_children() -> None:
+    talker = member_with_much().talker()
+    talker.say(Op.GET_CHILDREN, PathWatchRequest("/many", False))
+    ((_, names),) = talker.hear()
+    assert names == pack_vector([pack_ustring(str(number)) for number in range(MANY)])
 
 
 def play(member: Member, readers: list[Reader], data: bytes) -> None:
@@ -212,13 +209,12 @@ def test_others_are_answered_soon(op: Op) -> None:
     question = pack_frame(pack(">ii", 7, Op.EXISTS), PathWatchRequest("/", False).encode())
     longest = 0
     for number in range(TURNS):
-        calls = Calls()
-        with calls:
+        with cProfile.Profile(subcalls=False) as profile:
             if not number:
                 play(member, greedy, data)
             before = other.received
             play(member, [other], question)
             while other.received == before:
                 play(member, [], b"")
-        longest = max(longest, calls.count)
+        longest = max(longest, sum(function.callcount for function in profile.getstats()))
     assert longest < (TRANSACTION_CALLS_MAX if op == Op.MULTI else CALLS_MAX)

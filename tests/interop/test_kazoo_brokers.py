@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 
 import coord
 from recipes import BrokerInfo, BrokerRegistry, Controller, TopicPartition, Topics
-from tests.unit.recipes.cluster import until, until_gone, until_led
+from tests.unit.recipes.cluster import until_gone, until_led, until_view
 
 ORDERS = TopicPartition("orders", 0)
 
@@ -53,6 +53,6 @@ async def test_kazoo_creates_moves_and_deletes_a_topic_and_reads_what_became_of_
             assert (await read("/brokers/topics/orders/partitions/0/state"))["isr"] == [2]
 
             await ask(kazoo.create, "/admin/delete_topics/orders", b"", makepath=True)
-            await until(topics, lambda view: not view.topics)
+            await until_view(topics, lambda view: not view.topics)
             assert await ask(kazoo.get_children, "/brokers/topics") == []
             nursery.cancel_scope.cancel()

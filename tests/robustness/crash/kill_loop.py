@@ -36,6 +36,7 @@ from coord.wire.records import ConnectReply, Op, RequestHeader, StatReply
 from tests.robustness.crash.model import KEYS, Model, Write, Writes, found
 from tests.support.rawclient import Closed, RawClient
 from tests.support.servers import Flavour, ServerProcess, chosen_flavour
+from tests.support.waiting import wait_until
 
 SERVING_SECONDS = 2.0
 """For coord on an otherwise idle machine; a JVM is given longer."""
@@ -223,8 +224,11 @@ class KillLoop:
         for thread in threads:
             thread.start()
         enough = self.tally.acknowledged + self.rng.choice((20, 200, 1_000))
-        while self.tally.acknowledged < enough and all(thread.is_alive() for thread in threads):
-            time.sleep(0.001)
+        wait_until(
+            lambda: self.tally.acknowledged >= enough or not all(thread.is_alive() for thread in threads),
+            f"{enough} writes are acknowledged",
+            interval=0.001,
+        )
         time.sleep(self.rng.uniform(0.0, 0.02))
         self._kill()
         for thread in threads:

@@ -4,7 +4,7 @@ Synopsis::
 
     async with controlled(zk, assume_in_sync=True) as topics, broker(zk, 1), broker(zk, 2):
         await topics.create("orders", {0: [1, 2]})
-        await until(topics, lambda view: not view.leaderless)
+        await until_view(topics, lambda view: not view.leaderless)
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from recipes import (
     Topics,
     TopicsView,
 )
+from tests.support.waiting import time_limit
 
 SECONDS = 10
 ORDERS = TopicPartition("orders", 0)
@@ -50,9 +51,9 @@ async def controlled(zk: Client, broker_id: int = 99, **options: Any) -> AsyncIt
         nursery.cancel_scope.cancel()
 
 
-async def until(topics: Topics, condition: Callable[[TopicsView], object]) -> TopicsView:
+async def until_view(topics: Topics, condition: Callable[[TopicsView], object]) -> TopicsView:
     """The first view that fulfils the condition."""
-    with trio.fail_after(SECONDS):
+    with time_limit("a view of the topics satisfies the condition", SECONDS):
         async with topics.watch() as views:
             async for view in views:
                 if condition(view):
@@ -61,7 +62,7 @@ async def until(topics: Topics, condition: Callable[[TopicsView], object]) -> To
 
 
 async def until_led(topics: Topics, leader: int, which: TopicPartition = ORDERS) -> PartitionState:
-    view = await until(topics, lambda view: which in view.states and view.states[which].leader == leader)
+    view = await until_view(topics, lambda view: which in view.states and view.states[which].leader == leader)
     return view.states[which]
 
 
@@ -74,7 +75,7 @@ async def until_there(zk: Client, path: str) -> None:
 
 
 async def _until(zk: Client, path: str, *, there: bool) -> None:
-    with trio.fail_after(SECONDS):
+    with time_limit(f"{path} is {'created' if there else 'deleted'}", SECONDS):
         async with zk.watch_exists(path) as states:
             async for stat in states:
                 if (stat is not None) == there:

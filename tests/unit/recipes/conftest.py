@@ -28,10 +28,16 @@ def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str | None]:
 
 
 @pytest.fixture
-async def hosts(zookeeper: str | None) -> AsyncIterator[str]:
+def tick_time() -> float:
+    """In seconds. An idle server wakes ten times per tick, so tests that span hours override this fixture."""
+    return 1.0
+
+
+@pytest.fixture
+async def hosts(zookeeper: str | None, tick_time: float) -> AsyncIterator[str]:
     """A connect string whose chroot only this test uses."""
     if zookeeper is None:
-        async with embedded_server(tick_time=1.0) as server:
+        async with embedded_server(tick_time=tick_time) as server:
             yield server.connect_string
         return
     chroot = f"/t{uuid4().hex}"

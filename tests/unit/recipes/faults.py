@@ -49,7 +49,7 @@ from hypothesis import strategies as st
 import coord
 from coord.testing import EmbeddedServer, embedded_server
 from coord.wire.records import Op
-from tests.support.extent import extent
+from tests.support.extent import NIGHTLY, QUICK, STRIDE, extent
 from tests.support.proxy import Proxy, open_proxy
 
 Args = TypeVarTuple("Args")
@@ -89,10 +89,6 @@ class _Countdown(trio.abc.Instrument):
         self.done += 1
         if self.done == self._steps:
             self._scope.cancel(reason="cancelled by the test")
-
-
-STRIDE: Final = 11 // extent(11) or 1
-"""`make quick` cancels only at every eleventh step."""
 
 
 async def cancel_everywhere(
@@ -243,12 +239,14 @@ async def open_world(members: int) -> AsyncIterator[World]:
 def stateful(
     *actions: str, members: int = 3, steps: int = 30, examples: int = 20
 ) -> Callable[[Callable[[World, list[Step]], Awaitable[None]]], Callable[[], None]]:
-    """Make a test of ``fn(world, steps)``: `examples` histories of up to `steps` steps each."""
+    """Make a test of ``fn(world, steps)``: `examples` histories of up to `steps` steps each.
+
+    ``make quick`` plays a tenth of that number, and the nightly run 20 times as many."""
     step = st.builds(Step, st.sampled_from(actions), st.integers(0, members - 1), st.integers(0, 7))
 
     def decorate(fn: Callable[[World, list[Step]], Awaitable[None]]) -> Callable[[], None]:
         @settings(
-            max_examples=extent(examples),
+            max_examples=extent(examples) if QUICK or NIGHTLY else examples,
             suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
         )
         # (Without a minimum, hypothesis draws five steps on average, too few for interesting faults.)

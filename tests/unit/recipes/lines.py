@@ -1,27 +1,29 @@
-"""Wait for changes in a line of contenders, with watches of the test's own; and for other conditions."""
+"""Wait for changes in a line of contenders, with the test's own watch; and expire a session."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-import trio
-
 import coord
 from coord import Client
+from tests.support.waiting import time_limit
 
 
-async def until_true(condition: Callable[[], object]) -> None:
-    """Wait until the condition is true. (Polling without a pause would stop virtual time.)"""
-    while not condition():
-        await trio.sleep(0.01)
+async def until_children(
+    zk: Client, path: str, condition: Callable[[tuple[str, ...]], bool], expected: str = "the expected"
+) -> None:
+    """Wait until the names of the children of `path` satisfy `condition`. A missing znode has no children."""
+    names = None
+    with time_limit(lambda: f"{path} has {expected} children (it has {names})"):
+        async with zk.watch_children(path) as states:
+            async for names in states:
+                if condition(names or ()):
+                    return
 
 
 async def until_waiting(zk: Client, path: str, count: int) -> None:
     """Wait until `path` has `count` children."""
-    async with zk.watch_children(path) as states:
-        async for names in states:
-            if len(names or ()) == count:
-                return
+    await until_children(zk, path, lambda names: len(names) == count, str(count))
 
 
 async def until_empty(zk: Client, path: str) -> None:

@@ -15,13 +15,9 @@ from coord.wire.records import Op
 from recipes import Barrier
 from tests.support.proxy import open_proxy
 from tests.unit.recipes.faults import cancel_everywhere
+from tests.unit.recipes.lines import end_session
 
 PATH = "/gates/one"
-
-
-async def end_session(hosts: str, zk: Client) -> None:
-    async with coord.connect(hosts, session=zk.session.handle):
-        pass
 
 
 class Waiter:

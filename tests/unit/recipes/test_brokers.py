@@ -21,6 +21,7 @@ from coord.recipes.kafka.records import encode_broker
 from coord.wire.records import Op
 from recipes import BrokerIdTaken, BrokerInfo, BrokerRegistry, BrokerView, EndpointTaken
 from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit
 from tests.unit.recipes.cluster import controlled, end_session
 from tests.unit.recipes.faults import cancel_everywhere, open_world
 
@@ -37,7 +38,7 @@ def other_than(old: int) -> Callable[[int], bool]:
 
 
 async def next_view(views: AsyncIterator[BrokerView]) -> BrokerView:
-    with trio.fail_after(10):
+    with time_limit("the next view of the brokers", 10):
         return await anext(views)
 
 
@@ -97,7 +98,7 @@ async def test_a_registration_that_an_earlier_process_has_left_in_our_session_is
     data = encode_broker(info(1), timestamp_ms=0, mark=mark)
     await zk.create("/brokers/ids/1", data, ephemeral=True, make_parents=True)
     old = (await BrokerRegistry(zk).brokers())[1].epoch
-    with trio.fail_after(10):
+    with time_limit("the broker is registered", 10):
         async with BrokerRegistry(zk).register(info(1)) as me:
             assert me.epoch > old
 
@@ -140,7 +141,7 @@ async def test_after_an_interruption_it_reads_again_before_it_gives_up(
             await two.zk.session.state.wait_value(coord.SessionState.SUSPENDED)
         await trio.sleep(6)
         two.proxy.reopen()
-        with trio.fail_after(3):
+        with time_limit("the broker is registered", 3):
             await registered.wait()
 
 
@@ -188,7 +189,7 @@ async def test_kafka_7165_a_registration_of_our_earlier_session_is_replaced(host
         old.delete("/brokers/ids/1")
         old.create("/brokers/ids/1", b"{}", ephemeral=True)
         await old.commit()
-        with trio.fail_after(10):
+        with time_limit("the broker has a new epoch", 10):
             second = await me.epochs.wait_value(other_than(first))
         _, stat = await zk.get("/brokers/ids/1")
         assert (stat.czxid, stat.ephemeral_owner) == (second, zk.session.id)

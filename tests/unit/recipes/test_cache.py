@@ -19,15 +19,12 @@ from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import Added, Cache, CachedTree, CacheEvents, Removed, Updated
 from tests.support.proxy import Proxy, open_proxy
+from tests.support.waiting import time_limit
 from tests.unit.recipes.faults import cancel_everywhere
+from tests.unit.recipes.lines import end_session
 
 CLOSED_TO_READERS = [ACL(Perms.ALL & ~Perms.READ, Id("world", "anyone"))]
 NOBODY = [ACL(Perms.ALL, Id("digest", "nobody:nothing"))]
-
-
-async def end_session(hosts: str, zk: Client) -> None:
-    async with coord.connect(hosts, session=zk.session.handle):
-        pass
 
 
 async def walk(zk: Client, path: str) -> dict[str, tuple[bytes, int, int]]:
@@ -90,7 +87,7 @@ def short(event: Added | Updated | Removed | Resynced) -> str:
 async def until_agreed(cache: CachedTree, zk: Client) -> None:
     """Wait until the cache equals the server's tree."""
     wanted = await walk(zk, cache.path)
-    with trio.fail_after(20):
+    with time_limit("the cache equals the server's tree", 20):
         await cache.until(lambda cache: not cache.stale and picture(cache.snapshot()) == wanted)
 
 
@@ -572,7 +569,7 @@ async def test_an_object_can_be_used_by_several_tasks(zk: Client) -> None:
         async with description as inner:
             pass
         await zk.create("/s/later")  # each cache has its own watch
-        with trio.fail_after(10):
+        with time_limit("the new znode is in the cache", 10):
             await outer.until(lambda cache: "/s/later" in cache)
         assert "/s/later" not in inner
     assert two.stale

@@ -21,15 +21,11 @@ from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import LiveConfig, watch_config
 from tests.support.proxy import open_proxy
+from tests.support.waiting import until
 from tests.unit.recipes.faults import cancel_everywhere
-from tests.unit.recipes.lines import until_true
+from tests.unit.recipes.lines import end_session
 
 PATH = "/config/app"
-
-
-async def end_session(hosts: str, zk: Client) -> None:
-    async with coord.connect(hosts, session=zk.session.handle):
-        pass
 
 
 def equal_to(wanted: object) -> Callable[[object], bool]:
@@ -37,7 +33,7 @@ def equal_to(wanted: object) -> Callable[[object], bool]:
 
 
 async def until_error(config: LiveConfig[int]) -> Exception:
-    await until_true(lambda: config.error is not None)
+    await until(lambda: config.error is not None)
     assert config.error is not None
     return config.error
 
@@ -107,7 +103,7 @@ async def test_an_invalid_value_is_shown_as_an_error_and_not_used(
         await zk.set(PATH, b"two")
         await until_error(config)
         await zk.set(PATH, b"2")  # the same value, but no error any longer
-        await until_true(lambda: config.error is None)
+        await until(lambda: config.error is None)
 
 
 @pytest.mark.trio

@@ -26,19 +26,19 @@ from coord.recipes.kafka.controller import LISTS
 from coord.recipes.kafka.records import NO_LEADER
 from coord.wire.records import Op
 from tests.support.proxy import Proxy, open_proxy
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.cluster import (
     ORDERS,
     SECONDS,
     broker,
     controlled,
     end_session,
-    until,
     until_gone,
     until_led,
     until_there,
+    until_view,
     written,
 )
-from tests.unit.recipes.lines import until_true
 
 STATE = "/brokers/topics/orders/partitions/0/state"
 
@@ -96,7 +96,7 @@ async def test_a_replica_is_in_sync_when_its_leader_reports_it(zk: Client) -> No
             await topics.change_isr(ORDERS, leader=2, leader_epoch=0, add=[1])
             # The controller was notified, so the preferred leader can lead again.
             assert await until_led(topics, 1) == PartitionState(1, 1, 1, (2, 1))
-        with trio.fail_after(SECONDS):
+        with time_limit("the notifications are deleted", SECONDS):
             async with zk.watch_children("/isr_change_notification") as states:
                 async for names in states:
                     if not names:
@@ -122,7 +122,9 @@ async def test_pitfall_48_an_unnoticed_bounce_counts_as_a_failure_and_a_return(z
         async with zk.transaction() as at_once:
             at_once.delete("/brokers/ids/1")
             at_once.create("/brokers/ids/1", registration, ephemeral=True)
-        view = await until(topics, lambda view: view.states[ORDERS].leader_epoch > before.leader_epoch + 1)
+        view = await until_view(
+            topics, lambda view: view.states[ORDERS].leader_epoch > before.leader_epoch + 1
+        )
         # Another broker has led in the meantime: a bounced broker is not the same as before.
         assert view.states[ORDERS] == PartitionState(1, before.leader_epoch + 2, 1, (2, 1))
         assert me.epoch == (await BrokerRegistry(zk).brokers())[1].epoch
@@ -161,7 +163,7 @@ async def test_a_deleted_topic_leaves_nothing(zk: Client, monkeypatch: pytest.Mo
         await topics.create("other", {0: [1]})
         await zk.create("/config/topics/orders", b'{"version":1,"config":{}}', make_parents=True)
         await zk.create("/config/topics/other", b'{"version":1,"config":{}}')
-        await until(topics, lambda view: not view.leaderless)
+        await until_view(topics, lambda view: not view.leaderless)
         await topics.delete("orders")
         await until_gone(zk, "/admin/delete_topics/orders")
         assert await zk.children("/brokers/topics") == ["other"]
@@ -186,7 +188,7 @@ async def test_a_deletion_is_finished_by_the_next_controller(
         controlled(first, 1),
     ):
         await topics.create("orders", {number: [1] for number in range(5)})
-        await until(topics, lambda view: view.topics and not view.leaderless)
+        await until_view(topics, lambda view: view.topics and not view.leaderless)
         proxy.swallow_reply(Op.MULTI, then_closed=True)
         await topics.delete("orders")
         await proxy.lost.wait()
@@ -237,12 +239,12 @@ async def test_replicas_move_without_losing_any_that_is_in_sync(zk: Client) -> N
         await topics.reassign(
             {ORDERS: [3, 2], TopicPartition("missing", 0): [1], TopicPartition("x", 1): [2]}
         )
-        view = await until(topics, lambda view: view.topics["orders"].reassigning)
+        view = await until_view(topics, lambda view: view.topics["orders"].reassigning)
         assert view.topics["orders"] == TopicRecord({0: (3, 2, 1)}, {0: (3,)}, {0: (1,)}, topic_id)
         assert view.states[ORDERS] == PartitionState(1, 0, 1, (1, 2))  # 1 leads until 3 has caught up
         await topics.change_isr(ORDERS, leader=1, leader_epoch=0, add=[3])
         await until_gone(zk, "/admin/reassign_partitions")
-        view = await until(topics, lambda view: not view.topics["orders"].reassigning)
+        view = await until_view(topics, lambda view: not view.topics["orders"].reassigning)
         assert view.topics["orders"] == TopicRecord({0: (3, 2)}, topic_id=topic_id)
         assert (view.states[ORDERS].leader, set(view.states[ORDERS].isr)) == (3, {2, 3})
 
@@ -251,14 +253,14 @@ async def test_replicas_move_without_losing_any_that_is_in_sync(zk: Client) -> N
 async def test_many_partitions_move_at_once_and_a_move_can_be_reversed(zk: Client) -> None:
     async with controlled(zk, assume_in_sync=True) as topics, broker(zk, 1), broker(zk, 2):
         await topics.create("orders", {0: [1], 1: [1], 2: [2]})
-        await until(topics, lambda view: view.topics and not view.leaderless)
+        await until_view(topics, lambda view: view.topics and not view.leaderless)
         moves = {TopicPartition("orders", n): [2, 1] for n in range(3)}
         moves[TopicPartition("orders", 1)] = [3]  # that broker is down, so it waits
         await topics.reassign(moves)
-        view = await until(topics, lambda view: view.topics["orders"].reassigning == {1})
+        view = await until_view(topics, lambda view: view.topics["orders"].reassigning == {1})
         assert view.topics["orders"].replicas == {0: (2, 1), 1: (3, 1), 2: (2, 1)}
         data, _ = await zk.get("/admin/reassign_partitions")
-        with trio.fail_after(SECONDS):
+        with time_limit("the reassignment is updated", SECONDS):
             async with zk.watch_data("/admin/reassign_partitions") as states:
                 async for node in states:  # only the remaining moves are left in it
                     if node is not None and len(json.loads(node.data)["partitions"]) == 1:
@@ -274,9 +276,9 @@ async def test_preferred_leaders_are_elected_on_request(zk: Client) -> None:
     other = TopicPartition("orders", 1)
     async with controlled(zk, rebalance=False, assume_in_sync=True) as topics, broker(zk, 2):
         await topics.create("orders", {0: [1, 2], 1: [1, 2]})
-        await until(topics, lambda view: view.topics and not view.leaderless)
+        await until_view(topics, lambda view: view.topics and not view.leaderless)
         async with broker(zk, 1):
-            await until(topics, lambda view: len(view.states[ORDERS].isr) == 2)
+            await until_view(topics, lambda view: len(view.states[ORDERS].isr) == 2)
             assert [
                 state.leader for state, _ in (await topics.states([ORDERS, other])).values() if state
             ] == [2, 2]
@@ -297,8 +299,8 @@ async def test_when_a_broker_leaves_its_partitions_keep_a_leader(zk: Client) -> 
         async with broker(zk, 1) as me:
             await topics.create("orders", {0: [1, 2]})
             await topics.create("alone", {0: [1]})  # a topic without other replicas does not count
-            await until(topics, lambda view: len(view.states) == 2)
-            with trio.fail_after(10):
+            await until_view(topics, lambda view: len(view.states) == 2)
+            with time_limit("the broker has left", 10):
                 await BrokerRegistry(zk).leave(me)
             state, stat = await zk.get(STATE)
             assert json.loads(state)["leader"] == 2
@@ -385,7 +387,7 @@ async def test_a_broker_that_loses_its_session_while_leaving_repeats_the_request
             await me.epochs.wait_value(lambda epoch: epoch != first)
             async with controlled(zk, assume_in_sync=True):
                 await until_led(topics, 2)
-                await until_true(lambda: not nursery.child_tasks)
+                await until(lambda: not nursery.child_tasks)
         assert await zk.children("/admin/controlled_shutdown") == [f"1-{me.epoch}"]
 
 
@@ -435,14 +437,14 @@ async def test_no_reply_to_a_write_is_needed(
             nursery.start_soon(controller.run)
             await topics.create("orders", assign([1, 2], partitions=3, replication=2))
             await topics.create("doomed", assign([1, 2], partitions=3, replication=2))
-            await until(topics, lambda view: len(view.states) == 6)
+            await until_view(topics, lambda view: len(view.states) == 6)
             await topics.delete("doomed")
             await topics.reassign({ORDERS: [3, 1]})
             await topics.elect_preferred()
             await until_gone(zk, "/admin/delete_topics/doomed")
             await until_gone(zk, "/admin/reassign_partitions")
             await until_gone(zk, "/admin/preferred_replica_election")
-            with trio.fail_after(10):
+            with time_limit("the broker has left", 10):
                 await BrokerRegistry(zk).leave(me)
             nursery.cancel_scope.cancel()
         assert controller.lost > 10

@@ -21,6 +21,7 @@ from coord.recipes.kafka.records import encode_controller
 from coord.wire.records import Op
 from recipes import BrokerRegistry, ControllerMoved, Term
 from tests.support.proxy import Proxy, open_proxy
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.cluster import end_session
 from tests.unit.recipes.faults import cancel_everywhere, open_world
 
@@ -198,7 +199,7 @@ async def test_after_a_lost_reply_and_session_the_next_broker_is_elected(hosts: 
 async def test_an_election_that_is_applied_late_is_ours(zk: Client) -> None:
     """Its reply seemed lost, but the request was only slow. If it was not recognised as ours, nobody could be
     elected."""
-    with new_mark() as mark, trio.fail_after(10):
+    with new_mark() as mark, time_limit("the election ends", 10):
         await elect(zk, mark)
         elected = await campaign(zk, "", 1, mark)
         stat = await zk.exists("/controller")
@@ -249,7 +250,7 @@ async def test_what_an_earlier_process_has_left_in_our_session_is_deleted(zk: Cl
     async def control(term: Term) -> int:
         return term.epoch
 
-    with trio.fail_after(10):
+    with time_limit("the controller returns", 10):
         assert await BrokerRegistry(zk).run_controller(1, control) == 8
 
 
@@ -317,6 +318,5 @@ async def run_until(
     """Campaign until a number of requests has passed, then be cancelled."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(BrokerRegistry(candidate).run_controller, 1, control)
-        while len(proxy.requests) < requests:
-            await trio.lowlevel.checkpoint()
+        await until(lambda: len(proxy.requests) >= requests, interval=0)
         nursery.cancel_scope.cancel()

@@ -14,6 +14,7 @@ import trio
 import coord
 from coord import Client
 from recipes import DoubleBarrier, Election, Grant, GrantLost, Lock, Queue, ReadWriteLock, Semaphore
+from tests.support.waiting import until
 
 Held = Callable[[Client], AbstractAsyncContextManager[Grant]]
 
@@ -108,17 +109,19 @@ async def test_a_waiting_contender_takes_another_place(
         async with held(zk):
             order.append(name)
 
-    async def until(good: Callable[[list[str]], bool]) -> list[str]:
-        while not good(paths := await waiting(zk)):
-            await trio.sleep(0.01)
-        return paths
+    async def until_waiters(good: Callable[[list[str]], bool]) -> list[str]:
+        async def are_good() -> bool:
+            return good(await waiting(zk))
+
+        await until(are_good, "the expected contenders are waiting")
+        return await waiting(zk)
 
     async with trio.open_nursery() as nursery:
         async with held(zk):
             nursery.start_soon(contend, "first")
-            (place,) = await until(lambda paths: len(paths) == 1)
+            (place,) = await until_waiters(lambda paths: len(paths) == 1)
             await zk.delete(place)
-            await until(lambda paths: len(paths) == 1 and paths != [place])
+            await until_waiters(lambda paths: len(paths) == 1 and paths != [place])
             nursery.start_soon(contend, "later")
-            await until(lambda paths: len(paths) == 2)
+            await until_waiters(lambda paths: len(paths) == 2)
     assert order == ["first", "later"]

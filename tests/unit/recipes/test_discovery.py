@@ -11,14 +11,15 @@ from trio.testing import MockClock
 import coord
 from coord import BadArguments, Client
 from recipes import Discovery, MemberNameTaken, ServiceChanges, ServiceInstance
+from tests.support.waiting import time_limit
 from tests.unit.recipes.faults import TIMEOUT, open_world
 
 WEB = ServiceInstance("web", "10.0.0.7", 8080, payload={"load": 0.1}, id="seven")
 Instances = tuple[ServiceInstance, ...]
 
 
-async def until(changes: ServiceChanges, holds: Callable[[Instances], bool]) -> Instances:
-    with trio.fail_after(100):
+async def until_instances(changes: ServiceChanges, holds: Callable[[Instances], bool]) -> Instances:
+    with time_limit("the instances satisfy the condition", 100):
         async for instances in changes:
             if holds(instances):
                 return instances
@@ -79,11 +80,11 @@ async def test_it_is_registered_again_with_its_latest_state(autojump_clock: Mock
         ):
             await me.update(enabled=False)
             await world.zk.delete("/services/web/seven")
-            await until(changes, lambda seen: seen == (me.instance,))
+            await until_instances(changes, lambda seen: seen == (me.instance,))
             member.proxy.close()
-            await until(changes, lambda seen: not seen)
+            await until_instances(changes, lambda seen: not seen)
             member.proxy.reopen()
-            (seen,) = await until(changes, bool)
+            (seen,) = await until_instances(changes, bool)
             assert not seen.enabled
 
 
@@ -92,11 +93,11 @@ async def test_invalid_instances_are_left_out(zk: Client, caplog: pytest.LogCapt
     services = Discovery(zk, "/services")
     await zk.create("/services/web/scratch", b"10.0.0.9:80", make_parents=True)
     async with services.watch("web") as changes, services.register(WEB) as me:
-        await until(changes, lambda seen: seen == (WEB,))
+        await until_instances(changes, lambda seen: seen == (WEB,))
         assert len(caplog.records) == 1
         assert "/services/web: scratch is not JSON" in caplog.text
         await me.update(port=8081)
-        await until(changes, lambda seen: seen == (me.instance,))
+        await until_instances(changes, lambda seen: seen == (me.instance,))
         assert len(caplog.records) == 1  # one warning, because it has not changed
         permanent = b'{"name":"web","id":"scratch","serviceType":"PERMANENT"}'
         await zk.set("/services/web/scratch", permanent)  # no session owns it, but it counts as an instance
@@ -109,7 +110,7 @@ async def test_an_id_belongs_to_one_live_instance(autojump_clock: MockClock) -> 
     async with open_world(2) as world:
         one, two = (Discovery(member.zk, "/services") for member in world.members)
         async with one.register(WEB):
-            with trio.fail_after(2 * TIMEOUT), pytest.raises(MemberNameTaken):
+            with time_limit("the registration is refused", 2 * TIMEOUT), pytest.raises(MemberNameTaken):
                 async with two.register(WEB):
                     pytest.fail("registered")
             assert await two.instances("web") == (WEB,)

@@ -8,7 +8,7 @@ session, names that grow): cannot occur, since each attempt makes a completely n
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
@@ -21,26 +21,16 @@ from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import BarrierLost, DoubleBarrier
 from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit
 from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
+from tests.unit.recipes.lines import end_session, until_children
 
 PATH = "/phases/one"
 READY = PATH + "/ready"
 
 
-async def end_session(hosts: str, zk: Client) -> None:
-    async with coord.connect(hosts, session=zk.session.handle):
-        pass
-
-
-async def until_children(zk: Client, fits: Callable[[tuple[str, ...]], bool]) -> None:
-    async with zk.watch_children(PATH) as states:
-        async for names in states:
-            if fits(names or ()):
-                return
-
-
 async def until_members(zk: Client, count: int) -> None:
-    await until_children(zk, lambda names: len(set(names) - {"ready"}) == count)
+    await until_children(zk, PATH, lambda names: len(set(names) - {"ready"}) == count)
 
 
 async def quiet(zk: Client) -> None:
@@ -180,7 +170,7 @@ async def test_znodes_without_a_session_are_not_members(zk: Client, path: str) -
         async with barrier:
             inside += 1
 
-    with trio.fail_after(5):
+    with time_limit("the members have passed the barrier", 5):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(enter)
             async with zk.watch_children(path) as states:
@@ -222,7 +212,7 @@ async def test_pitfall_35_a_leftover_ready_is_neither_a_member_nor_trusted(
     await zk.create(READY, make_parents=True)
     async with trio.open_nursery() as nursery:
         waiting = [Member(zk, nursery, 3) for _ in range(members + 1)]
-        await until_children(zk, lambda names: "ready" not in names and len(names) == members + 1)
+        await until_children(zk, PATH, lambda names: "ready" not in names and len(names) == members + 1)
         await quiet(zk)
         assert {str(one) for one in waiting} == {"waiting"}
         more = [Member(zk, nursery, 3, finish=True) for _ in range(2 - members)]
@@ -284,7 +274,7 @@ async def test_pitfall_37_only_ready_lets_members_in(hosts: str, zk: Client) -> 
             await quiet(other)
             old = (await zk.children(PATH))[0]
             await end_session(hosts, other)
-            await until_children(zk, lambda names: len(names) == 1 and names[0] != old)
+            await until_children(zk, PATH, lambda names: len(names) == 1 and names[0] != old)
             await quiet(other)
             assert str(member) == "waiting"
             second = Member(zk, nursery)
@@ -528,7 +518,7 @@ async def test_an_exception_in_the_block_leaves_at_once_and_unchanged(zk: Client
 
 @pytest.mark.trio
 async def test_data_that_are_too_large_are_refused(zk: Client) -> None:
-    with trio.fail_after(5), pytest.raises(RequestTooLarge):
+    with time_limit("the oversized request is refused", 5), pytest.raises(RequestTooLarge):
         async with DoubleBarrier(zk, PATH, 1, bytes(1_100_000)):
             pytest.fail("entered")
 
@@ -606,7 +596,7 @@ async def test_a_reply_lost_on_deleting_a_leftover(hosts: str, zk: Client, expir
             if expired:
                 await end_session(hosts, other)
             proxy.reopen()
-            await until_children(zk, lambda names: len(names) == 1 and "ready" not in names)
+            await until_children(zk, PATH, lambda names: len(names) == 1 and "ready" not in names)
             await quiet(zk)
             assert str(one) == "waiting"
             Member(zk, nursery, finish=True)

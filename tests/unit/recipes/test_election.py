@@ -9,14 +9,10 @@ import coord
 from coord import Client
 from recipes import CURATOR_LATCH, Contender, Election, Grant, LeadershipLost, LockLost
 from tests.support.proxy import open_proxy
-from tests.unit.recipes.lines import until_waiting
+from tests.support.waiting import time_limit
+from tests.unit.recipes.lines import end_session, until_waiting
 
 PATH = "/service/leader"
-
-
-async def end_session(hosts: str, zk: Client) -> None:
-    async with coord.connect(hosts, session=zk.session.handle):
-        pass
 
 
 @pytest.mark.trio
@@ -148,7 +144,7 @@ async def test_observers_see_the_leader(hosts: str, zk: Client) -> None:
     ):
 
         async def next_leader() -> Contender | None:
-            with trio.fail_after(10):
+            with time_limit("the next leader", 10):
                 return await anext(leaders)
 
         assert await next_leader() is None
@@ -202,7 +198,7 @@ async def test_the_loss_of_another_leadership_is_an_ordinary_exception(zk: Clien
             await zk.delete(other.path)
             await other.verify()
 
-    with trio.fail_after(5), pytest.raises(LeadershipLost) as caught:
+    with time_limit("the error ends the election", 5), pytest.raises(LeadershipLost) as caught:
         await Election(zk, PATH).run(lead, pause=0.0)
     assert caught.value.path.startswith("/service/other")
 
@@ -269,13 +265,13 @@ async def test_a_leader_that_goes_on_after_a_request_can_still_be_found(hosts: s
             first = await anext(leaders)
             for _ in range(2):  # asking twice is the same as once
                 assert await election.request_release() == 1
-            with trio.fail_after(10):
+            with time_limit("the revocation arrives", 10):
                 await term.wait_revoked()
             (now,) = await election.contenders()
             assert first is not None
             assert first.data == now.data == b"host7:8080"
             await zk.set(term.path, b"host7:9090")  # the next state: the request was none
-            with trio.fail_after(10):
+            with time_limit("the next leader", 10):
                 second = await anext(leaders)
             assert second is not None
             assert second.data == b"host7:9090"

@@ -12,8 +12,9 @@ from trio.testing import MockClock
 import coord
 from coord import Client
 from recipes import CURATOR, CURATOR_LATCH, KAZOO, Election, Layout
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.faults import TIMEOUT, open_world
-from tests.unit.recipes.lines import until_true, until_waiting
+from tests.unit.recipes.lines import until_waiting
 
 PATH = "/service/leader"
 LAYOUTS = pytest.mark.parametrize(
@@ -55,7 +56,7 @@ async def test_a_preferred_candidate_leads_next(zk: Client, layout: Layout) -> N
         await candidates.stand(tasks, "preferred", preferred=True)
         assert candidates.led == ["first"]  # the present leader stays
         for name in ("first", "preferred", "second", "third"):
-            await until_true(lambda name=name: candidates.led[-1:] == [name])
+            await until(lambda name=name: candidates.led[-1:] == [name])
             candidates.stop[name].set()
     assert candidates.led == ["first", "preferred", "second", "third"]
     await zk.janitor.idle()
@@ -83,7 +84,7 @@ async def test_a_preferred_candidate_takes_over_when_the_leader_is_asked_to_step
             next(candidates._places)
             await candidates.stand(tasks, "east", preferred=True)
             assert await election.request_release() == 1
-            with trio.fail_after(5):
+            with time_limit("the revocation arrives", 5):
                 await term.wait_revoked()
         candidates.stop["east"].set()
     assert candidates.led == ["east"]
@@ -104,8 +105,8 @@ async def test_a_crashed_preferred_candidate_is_waited_for_only_until_its_sessio
             await candidates.stand(tasks, "second")
             await member.die()
             candidates.stop["first"].set()
-            with trio.fail_after(2 * TIMEOUT):
-                await until_true(lambda: candidates.led == ["first", "second"])
+            with time_limit("the second candidate leads", 2 * TIMEOUT):
+                await until(lambda: candidates.led == ["first", "second"])
             candidates.stop["second"].set()
 
 
@@ -133,6 +134,6 @@ async def test_both_kinds_lead_one_at_a_time(hosts: str) -> None:
 @pytest.mark.trio
 async def test_a_preferred_znode_that_is_never_deleted_passes_only_once(zk: Client) -> None:
     await zk.create(f"{PATH}/preferred-x__lock__0000005000", make_parents=True)
-    with trio.fail_after(10):
+    with time_limit("the candidate leads", 10):
         async with Election(zk, PATH).lead():
             pass

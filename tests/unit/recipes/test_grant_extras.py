@@ -15,6 +15,7 @@ from coord.recipes.grants.grant import OwnZnode, holding, release_name
 from coord.wire.records import Op
 from recipes import Election, Grant, Lock, LockLost, ReadWriteLock
 from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit
 from tests.unit.recipes.faults import TIMEOUT, open_world
 from tests.unit.recipes.lines import end_session, until_waiting
 
@@ -220,7 +221,7 @@ async def test_another_clients_znode_of_the_same_name_proves_nothing(hosts: str,
                 await grant.wait_revoked()
 
         _, stat = await slow.create_with_stat("/name", ephemeral=True)
-        with trio.fail_after(5), pytest.raises(LockLost, match="its znode is gone"):
+        with time_limit("the lock is lost", 5), pytest.raises(LockLost, match="its znode is gone"):
             await hold(stat)
 
 
@@ -318,7 +319,7 @@ async def _pass_through(zk: Client) -> None:
 async def test_a_request_of_curators_revoker_is_seen_even_if_it_came_before(zk: Client) -> None:
     async with Lock(zk, PATH) as grant:
         await zk.set(grant.path, b"__REVOKE__")
-        with trio.fail_after(5):
+        with time_limit("the revocation arrives", 5):
             await grant.wait_revoked()
 
 
@@ -336,7 +337,7 @@ async def test_all_readers_are_asked(zk: Client) -> None:
     rw, other = ReadWriteLock(zk, PATH), ReadWriteLock(zk, PATH)
     async with rw.read as one, other.read as two:
         assert await rw.write.request_release() == 2
-        with trio.fail_after(5):
+        with time_limit("both revocations arrive", 5):
             await one.wait_revoked()
             await two.wait_revoked()
         async with trio.open_nursery() as nursery:  # waiting contenders are not asked
@@ -353,7 +354,7 @@ async def test_a_leader_is_asked_to_step_down(zk: Client) -> None:
         await term.wait_revoked()
         return "stepped down"
 
-    with trio.fail_after(5):
+    with time_limit("the leader steps down", 5):
         assert await Election(zk, PATH).run(lead) == "stepped down"
 
 

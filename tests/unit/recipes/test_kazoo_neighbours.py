@@ -10,17 +10,11 @@ import trio
 from coord import Client
 from recipes import Election, Grant, Lock
 from tests.support.kazoo_client import kazoo_client
+from tests.unit.recipes.lines import until_waiting
 
 pytestmark = pytest.mark.trio(run=trio.run)  # kazoo uses real time
 
 PATH = "/shared/lock"
-
-
-async def until_waiting(zk: Client, count: int) -> None:
-    async with zk.watch_children(PATH) as states:
-        async for names in states:
-            if names is not None and len(names) == count:
-                return
 
 
 async def test_kazoo_and_coord_exclude_each_other(hosts: str, zk: Client) -> None:
@@ -75,9 +69,9 @@ async def test_both_use_the_same_order_and_read_each_others_data(hosts: str, zk:
     async with trio.open_nursery() as nursery, Lock(zk, PATH, b"our first"):
         nursery.start_soon(trio.to_thread.run_sync, theirs, trio.lowlevel.current_trio_token())
         await looked.wait()
-        await until_waiting(zk, 2)
+        await until_waiting(zk, PATH, 2)
         nursery.start_soon(ours)
-        await until_waiting(zk, 3)
+        await until_waiting(zk, PATH, 3)
         line = [contender.data for contender in await Lock(zk, PATH).contenders()]
         assert line == [b"our first", b"kazoo's", b"our second"]
     assert shown == ["our first"]
@@ -93,7 +87,7 @@ async def test_kazoo_and_coord_take_part_in_one_election(hosts: str, zk: Client)
 
     async def serve(term: Grant) -> None:
         nursery.start_soon(trio.to_thread.run_sync, theirs)
-        await until_waiting(zk, 2)
+        await until_waiting(zk, PATH, 2)
         await term.verify()
         led.append("ours")
 

@@ -22,6 +22,7 @@ from recipes import (
     ReadWriteLock,
     Semaphore,
 )
+from tests.support.waiting import time_limit
 from tests.unit.recipes.lines import until_empty, until_waiting
 
 PATH = "/line"
@@ -194,7 +195,7 @@ async def test_numbered_children_of_the_program_are_no_contenders(zk: Client, na
     for strict in (False, True):
         async with Lock(zk, PATH, strict=strict).acquire(wait=False), Election(zk, f"{PATH}/{name}").lead():
             assert [one.mine for one in await Lock(zk, PATH).contenders()] == [True]
-        with trio.fail_after(5):
+        with time_limit("the lock is granted", 5):
             async with ReadWriteLock(zk, PATH, strict=strict).write, Lock(zk, PATH).watch_holders() as states:
                 assert [one.mine for one in await states.receive()] == [True]
 

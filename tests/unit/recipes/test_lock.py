@@ -34,31 +34,10 @@ from recipes import (
     Semaphore,
 )
 from tests.support.proxy import Proxy, open_proxy
-from tests.unit.recipes.lines import until_true
+from tests.support.waiting import until
+from tests.unit.recipes.lines import end_session, until_empty, until_waiting
 
 PATH = "/locks/one"
-
-
-async def until_waiting(zk: Client, count: int, path: str = PATH) -> None:
-    """Wait until `count` contenders are in line, with a separate watch."""
-    async with zk.watch_children(path) as states:
-        async for names in states:
-            if names is not None and len(names) == count:
-                return
-
-
-async def until_empty(zk: Client, path: str = PATH) -> None:
-    async with zk.watch_children(path) as states:
-        async for names in states:
-            if not names:
-                return
-
-
-async def end_session(hosts: str, zk: Client) -> None:
-    """Expire the client's session like the server does: resume it from another connection, and close it
-    there."""
-    async with coord.connect(hosts, session=zk.session.handle):
-        pass
 
 
 # -- exclusive, in order ------------------------------------------------------------------------------
@@ -99,7 +78,7 @@ async def test_first_come_first_served(zk: Client, layout: Layout) -> None:
         async with Lock(zk, PATH, layout=layout):
             for number in range(8):
                 nursery.start_soon(contend, number)
-                await until_waiting(zk, number + 2)
+                await until_waiting(zk, PATH, number + 2)
     assert order == list(range(8))
 
 
@@ -118,7 +97,7 @@ async def test_pitfall_9_one_release_wakes_one(hosts: str, zk: Client) -> None:
             async with Lock(zk, PATH) as grant:
                 for _ in range(50):
                     nursery.start_soon(contend)
-                await until_true(
+                await until(
                     lambda: proxy.requests.count(Op.GET_DATA) >= 50
                 )  # each reads its predecessor once
                 assert len(await zk.children(PATH)) == 51
@@ -141,7 +120,7 @@ async def test_pitfall_16_the_timeout_is_for_the_whole_acquisition(zk: Client) -
         with pytest.raises(trio.TooSlowError):
             async with Lock(zk, PATH).acquire(timeout=0.05):
                 pytest.fail("held twice")
-        await until_waiting(zk, 1)
+        await until_waiting(zk, PATH, 1)
     async with Lock(zk, PATH).acquire(timeout=5):
         pass
 
@@ -226,7 +205,7 @@ async def test_two_attempts_that_do_not_wait(zk: Client) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(attempt, 1)
         nursery.start_soon(attempt, 2)
-    await until_empty(zk)
+    await until_empty(zk, PATH)
 
 
 @pytest.mark.trio
@@ -294,7 +273,7 @@ async def test_a_reentrant_lock_is_released_by_its_outermost_block(hosts: str, z
         assert [one.path for one in await Lock(zk, PATH).contenders()] == [outer.path]
         async with trio.open_nursery() as nursery:
             nursery.start_soon(try_in_vain, Lock(zk, PATH, reentrant=True))
-    await until_empty(zk)
+    await until_empty(zk, PATH)
 
 
 async def try_in_vain(lock: Lock) -> None:
@@ -314,7 +293,7 @@ async def test_contenders_are_listed_in_order(zk: Client) -> None:
 
         async with Lock(zk, PATH, b"first") as grant:
             nursery.start_soon(wait)
-            await until_waiting(zk, 2)
+            await until_waiting(zk, PATH, 2)
             first, second = await Lock(zk, PATH).contenders()
             assert (first.order, first.data, first.path, first.czxid) == (
                 0,
@@ -356,7 +335,7 @@ async def test_pitfall_14_contenders_with_equal_numbers_are_sorted_by_age(zk: Cl
                 held.set()
 
         nursery.start_soon(wait)
-        await until_waiting(zk, 2)
+        await until_waiting(zk, PATH, 2)
         mine = next(name for name in await zk.children(PATH) if not name.startswith("zzz"))
         assert not held.is_set()
         # A younger contender with our number does not block us.
@@ -473,7 +452,7 @@ async def test_the_block_is_cancelled_before_the_session_can_have_expired(hosts:
             with pytest.raises(LockLost):
                 async with Lock(zk, PATH):
                     nursery.start_soon(take_over)
-                    await until_waiting(other, 2)
+                    await until_waiting(other, PATH, 2)
                     proxy.close()  # no data get through
                     try:
                         await trio.sleep_forever()
@@ -494,7 +473,7 @@ async def test_a_loss_without_a_checkpoint_is_noticed_at_the_end(
             with pytest.raises(LockLost):
                 grant.ensure()
     monkeypatch.undo()
-    await until_empty(zk)
+    await until_empty(zk, PATH)
 
 
 @pytest.mark.trio
@@ -549,6 +528,7 @@ async def test_the_longest_time_of_holding(hosts: str, zk: Client, hangs: bool) 
 
 @pytest.mark.trio
 @pytest.mark.parametrize("recipe", [Lock, partial(Semaphore, limit=1)], ids=["lock", "semaphore"])
+@pytest.mark.parametrize("tick_time", [10.0])
 async def test_an_endless_wait_names_the_holder(
     zk: Client, recipe: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -586,7 +566,7 @@ async def test_pitfall_8_a_short_interruption_has_no_effect(hosts: str) -> None:
             with pytest.raises(LockLost, match="somebody deleted it"):
                 async with Lock(zk, PATH) as grant:
                     nursery.start_soon(wait)
-                    await until_waiting(zk, 2)
+                    await until_waiting(zk, PATH, 2)
                     proxy.cut()
                     await zk.sync()
                     await grant.verify()
@@ -608,7 +588,7 @@ async def test_an_exception_of_the_block_is_raised_unchanged(zk: Client, failure
             raise failure
     assert caught.value is failure
     assert not hasattr(failure, "__notes__")
-    await until_empty(zk)
+    await until_empty(zk, PATH)
 
 
 @pytest.mark.trio
@@ -633,7 +613,7 @@ async def test_a_cancellation_from_outside_passes_unchanged(zk: Client) -> None:
             scope.cancel()
             await trio.sleep_forever()
     assert scope.cancelled_caught
-    await until_empty(zk)
+    await until_empty(zk, PATH)
 
 
 # -- lost replies -------------------------------------------------------------------------------------
@@ -674,7 +654,7 @@ async def test_pitfall_5_a_znode_of_a_lost_session_is_not_ours(hosts: str) -> No
             proxy.reopen()
             await held.wait()
             assert zk.session.id != first
-        await until_empty(zk)
+        await until_empty(zk, PATH)
 
 
 @pytest.mark.trio
@@ -688,9 +668,9 @@ async def test_after_a_lost_session_a_contender_waits_at_the_end_of_the_line(hos
     async with coord.connect(hosts, timeout=30) as unlucky, trio.open_nursery() as nursery:
         async with Lock(zk, PATH):
             nursery.start_soon(wait, unlucky, "unlucky")
-            await until_waiting(zk, 2)
+            await until_waiting(zk, PATH, 2)
             nursery.start_soon(wait, zk, "other")
-            await until_waiting(zk, 3)
+            await until_waiting(zk, PATH, 3)
             before = await zk.children(PATH)
             await end_session(hosts, unlucky)
             async with zk.watch_children(PATH) as states:
@@ -748,7 +728,7 @@ async def test_pitfall_4_cancelled_at_any_step_it_leaves_no_znode(
                     nursery.start_soon(release_when_joined, zk, release)
                 reached = await cancel_at(zk, checkpoint)
                 release.set()
-            await until_empty(zk)
+            await until_empty(zk, PATH)
             if not reached:
                 break
             checkpoint += 1
@@ -757,7 +737,7 @@ async def test_pitfall_4_cancelled_at_any_step_it_leaves_no_znode(
 
 async def release_when_joined(zk: Client, release: trio.Event) -> None:
     with trio.move_on_after(0.2):
-        await until_waiting(zk, 2)
+        await until_waiting(zk, PATH, 2)
     release.set()
 
 
@@ -780,9 +760,9 @@ async def test_s38_a_contender_that_gives_up_while_suspended_leaves_no_znode(
                         pytest.fail("acquired")
 
                 nursery.start_soon(acquire)
-                await until_waiting(zk, 2)
+                await until_waiting(zk, PATH, 2)
                 if named:
-                    await until_true(lambda: Op.GET_DATA in proxy.requests)  # it reads its predecessor
+                    await until(lambda: Op.GET_DATA in proxy.requests)  # it reads its predecessor
                     proxy.close()
                 await client.session.state.wait_value(coord.SessionState.SUSPENDED)
                 nursery.cancel_scope.cancel()
@@ -799,14 +779,14 @@ async def test_s38_a_contender_that_gives_up_while_suspended_leaves_no_znode(
 async def test_pitfall_18_leaving_does_not_wait_for_a_connection(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
         async with Lock(client, PATH):
-            await until_waiting(zk, 1)
+            await until_waiting(zk, PATH, 1)
             proxy.close()
             await client.session.state.wait_value(coord.SessionState.SUSPENDED)
             left = trio.current_time()
         assert trio.current_time() - left < 0.5  # not even as long as a release may take
         assert len(await zk.children(PATH)) == 1
         proxy.reopen()  # then the janitor deletes the znode
-        await until_empty(zk)
+        await until_empty(zk, PATH)
 
 
 @pytest.mark.trio

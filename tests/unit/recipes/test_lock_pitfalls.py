@@ -25,7 +25,8 @@ from coord import Client
 from coord.wire.records import Op
 from recipes import CURATOR, KAZOO, Election, Grant, Layout, Lock, LockLost
 from tests.support.proxy import Proxy, open_proxy
-from tests.unit.recipes.lines import end_session, until_empty, until_true, until_waiting
+from tests.support.waiting import until
+from tests.unit.recipes.lines import end_session, until_empty, until_waiting
 
 PATH = "/line"
 
@@ -127,7 +128,7 @@ async def test_pitfall_31_a_predecessor_that_leaves_before_it_is_watched(hosts: 
         middle = (await Lock(zk, PATH).contenders())[1]
         await zk.delete(middle.path)  # as if the second one had given up
         proxy.let_pass()
-        await until_true(lambda: proxy.requests.count(Op.GET_DATA) >= 2)  # it reads the one before
+        await until(lambda: proxy.requests.count(Op.GET_DATA) >= 2)  # it reads the one before
         await slow.sync()
         assert not last.held.is_set()
         assert not second.held.is_set()
@@ -157,7 +158,7 @@ async def test_pitfall_30_after_everything_was_lost_there_is_a_leader_again(host
                 await Election(client, PATH).run(serve, pause=0.0)
 
             nursery.start_soon(campaign, one)
-            await until_true(lambda: led)
+            await until(lambda: led)
             nursery.start_soon(campaign, two)
             await until_waiting(zk, PATH, 2)
             for each in (proxy, other_proxy):

@@ -11,6 +11,7 @@ import coord
 from coord import Client
 from coord.testing import embedded_server
 from recipes import Lock, LockLost, MultiLock, ReadWriteLock
+from tests.support.waiting import time_limit
 
 A, B, C = "/accounts/a", "/accounts/b", "/accounts/c"
 
@@ -35,7 +36,7 @@ async def test_all_locks_in_any_order(hosts: str, zk: Client) -> None:
                     assert inside == 1
                     inside -= 1
 
-    with trio.fail_after(100):
+    with time_limit("all contenders have had both locks", 100):
         async with trio.open_nursery() as nursery:
             for pair in ((A, B), (B, A), (A, B), (B, A)):
                 nursery.start_soon(pay, *pair)

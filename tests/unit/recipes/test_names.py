@@ -11,6 +11,7 @@ from trio.testing import MockClock
 
 from coord import Client, CoordError, RequestTooLarge, SessionState
 from recipes import CURATOR, BrokerIdTaken, BrokerInfo, BrokerRegistry, MemberNameTaken, Party
+from tests.support.waiting import time_limit
 from tests.unit.recipes.faults import TIMEOUT, open_world
 
 Claim = Callable[..., AbstractAsyncContextManager[object]]
@@ -47,7 +48,7 @@ async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(
         async with claim(one):
             nursery.start_soon(change)
             begin = trio.current_time()
-            with trio.fail_after(5 * TIMEOUT), pytest.raises(taken):
+            with time_limit("the claim is refused", 5 * TIMEOUT), pytest.raises(taken):
                 async with claim(two):
                     pytest.fail("claimed")
             assert trio.current_time() - begin == pytest.approx(1.5 * TIMEOUT, abs=0.1)
@@ -74,7 +75,7 @@ async def test_after_an_interruption_it_reads_again_before_it_gives_up(
             await two.zk.session.state.wait_value(SessionState.SUSPENDED)
         await trio.sleep(2 * TIMEOUT)
         two.proxy.reopen()
-        with trio.fail_after(TIMEOUT):  # the client may be in a pause between two attempts
+        with time_limit("the name is claimed", TIMEOUT):  # the client may be in a pause between two attempts
             await claimed.wait()
 
 
@@ -84,6 +85,6 @@ async def test_data_that_are_too_large_are_refused(
     autojump_clock: MockClock, claim: Claim, taken: type[CoordError]
 ) -> None:
     async with open_world(1) as world:
-        with trio.fail_after(5 * TIMEOUT), pytest.raises(RequestTooLarge):
+        with time_limit("the oversized request is refused", 5 * TIMEOUT), pytest.raises(RequestTooLarge):
             async with claim(world.members[0].zk, "x" * 1_100_000):
                 pytest.fail("claimed")

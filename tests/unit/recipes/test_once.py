@@ -24,6 +24,11 @@ from tests.unit.recipes.released_once import released_turn
 PATH = "/jobs/report"
 
 
+@pytest.fixture
+def tick_time() -> float:
+    return 5.0
+
+
 @pytest.mark.trio
 async def test_one_of_several_workers_does_it_each_day(hosts: str) -> None:
     did: list[tuple[int, str]] = []

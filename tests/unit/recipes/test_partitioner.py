@@ -21,8 +21,9 @@ from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import Grant, Lock, LockLost, Partitioner
 from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.faults import TIMEOUT, World, cancel_everywhere, open_world
-from tests.unit.recipes.lines import until_true
+from tests.unit.recipes.lines import end_session
 
 PATH = "/work"
 ITEMS = ("a", "b", "c", "d", "e")
@@ -68,7 +69,7 @@ class Floor:
 
     async def until(self, **shares: str) -> None:
         """Wait until each of these members has exactly these items."""
-        with trio.fail_after(120):
+        with time_limit(f"the shares are {shares}", 120):
             while any(self.of(name) != share for name, share in shares.items()):
                 await self._changed.wait()
 
@@ -77,17 +78,12 @@ def partitioner(zk: Client, name: str, settle: float = 0.05) -> Partitioner:
     return Partitioner(zk, PATH, ITEMS, name, settle=settle)
 
 
-async def end_session(hosts: str, zk: Client) -> None:
-    async with coord.connect(hosts, session=zk.session.handle):
-        pass
-
-
 async def nothing_stays(zk: Client) -> None:
     """Check that no member and no lock is left."""
     for path in (f"{PATH}/party", *(f"{PATH}/locks/{item}" for item in ITEMS)):
         try:
             async with zk.watch_children(path) as lists:
-                with trio.fail_after(20):
+                with time_limit(f"{path} has no children", 20):
                     async for names in lists:
                         if not names:
                             break
@@ -173,7 +169,7 @@ async def test_more_members_than_items_and_equal_names(hosts: str) -> None:
     async with coord.connect(hosts, timeout=30) as zk, trio.open_nursery() as nursery:
         for number in range(7):
             nursery.start_soon(partitioner(zk, "same").run, floor.worker(str(number)))
-        with trio.fail_after(10):
+        with time_limit("all items are divided among five members", 10):
             while sorted(floor.at) != list(ITEMS) or len(set(floor.at.values())) < 5:
                 await floor._changed.wait()
         nursery.cancel_scope.cancel()
@@ -228,7 +224,7 @@ async def test_a_member_that_is_deleted_again_while_it_joins(hosts: str, zk: Cli
         for name in await zk.children(f"{PATH}/party"):
             await zk.delete(f"{PATH}/party/{name}")
         proxy.let_pass()
-        with trio.fail_after(5):
+        with time_limit("the party has changed", 5):
             async with zk.watch_children(f"{PATH}/party") as lists:
                 async for names in lists:
                     if names:
@@ -312,7 +308,7 @@ async def test_a_worker_that_returns_is_done_until_the_item_moves(hosts: str, zk
             seconds.start_soon(partitioner(other, "two").run, floor.worker("two"))
             await floor.until(two="bd")
             seconds.cancel_scope.cancel()
-        await until_true(lambda: {"b", "d"} <= set(done))
+        await until(lambda: {"b", "d"} <= set(done))
         assert sorted(set(done)) == list(ITEMS)
         assert [done.count(item) for item in "ace"] == [1, 1, 1]
         for item in ITEMS:  # and no other member gets the item

@@ -34,7 +34,9 @@ from recipes import (
     PartyView,
 )
 from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit
 from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
+from tests.unit.recipes.lines import end_session
 
 PATH = "/service/members"
 NONE: frozenset[Member] = frozenset()
@@ -45,18 +47,13 @@ def name_in(layout: Layout, name: str) -> str | None:
     return name if layout == CURATOR else None
 
 
-async def end_session(hosts: str, zk: Client) -> None:
-    async with coord.connect(hosts, session=zk.session.handle):
-        pass
-
-
 async def next_view(changes: PartyChanges) -> PartyView:
-    with trio.fail_after(10):
+    with time_limit("the next view of the party", 10):
         return await changes.receive()
 
 
 async def until_data(changes: PartyChanges, data: list[bytes]) -> PartyView:
-    with trio.fail_after(10):
+    with time_limit(f"the members have the data {data}", 10):
         async for view in changes:
             if sorted(one.data for one in view) == data:
                 return view
@@ -158,7 +155,7 @@ async def test_present_shows_the_loss_while_the_block_goes_on(autojump_clock: Mo
             await trio.sleep(2 * TIMEOUT)
             assert me.present.value  # we have not been notified
             assert await Party(world.zk, PATH).members() == NONE
-            with trio.fail_after(TIMEOUT):
+            with time_limit("the member is absent", TIMEOUT):
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(me.present.wait_transition, False)
                     member.proxy.reopen()
@@ -207,7 +204,7 @@ async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(autoju
 
 @pytest.mark.trio
 async def test_data_that_are_too_large_are_refused(zk: Client) -> None:
-    with trio.fail_after(5), pytest.raises(RequestTooLarge):
+    with time_limit("the oversized request is refused", 5), pytest.raises(RequestTooLarge):
         async with Party(zk, PATH).join(bytes(1_100_000)):
             pytest.fail("joined")
 
@@ -406,7 +403,7 @@ async def test_one_task_receives_at_a_time(zk: Client) -> None:
 @pytest.mark.trio
 async def test_closing_wakes_a_receiving_task(zk: Client) -> None:
     async def receive() -> None:
-        with trio.fail_after(5), pytest.raises(trio.ClosedResourceError):
+        with time_limit("the closed channel raises", 5), pytest.raises(trio.ClosedResourceError):
             await changes.receive()
 
     async with trio.open_nursery() as nursery, Party(zk, PATH).watch() as changes:
@@ -577,7 +574,7 @@ async def test_cancelling_the_wait_does_not_cancel_the_update(autojump_clock: Mo
 @pytest.mark.trio
 async def test_a_refused_update_is_dropped(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, Party(other, PATH).join(b"small") as me:
-        with trio.fail_after(10), pytest.raises(RequestTooLarge):
+        with time_limit("the oversized request is refused", 10), pytest.raises(RequestTooLarge):
             await me.update(bytes(1_100_000))
         assert me.data == b"small"
         await zk.delete(me.path)

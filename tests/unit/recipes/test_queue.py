@@ -19,8 +19,9 @@ from coord import Client
 from coord.wire.records import Op
 from recipes import CURATOR, CURATOR_LATCH, KAZOO, Item, ItemLost, Layout, OutcomeUnknown, Queue
 from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
-from tests.unit.recipes.lines import until_true
+from tests.unit.recipes.lines import end_session, until_waiting
 
 PATH = "/tasks"
 ENTRIES, TAKEN = f"{PATH}/entries", f"{PATH}/taken"
@@ -42,20 +43,6 @@ async def take_all(queue: Queue) -> list[bytes]:
                 found.append(item.data)
         except trio.WouldBlock:
             return found
-
-
-async def until_marked(zk: Client, count: int, path: str = TAKEN) -> None:
-    async with zk.watch_children(path) as states:
-        async for names in states:
-            if names is not None and len(names) == count:
-                return
-
-
-async def end_session(hosts: str, zk: Client) -> None:
-    """Expire the client's session like the server does: resume it from another connection, and close it
-    there."""
-    async with coord.connect(hosts, session=zk.session.handle):
-        pass
 
 
 # -- order, layouts -----------------------------------------------------------------------------------
@@ -265,7 +252,7 @@ async def test_many_consumers_take_each_item_once(hosts: str, zk: Client) -> Non
             nursery.start_soon(consume, (one, two)[index % 2])
         for start in range(0, 60, 20):
             await Queue(zk, PATH).put_all(items[start : start + 20])
-        with trio.fail_after(30):
+        with time_limit("the items are consumed", 30):
             await done.wait()
         async with zk.watch_children(ENTRIES) as states:
             async for names in states:
@@ -357,7 +344,7 @@ async def test_pitfall_43_the_queue_itself_may_be_deleted(zk: Client) -> None:
                     break
         await zk.delete_recursive(PATH)
         await queue.put(b"one")
-        with trio.fail_after(10):
+        with time_limit("the item is taken", 10):
             await got.wait()
     await zk.delete_recursive(PATH)
     assert await queue.size() == 0
@@ -542,14 +529,14 @@ async def test_pitfall_43_after_an_interruption_a_waiting_consumer_sees_new_item
 
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(consume)
-                await until_true(lambda: proxy.requests.count(Op.GET_CHILDREN) >= 2)  # it reads again
+                await until(lambda: proxy.requests.count(Op.GET_CHILDREN) >= 2)  # it reads again
                 proxy.close()
                 await client.session.state.wait_value(coord.SessionState.SUSPENDED)
                 await Queue(zk, PATH).put(b"one")
                 if ends:
                     await end_session(hosts, client)
                 proxy.reopen()
-                with trio.fail_after(10):
+                with time_limit("the item is taken", 10):
                     await got.wait()
 
 
@@ -613,7 +600,7 @@ async def test_a_take_whose_reply_was_lost(hosts: str, zk: Client, layout: Layou
             if session_too:
                 await end_session(hosts, client)
                 proxy.reopen()
-            with trio.fail_after(10):
+            with time_limit("the items are consumed", 10):
                 await done.wait()
     assert await a_queue(zk, layout).size() == 0
     assert await zk.children(LOCKS if layout == CURATOR else TAKEN) == []
@@ -650,7 +637,7 @@ async def test_after_a_lost_reply_another_consumers_mark_is_not_ours(
                 await zk.delete(path)
             await zk.create(path, mark, ephemeral=True, make_parents=True)
             proxy.reopen()
-            await until_true(lambda: Op.SYNC in proxy.requests)
+            await until(lambda: Op.SYNC in proxy.requests)
             await client.sync()
             assert tokens == []
             await zk.delete(path)
@@ -711,7 +698,7 @@ async def test_pitfall_41_a_consumption_whose_reply_was_lost(
         assert await queue.size() == 0
         effects = [name for name in await zk.children("/") if name.startswith("effect")]
         assert len(effects) == (2 if with_writes else 0)
-        await until_marked(zk, 0)
+        await until_waiting(zk, TAKEN, 0)
 
 
 async def _end_when_lost(hosts: str, client: Client, proxy: object) -> None:

@@ -19,6 +19,7 @@ from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import CURATOR, CURATOR_LATCH, KAZOO, Kind, Layout, Lock, LockLost, ReadWriteLock
 from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
 from tests.unit.recipes.lines import end_session, until_empty, until_waiting
 from tests.unit.recipes.lost_replies import lose_reply
@@ -52,12 +53,14 @@ class Line:
     async def go(self, *names: str) -> None:
         for name in names:
             self.leave[name].set()
-            while name in self.inside:
-                await self._changed.wait()
+            with time_limit(f"{name} has released"):
+                while name in self.inside:
+                    await self._changed.wait()
 
     async def until_inside(self, *names: str) -> None:
-        while set(self.inside) != set(names):
-            await self._changed.wait()
+        with time_limit(lambda: f"the holders are {names} (they are {self.inside})"):
+            while set(self.inside) != set(names):
+                await self._changed.wait()
         await self.zk.sync()
         assert set(self.inside) == set(names)
 
@@ -135,8 +138,7 @@ async def test_pitfall_9_each_contender_watches_one_other(hosts: str, zk: Client
             async with ReadWriteLock(zk, PATH).write:
                 for name in ("r1", "r2", "w2", "r3"):
                     await line.join(name)
-                while proxy.requests.count(Op.GET_DATA) < 4:  # each reads the one that it waits for, once
-                    await waiters.sync()
+                await until(lambda: proxy.requests.count(Op.GET_DATA) >= 4, "each has read its predecessor")
             await line.until_inside("r1", "r2")
             assert proxy.events == 1  # for the writer that both wait for
             await line.go("r1")
@@ -329,7 +331,7 @@ async def cancel_when(event: trio.Event, scope: trio.CancelScope) -> None:
 @pytest.mark.trio
 async def test_a_downgrade_with_data_that_are_too_large(zk: Client) -> None:
     rw = ReadWriteLock(zk, PATH, bytes(1_048_500))
-    with trio.fail_after(10), pytest.raises(coord.errors.RequestTooLarge):
+    with time_limit("the oversized request is refused", 10), pytest.raises(coord.errors.RequestTooLarge):
         async with rw.write.acquire(data=b"small") as grant, rw.downgrade(grant):
             pytest.fail("downgraded")
     await zk.janitor.idle()

@@ -21,6 +21,7 @@ from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import CURATOR, CURATOR_LATCH, KAZOO, Layout, PermitLost, Semaphore, SemaphoreMismatch
 from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
 from tests.unit.recipes.lines import end_session, until_empty, until_waiting
 from tests.unit.recipes.lost_replies import lose_reply
@@ -47,19 +48,24 @@ class Crowd:
         """Start a task; returns when it waits in the queue, or is inside."""
         self.leave[name] = trio.Event()
         self._nursery.start_soon(self._hold, name, permits)
-        while name not in self.inside:
-            if name.encode() in [one.data for one in await self.semaphore.contenders()]:
-                return
+
+        async def has_joined() -> bool:
+            waiting = [one.data for one in await self.semaphore.contenders()]
+            return name in self.inside or name.encode() in waiting
+
+        await until(has_joined, f"{name} waits or holds a permit", interval=0)
 
     async def go(self, *names: str) -> None:
         for name in names:
             self.leave[name].set()
-            while name in self.inside:
-                await self._changed.wait()
+            with time_limit(f"{name} has released"):
+                while name in self.inside:
+                    await self._changed.wait()
 
     async def until_inside(self, *names: str) -> None:
-        while sorted(self.inside) != sorted(names):
-            await self._changed.wait()
+        with time_limit(lambda: f"the holders are {names} (they are {self.inside})"):
+            while sorted(self.inside) != sorted(names):
+                await self._changed.wait()
         await self._zk.sync()
         await self._zk.sync()
         assert sorted(self.inside) == sorted(names)
@@ -375,7 +381,7 @@ async def test_who_wants_more_than_a_lowered_limit_holds_up_nobody(zk: Client) -
             await zk.sync()
             assert not refused.is_set()
             await semaphore.set_limit(2)
-            with trio.fail_after(5):
+            with time_limit("the permit is granted", 5):
                 async with semaphore:
                     assert refused.is_set()
 
@@ -639,7 +645,7 @@ async def test_cancelled_while_it_waits_it_leaves_no_znode(autojump_clock: MockC
 @pytest.mark.trio
 async def test_permits_with_data_that_are_too_large(zk: Client) -> None:
     """A single permit would fit, so this shows only at the head of the queue."""
-    with trio.fail_after(10), pytest.raises(coord.errors.RequestTooLarge):
+    with time_limit("the oversized request is refused", 10), pytest.raises(coord.errors.RequestTooLarge):
         async with Semaphore(zk, PATH, 3, bytes(400_000)).acquire(3):
             pytest.fail("granted")
     await zk.janitor.idle()

@@ -13,7 +13,7 @@ from coord import EventType, WatchEvent
 from coord.recipes.caches.staleness import LEAST_SECONDS, MOST_SECONDS, SHARE, Staleness
 from recipes import Cache
 from tests.support.servers import Flavour, ServerProcess
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit
 
 
 def test_the_pause_grows_while_nothing_is_missed() -> None:
@@ -51,5 +51,5 @@ async def test_another_watch_on_its_path_does_not_stop_the_cache(tmp_path: Path)
                     await other.set("/services", b"changed")
                     await states.receive()
                 await other.create("/services/b")
-                with trio.fail_after(WAIT_SECONDS):
+                with time_limit("the new znode is in the cache", WAIT_SECONDS):
                     await cache.until(lambda cache: "/services/b" in cache)

@@ -21,6 +21,7 @@ from coord.wire.records import Op
 from recipes import LockLost, Once, Run, RunRecord, Timetable
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.servers import Flavour, chosen_flavour
+from tests.support.waiting import until
 from tests.unit.recipes.faults import cancel_everywhere
 
 pytestmark = pytest.mark.skipif(
@@ -31,6 +32,11 @@ PATH = "/jobs"
 MINUTE = timedelta(minutes=1)
 BY_HAND = {"every": 10**9}
 """for a job that is due only when somebody starts it"""
+
+
+@pytest.fixture
+def tick_time() -> float:
+    return 5.0
 
 
 class Log:
@@ -103,10 +109,12 @@ async def test_the_history_says_who_did_it_when_and_for_how_long(zk: Client) -> 
         if run.due.minute % 2:
             raise ValueError("no disk")
 
+    async def has_run_twice() -> bool:
+        return len(await mine.history("report")) >= 2
+
     mine = timetable(zk, work)
     async with working(mine):
-        while len(await mine.history("report")) < 2:
-            await trio.sleep(1)
+        await until(has_run_twice, interval=1)
     last, first = await mine.history("report", 2)
     odd, even = (last, first) if last.due.minute % 2 else (first, last)
     assert (odd.outcome, odd.error, even.outcome, even.error) == ("failed", "ValueError: no disk", "done", "")

@@ -20,12 +20,12 @@ import trio.testing
 import coord
 from coord.recipes.timetables.worker_clock import time_of_day
 from recipes import Run, Timetable
-from tests.support.extent import extent
+from tests.support.extent import by_night, extent
 from tests.unit.recipes.faults import LOSABLE, Member, World, open_world
 
 DUE_TIMES = 2500
-SEEDS = extent(20)
-"""ten thousand due times in all, and a million by night"""
+SEEDS = [0, *map(by_night, range(1, extent(20)))]
+"""`make test` plays one seed. The nightly run plays 400, which are a million due times."""
 PATH = "/jobs"
 BEGINS = [datetime(2026, 3, 29, 0, 50, tzinfo=UTC), datetime(2026, 10, 25, 0, 50, tzinfo=UTC)]
 """ten minutes before the clocks in Berlin are put forward, and back"""
@@ -179,6 +179,6 @@ async def play(seed: int, due_times: int) -> None:
         assert effects & expected == {due for due in expected if due % 4 == 0}
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_every_due_time_is_done_once_whatever_happens(seed: int) -> None:
     trio.run(play, seed, DUE_TIMES, clock=trio.testing.MockClock(autojump_threshold=0))

@@ -19,6 +19,7 @@ from coord.recipes.kafka.records import encode_topic
 from coord.wire.records import Op
 from recipes import NotLeader, PartitionState, TopicPartition, TopicRecord, Topics, TopicsView
 from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit
 from tests.unit.recipes.cluster import ORDERS, broker, end_session, written
 from tests.unit.recipes.faults import cancel_everywhere, open_world
 
@@ -59,7 +60,7 @@ async def test_data_that_are_too_large_are_refused(autojump_clock: trio.testing.
             lambda: topics.reassign(targets),
         ]
         for request in requests:
-            with trio.fail_after(100), pytest.raises(RequestTooLarge):
+            with time_limit("the oversized request is refused", 100), pytest.raises(RequestTooLarge):
                 await request()
 
 
@@ -371,7 +372,7 @@ async def test_simultaneous_changes_are_all_applied(zk: Client) -> None:
 @pytest.mark.trio
 async def test_views_show_topics_and_leaders(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as watcher, Topics(watcher).watch() as views:
-        with trio.fail_after(10):
+        with time_limit("the views show each change", 10):
             assert await anext(views) == TopicsView({}, {})
             await Topics(zk).create("orders", {0: [1, 2]})
             view = await anext(views)

@@ -16,6 +16,7 @@ from coord.wire.records import Op
 from recipes import Counter, DoubleBarrier, Lock, Queue, ReadWriteLock, Semaphore
 from tests.support.extent import NIGHTLY
 from tests.support.proxy import Proxy, open_proxy
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.lines import until_waiting
 
 PATH = "/line"
@@ -41,9 +42,13 @@ class Crowd:
         for client in self.clients:
             await client.sync()
 
-    async def wait_for(self, op: Op, count: int) -> None:
-        while self.asked(op) < count:
+    async def until_asked(self, op: Op, count: int) -> None:
+
+        async def have_arrived() -> bool:
             await self.settle()
+            return self.asked(op) >= count
+
+        await until(have_arrived, f"{count} requests {op.name} have arrived")
         await self.settle()
 
 
@@ -69,9 +74,10 @@ class Turns:
         self._changed.set()
 
     async def reach(self, count: int) -> None:
-        while self.count < count:
-            self._changed = trio.Event()
-            await self._changed.wait()
+        with time_limit(f"{count} contenders have entered"):
+            while self.count < count:
+                self._changed = trio.Event()
+                await self._changed.wait()
 
 
 async def wait_in_line(
@@ -94,7 +100,7 @@ async def test_pitfall_9_releasing_a_lock_wakes_one_of_many(hosts: str, zk: Clie
         async with Lock(zk, PATH):
             await wait_in_line(nursery, everybody, contend)
             await until_waiting(zk, PATH, WAITERS + 1)
-            await everybody.wait_for(Op.GET_DATA, WAITERS)
+            await everybody.until_asked(Op.GET_DATA, WAITERS)
             assert everybody.events == 0  # they have joined without waking anybody
         await turns.reach(1)
         await everybody.settle()
@@ -117,8 +123,8 @@ async def test_pitfall_28_releasing_a_permit_wakes_one_of_many(hosts: str, zk: C
             await second.enter_async_context(Semaphore(zk, PATH, 2).acquire())
             await wait_in_line(nursery, everybody, contend)
             await until_waiting(zk, f"{PATH}-__lock__", WAITERS)
-            await everybody.wait_for(Op.GET_DATA, WAITERS - 1)
-            await everybody.wait_for(Op.GET_CHILDREN, 1)  # the head has read the leases
+            await everybody.until_asked(Op.GET_DATA, WAITERS - 1)
+            await everybody.until_asked(Op.GET_CHILDREN, 1)  # the head has read the leases
             assert everybody.events == 0
             await second.aclose()
             await turns.reach(1)
@@ -160,7 +166,7 @@ async def test_pitfall_9_a_writer_that_leaves_wakes_only_the_readers_behind_it(
             for index in range(WAITERS - first - 1):
                 nursery.start_soon(read, everybody.clients[index % CLIENTS])
             await until_waiting(zk, PATH, WAITERS + 1)
-            await everybody.wait_for(Op.GET_DATA, WAITERS)
+            await everybody.until_asked(Op.GET_DATA, WAITERS)
             assert everybody.events == 0
         await turns.reach(first)
         await everybody.settle()
@@ -178,8 +184,11 @@ async def create_queue(zk: Client) -> None:
 async def until_in_line(zk: Client, count: int) -> None:
     """Wait until `count` consumers are in the lines of idle consumers."""
     lines = [f"{PATH}-waiting-{number}" for number in range(LINES)]
-    while sum([len(await zk.children(line)) for line in lines if await zk.exists(line)]) < count:
-        await trio.sleep(0.01)
+
+    async def are_in_line() -> bool:
+        return sum([len(await zk.children(line)) for line in lines if await zk.exists(line)]) >= count
+
+    await until(are_in_line, f"{count} consumers are in line")
 
 
 async def until_idle(zk: Client, everybody: Crowd, consumers: int) -> None:
@@ -201,7 +210,7 @@ async def test_an_item_wakes_a_few_of_many_consumers(hosts: str, zk: Client) -> 
     await create_queue(zk)
     async with crowd(hosts) as everybody, trio.open_nursery() as nursery:
         await wait_in_line(nursery, everybody, consume)
-        await everybody.wait_for(Op.GET_CHILDREN, 2 * WAITERS)
+        await everybody.until_asked(Op.GET_CHILDREN, 2 * WAITERS)
         for count in (1, 2):
             await Queue(zk, PATH).put(b"they get to know each other")
             await turns.reach(count)
@@ -230,7 +239,7 @@ async def test_a_process_that_hangs_does_not_keep_items_from_others(hosts: str, 
         several = [ids.index(line) for line in range(LINES)]
         for index in several * 3:
             nursery.start_soon(consume, everybody.clients[index])
-        await everybody.wait_for(Op.GET_CHILDREN, 2 * 3 * LINES)
+        await everybody.until_asked(Op.GET_CHILDREN, 2 * 3 * LINES)
         for count in (1, 2):
             await Queue(zk, PATH).put(b"they get to know each other")
             await turns.reach(count)

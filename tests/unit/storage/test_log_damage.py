@@ -15,7 +15,7 @@ from coord.storage.appender import Appender
 from coord.storage.files import StorageDamaged
 from coord.storage.log import Log
 from coord.storage.segments import HEADER_BYTES, MARKER, RECORD_HEADER_BYTES, pack_record, segment_path
-from tests.support.extent import extent
+from tests.support.extent import STRIDE
 
 Record = tuple[int, int, bytes]
 Files = dict[str, bytes]
@@ -78,10 +78,6 @@ def ends_of_records(data: bytes) -> Iterator[int]:
     while data.startswith(MARKER, offset):
         offset += RECORD_HEADER_BYTES + int.from_bytes(data[offset + 8 : offset + 12], "big")
         yield offset
-
-
-STRIDE = 11 // extent(11) or 1
-"""`make quick` flips every eleventh bit."""
 
 
 def flips(data: bytes) -> Iterator[tuple[int, bytes]]:

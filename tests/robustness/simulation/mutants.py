@@ -193,7 +193,7 @@ def check() -> bool:
     """Print which mutants are out of date. Return True if none is."""
     listed = [(file.name, mutant) for file in (OWN, TIMETABLE) for mutant in mutants(file)]
     found = [f"{file}: {mutant.name}: {problem}" for file, mutant in listed for problem in problems(mutant)]
-    found += [f"{one} does not exist" for one in TIMETABLE_TESTS if not _test_exists(one, ROOT)]
+    found += [f"{test} does not exist" for test in TIMETABLE_TESTS if not _test_exists(test, ROOT)]
     summary = "Update these entries." if found else f"All {len(listed)} mutants match the sources."
     print(*found, summary, sep="\n", flush=True)
     return not found

@@ -50,7 +50,7 @@ class Crowd:
         self._nursery.start_soon(self._hold, name, permits)
 
         async def has_joined() -> bool:
-            waiting = [one.data for one in await self.semaphore.contenders()]
+            waiting = [contender.data for contender in await self.semaphore.contenders()]
             return name in self.inside or name.encode() in waiting
 
         await until(has_joined, f"{name} waits or holds a permit", interval=0)

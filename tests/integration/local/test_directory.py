@@ -1,4 +1,4 @@
-"""Who serves a directory and who owns it, also after a tmp cleaner or root has been there."""
+"""A directory keeps its kind of server and its owner after a tmp cleaner or a run as root."""
 
 from __future__ import annotations
 

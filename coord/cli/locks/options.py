@@ -101,6 +101,7 @@ def lock(shared: bool, nonblock: bool, **options: Any) -> Job:
 
     The command is ended before anyone else can get the lock: by SIGTERM when the lock can no longer be
     guaranteed, and by SIGKILL after a grace period. This also works if coord itself is killed or frozen.
+    If someone deletes the lock's znode, the command gets SIGKILL as soon as the server reports it.
 
     The command's environment has COORD_LOCK_PATH, COORD_ZNODE, COORD_SESSION, COORD_SERVER, and COORD_TOKEN,
     a number that rises with each holder, so that other systems can refuse older holders.

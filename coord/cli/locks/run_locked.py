@@ -7,6 +7,8 @@ Guarantees:
 
 - When the lock can no longer be guaranteed, the command is ended in time: nobody else can hold the lock while
   any process of the command runs. The lock is released only after that.
+- If someone deletes the lock's znode, the next holder can start immediately. The command is then killed as
+  soon as the server reports the deletion, without a grace period.
 - A signal ends the wait for the lock. While the command runs, signals are passed on to it.
 - The exit code is that of the command, or one of those below, with a message that gives the reason.
 
@@ -200,20 +202,15 @@ class HeldCommand:
 
     async def under(self, grant: Grant) -> Ended:
         """Run the command once, as long as `grant` is held."""
-        gone = trio.Event()
 
         def bounds() -> Moments:
             session = self._zk.session
-            if gone.is_set() or session.id != grant.session_id:
+            # Only a loss by timeout leaves time for the grace period. A grant that is lost before its
+            # deadline was taken away, for example by deleting its znode.
+            taken_away = grant.lost and trio.current_time() < grant.valid_until
+            if taken_away or session.id != grant.session_id:
                 return Moments(-inf, -inf)  # someone else may already have it
             return moments(session.valid_until, session.timeout, self._grace)
-
-        async def watch() -> None:
-            async with self._zk.watch_exists(grant.path) as states:
-                async for stat in states:
-                    if stat is None or stat.czxid != grant.token:
-                        gone.set()
-                        raise grant.loss("its znode is gone")
 
         async def consent() -> None:
             if self._terms.revocable:
@@ -227,7 +224,7 @@ class HeldCommand:
         try:
             with Supervisor(self._argv, self._environment(grant), terminal, bounds) as command:
                 self._command = command
-                async with beside(watch), beside(consent):
+                async with beside(consent):
                     return await command.run(seconds=self._zk.session.timeout / RENEWALS)
         finally:
             self._command = None

@@ -7,7 +7,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -20,7 +19,7 @@ from coord.recipes.znode_layouts.timetable import CLAIM, STATE
 from recipes import RunRecord, Timetable
 from tests.integration.cli.conftest import Refused
 from tests.support.running import Running
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 JOB = "/jobs/report"
 YEARLY = ["--cron", "0 0 1 1 *", "--zone", "UTC"]
@@ -51,13 +50,6 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
 
 def history(server: Running) -> list[RunRecord]:
     return server.do(lambda zk: Timetable(zk, "/jobs").history("report"))
-
-
-def until(holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def test_ten_machines_run_it_once_however_short_it_is(own: Running) -> None:
@@ -95,7 +87,7 @@ def test_if_the_machine_dies_another_one_takes_over(own: Running, tmp_path: Path
     began = tmp_path / "began"
     script = f"touch {began}; exec sleep 600"
     doomed = begin(own, "--data", "doomed", "--session-timeout", "1", "--", "sh", "-c", script)
-    until(began.exists)
+    wait_until(began.exists)
     heir = begin(own, "--data", "heir", "--", "echo", "made")
     doomed.kill()
     doomed.communicate()
@@ -111,9 +103,9 @@ def test_a_machine_that_was_suspended_runs_it_again(own: Running, tmp_path: Path
     began = tmp_path / "began"
     command = ["sh", "-c", f"echo began >> {began}; sleep 0.1"]
     stopped = begin(own, "--session-timeout", "1", "--", *command)
-    until(began.exists)
+    wait_until(began.exists)
     stopped.send_signal(signal.SIGSTOP)
-    until(lambda: own.do(lambda zk: zk.exists(f"{JOB}/{STATE}/{CLAIM}")) is None)
+    wait_until(lambda: own.do(lambda zk: zk.exists(f"{JOB}/{STATE}/{CLAIM}")) is None)
     stopped.send_signal(signal.SIGCONT)
     assert ended(stopped)[0] == 0
     assert began.read_text() == "began\nbegan\n"
@@ -123,7 +115,7 @@ def test_a_machine_that_was_suspended_runs_it_again(own: Running, tmp_path: Path
 def test_a_signal_leaves_it_to_the_next_machine(own: Running, tmp_path: Path) -> None:
     began = tmp_path / "began"
     stopped = begin(own, "--", "sh", "-c", f"touch {began}; exec sleep 600")
-    until(began.exists)
+    wait_until(began.exists)
     stopped.send_signal(signal.SIGTERM)
     assert ended(stopped)[0] == 128 + signal.SIGTERM
     assert ended(begin(own, "--", "echo", "made")) == (0, "made\n", "")

@@ -21,7 +21,7 @@ from tests.integration.cli.conftest import Coord, Refused
 from tests.integration.cli.terminal import CTRL_C, Terminal
 from tests.support.extent import by_night
 from tests.support.running import Running
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 SESSION_SECONDS = 3.0
 """For tests that wait for the end."""
@@ -115,13 +115,6 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str]:
         process.communicate()
         raise
     return process.returncode, err
-
-
-def until(holds: Callable[[], object], what: str = "") -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline, what or "it does not come"
-        time.sleep(0.005)
 
 
 def in_line(server: Running, path: str) -> list[Contender]:
@@ -218,7 +211,7 @@ def test_a_refused_lock_names_its_holder(
 ) -> None:
     one = Beating(tmp_path, "one")
     holder = begin(lasting, "lock", "/taken", "--data", "ann", "--", *one.command())
-    until(one.beats)
+    wait_until(one.beats)
     taken = "lock /taken is not free: ann has it"
     assert refused("lock -n /taken -- true") == (124, taken)
     assert refused("lock -w 0.1 -E 9 /taken -- true") == (9, taken)
@@ -231,7 +224,7 @@ def test_a_refused_lock_names_its_holder(
 def test_those_who_share_hold_it_together(lasting: Running, tmp_path: Path, refused: Refused) -> None:
     one, two = Beating(tmp_path, "one"), Beating(tmp_path, "two")
     both = [begin(lasting, "lock", "-s", "/shared", "--", *each.command()) for each in (one, two)]
-    until(lambda: one.beats() and two.beats())
+    wait_until(lambda: one.beats() and two.beats())
     assert refused("lock -n /shared -- true")[0] == 124
     for process in both:
         process.send_signal(signal.SIGTERM)
@@ -247,7 +240,7 @@ def test_signals_are_passed_on_to_the_command(
 ) -> None:
     script = f"trap 'exit 5' {number.value}; echo > ready; while :; do sleep 0.01; done"
     process = begin(lasting, "lock", "/signals", "--", "sh", "-c", script, cwd=tmp_path)
-    until((tmp_path / "ready").exists)
+    wait_until((tmp_path / "ready").exists)
     process.send_signal(number)
     found, err = ended(process)
     assert (found, "coord:" in err) == (5, False)
@@ -270,9 +263,9 @@ def test_ignored_signals_stay_ignored(lasting: Running, number: signal.Signals) 
 def test_a_signal_ends_the_wait_for_the_lock(lasting: Running, tmp_path: Path) -> None:
     one = Beating(tmp_path, "one")
     holder = begin(lasting, "lock", "/waiting", "--", *one.command())
-    until(one.beats)
+    wait_until(one.beats)
     waiter = begin(lasting, "lock", "/waiting", "--", "true")
-    until(lambda: len(in_line(lasting, "/waiting")) == 2)
+    wait_until(lambda: len(in_line(lasting, "/waiting")) == 2)
     waiter.send_signal(signal.SIGHUP)
     assert ended(waiter) == (129, "")
     assert len(in_line(lasting, "/waiting")) == 1
@@ -291,7 +284,7 @@ def test_processes_that_ignore_sigterm_are_dead_when_the_lock_is_lost(
     one = Beating(tmp_path, "one")
     lock = ["lock", "--session-timeout", str(SESSION_SECONDS), "/lost"]
     process = begin(mortal, *lock, "--", *one.command("family", "stubborn"))
-    until(lambda: all(one.beats(which) for which in ("", "-child", "-job")))
+    wait_until(lambda: all(one.beats(which) for which in ("", "-child", "-job")))
     lose(mortal)
     found, err = ended(process)
     assert found == 123
@@ -302,13 +295,13 @@ def test_processes_that_ignore_sigterm_are_dead_when_the_lock_is_lost(
 def test_a_server_that_returns_in_time_disturbs_nobody(mortal: Running, tmp_path: Path) -> None:
     one = Beating(tmp_path, "one")
     process = begin(mortal, "lock", "--session-timeout", "60", "/short", "--", *one.command())
-    until(one.beats)
+    wait_until(one.beats)
     pid = one.pid()
     mortal.kill()
     mortal.start()
     assert len(in_line(mortal, "/short")) == 1
     returned = time.monotonic()
-    until(lambda: one.last() > returned)
+    wait_until(lambda: one.last() > returned)
     assert one.pid() == pid
     process.send_signal(signal.SIGINT)
     assert ended(process)[0] == 130
@@ -318,7 +311,7 @@ def test_a_command_that_handles_sigterm_has_its_grace(mortal: Running, tmp_path:
     script = "trap 'echo bye > said; exit 0' TERM; echo > ready; while :; do sleep 0.01; done"
     lock = ["lock", "--session-timeout", str(SESSION_SECONDS), "--grace", str(SESSION_SECONDS / 4), "/grace"]
     process = begin(mortal, *lock, "--", "sh", "-c", script, cwd=tmp_path)
-    until((tmp_path / "ready").exists)
+    wait_until((tmp_path / "ready").exists)
     mortal.kill()
     assert ended(process)[0] == 123
     assert (tmp_path / "said").read_text() == "bye\n"
@@ -330,14 +323,14 @@ def test_the_command_of_a_frozen_coord_ends_before_the_next_one_starts(tmp_path:
     with Running(clock=MockClock()) as server:
         lock = ["lock", "--session-timeout", str(SESSION_SECONDS), "/frozen"]
         frozen = begin(server, *lock, "--", *one.command("stubborn"))
-        until(one.beats)
+        wait_until(one.beats)
         os.kill(frozen.pid, signal.SIGSTOP)
         following = begin(server, "lock", "/frozen", "--", *two.command())
-        until(one.is_dead)
-        until(lambda: len(in_line(server, "/frozen")) == 2)
+        wait_until(one.is_dead)
+        wait_until(lambda: len(in_line(server, "/frozen")) == 2)
         assert not two.beats()
         server.expire(in_line(server, "/frozen")[0].session_id)
-        until(two.beats)
+        wait_until(two.beats)
         os.kill(frozen.pid, signal.SIGCONT)
         assert ended(frozen)[0] == 123
         following.send_signal(signal.SIGTERM)
@@ -348,10 +341,10 @@ def test_the_command_ends_when_coord_is_killed(lasting: Running, tmp_path: Path)
     one = Beating(tmp_path, "one")
     lock = ["lock", "--session-timeout", "60", "/killed"]
     process = begin(lasting, *lock, "--", *one.command("family", "stubborn"))
-    until(lambda: all(one.beats(which) for which in ("", "-child", "-job")))
+    wait_until(lambda: all(one.beats(which) for which in ("", "-child", "-job")))
     process.kill()
     ended(process)
-    until(lambda: all(one.is_dead(which) for which in ("", "-child", "-job")))
+    wait_until(lambda: all(one.is_dead(which) for which in ("", "-child", "-job")))
     (still,) = in_line(lasting, "/killed")  # nobody else can have had it before
     lasting.expire(still.session_id)
     assert in_line(lasting, "/killed") == []
@@ -360,7 +353,7 @@ def test_the_command_ends_when_coord_is_killed(lasting: Running, tmp_path: Path)
 def test_without_its_watchdog_nothing_runs(lasting: Running, tmp_path: Path) -> None:
     one = Beating(tmp_path, "one")
     process = begin(lasting, "lock", "/unguarded", "--", *one.command("stubborn"))
-    until(one.beats)
+    wait_until(one.beats)
     os.kill(watchdog_of(process, one), signal.SIGKILL)
     assert ended(process)[0] == 123
     assert one.is_dead()
@@ -378,7 +371,7 @@ def test_a_stopped_watchdog_is_replaced(mortal: Running, tmp_path: Path) -> None
     one = Beating(tmp_path, "one")
     lock = ["lock", "--session-timeout", str(SESSION_SECONDS), "/stopped-watchdog"]
     process = begin(mortal, *lock, "--", *one.command("family", "stubborn"))
-    until(lambda: all(one.beats(which) for which in ("", "-child", "-job")))
+    wait_until(lambda: all(one.beats(which) for which in ("", "-child", "-job")))
     watchdog = watchdog_of(process, one)
     os.kill(watchdog, signal.SIGSTOP)
     with open(f"/proc/{watchdog}/fd/0") as orders:
@@ -388,7 +381,8 @@ def test_a_stopped_watchdog_is_replaced(mortal: Running, tmp_path: Path) -> None
         told = [line.split() for line in orders]
     assert all(one.is_dead(which) for which in ("", "-child", "-job"))
     kill_at = [float(words[2]) for words in told if words[0] == "until"]
-    assert 0 < max(kill_at) < silent_since + KILLED_WITHIN
+    assert max(kill_at) < silent_since + KILLED_WITHIN
+    assert min(kill_at) > 0, "a loss by timeout must keep the grace period"
 
 
 @needs_proc
@@ -413,7 +407,7 @@ def test_the_lock_is_held_until_all_processes_have_cleaned_up(lasting: Running, 
     )
     script = f"bash -c '{worker.replace(chr(39), chr(34))}'; true"
     process = begin(lasting, "lock", "/cleaned", "--", "sh", "-c", script, cwd=tmp_path)
-    until((tmp_path / "up").exists)
+    wait_until((tmp_path / "up").exists)
     process.send_signal(signal.SIGTERM)
     assert ended(process)[0] == 143
     assert (tmp_path / "cleaned").exists()
@@ -427,11 +421,11 @@ def test_a_command_that_ends_as_told_may_leave_a_child_that_cleans_up(
     child += "while :; do sleep 0.01; done"
     script = f"exec 2> /dev/null; trap 'exit 5' TERM; sh -c \"{child}\" & while :; do sleep 0.01; done"
     process = begin(lasting, "lock", "/left", "--", "sh", "-c", script, cwd=tmp_path)
-    until((tmp_path / "up").exists)
+    wait_until((tmp_path / "up").exists)
     process.send_signal(signal.SIGTERM)
     assert process.stderr is not None
     try:
-        until(lambda: select.select([process.stderr], [], [], 0)[0])
+        wait_until(lambda: select.select([process.stderr], [], [], 0)[0])
         assert "waiting for them" in process.stderr.readline()
         assert len(in_line(lasting, "/left")) == 1
     finally:
@@ -441,21 +435,32 @@ def test_a_command_that_ends_as_told_may_leave_a_child_that_cleans_up(
     assert in_line(lasting, "/left") == []
 
 
-def test_a_lock_whose_znode_is_deleted_is_lost_at_once(lasting: Running, tmp_path: Path) -> None:
-    one = Beating(tmp_path, "one")
-    process = begin(lasting, "lock", "/deleted", "--", *one.command("stubborn"))
-    until(one.beats)
-    (holder,) = in_line(lasting, "/deleted")
-    lasting.do(lambda zk: zk.delete(holder.path))
+@pytest.mark.parametrize("words", [["lock"], ["elect"], ["once", "--cron", "0 0 1 1 *"]], ids=lambda w: w[0])
+def test_the_command_is_killed_at_once_when_its_znode_is_deleted(
+    lasting: Running, tmp_path: Path, words: list[str]
+) -> None:
+    """The next holder can start immediately, so there is no grace period. `once` then repeats the run."""
+    one, grace = Beating(tmp_path, "one"), 10
+    script = 'mkdir first 2> /dev/null || exit 0; echo $COORD_ZNODE > znode; exec "$@"'
+    options = ["--session-timeout", "40", "--grace", str(grace), f"/deleted/{words[0]}"]
+    command = ["sh", "-c", script, "sh", *one.command("stubborn")]
+    process = begin(lasting, *words, *options, "--", *command, cwd=tmp_path)
+    wait_until(one.beats)
+    lasting.do(lambda zk: zk.delete((tmp_path / "znode").read_text().strip()))
+    deleted = time.monotonic()
     found, err = ended(process)
-    assert (found, "its znode is gone" in err) == (123, True)
     assert one.is_dead()
+    assert one.last() - deleted < grace / 2
+    if words[0] == "once":
+        assert found == 0, err
+    else:
+        assert (found, "its znode is gone" in err) == (123, True)
 
 
 def test_a_revocation_ends_the_command(lasting: Running, tmp_path: Path) -> None:
     script = "trap 'exit 3' TERM; echo > ready; while :; do sleep 0.01; done"
     process = begin(lasting, "lock", "--revocable", "/asked", "--", "sh", "-c", script, cwd=tmp_path)
-    until((tmp_path / "ready").exists)
+    wait_until((tmp_path / "ready").exists)
     assert lasting.do(lambda zk: Lock(zk, "/asked").request_release()) == 1
     found, err = ended(process)
     assert (found, "coord:" in err) == (3, False)
@@ -466,7 +471,7 @@ def test_keep_standing_runs_the_command_again(lasting: Running, tmp_path: Path) 
     script = "echo $COORD_TOKEN >> tokens; [ -e again ] && exit 6; echo > again; while :; do sleep 0.01; done"
     elect = ["elect", "--keep-standing", "/service"]
     process = begin(lasting, *elect, "--", "sh", "-c", script, cwd=tmp_path)
-    until((tmp_path / "again").exists)
+    wait_until((tmp_path / "again").exists)
     leader, *_ = lasting.do(lambda zk: Election(zk, "/service").contenders())
     lasting.do(lambda zk: zk.delete(leader.path))
     found, err = ended(process)
@@ -533,13 +538,15 @@ def test_ctrl_z_stops_it_and_fg_goes_on(lasting: Running, tmp_path: Path, tail: 
     with Terminal(["bash", "--norc", "--noprofile", "-i"], environment={"PS1": "outer> "}) as terminal:
         terminal.wait_for("outer>")
         terminal.type(f"{line} /ctrl-z -- {' '.join(one.command())}{tail}\r")
-        until(one.beats)
+        wait_until(one.beats)
         terminal.type("\x1a")
         terminal.wait_for("Stopped")
-        until(one.is_stopped)  # in a pipeline the shell may know of us before the command has come to a stop
+        wait_until(
+            one.is_stopped
+        )  # in a pipeline the shell may know of us before the command has come to a stop
         before = one.last()
         terminal.type("fg\r")
-        until(lambda: one.last() > before)
+        wait_until(lambda: one.last() > before)
         terminal.type(CTRL_C)
         terminal.type("echo status ${PIPESTATUS[0]}\r")
         terminal.wait_for(re.compile(r"status (130|0)"))
@@ -565,10 +572,10 @@ def test_a_command_that_was_stopped_for_too_long_is_ended(lasting: Running, tmp_
     with Terminal(["bash", "--norc", "--noprofile", "-i"], environment={"PS1": "outer> "}) as terminal:
         terminal.wait_for("outer>")
         terminal.type(f"{line} /stopped -- {' '.join(one.command('stubborn'))}\r")
-        until(one.beats)
+        wait_until(one.beats)
         terminal.type("\x1a")
         terminal.wait_for("Stopped")
-        until(one.is_dead)
+        wait_until(one.is_dead)
         last = one.last()
         assert ran(lasting, "lock", "/stopped", "--", "true") == (0, "")
         terminal.type("fg\r")

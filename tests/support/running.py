@@ -24,7 +24,7 @@ import trio
 
 import coord
 from coord.testing import EmbeddedServer, embedded_server
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit
 
 T = TypeVar("T")
 
@@ -50,7 +50,8 @@ class Running:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._token.run_sync_soon(self._end.set)
-        self._thread.join()
+        self._thread.join(WAIT_SECONDS)
+        assert not self._thread.is_alive(), "the server did not stop"
 
     async def _run(self) -> None:
         async with embedded_server(**self._settings) as server:
@@ -84,7 +85,7 @@ class Running:
         """Wait until the server has made a change, such as ``CREATED /a/b``."""
 
         async def look(zk: coord.Client) -> None:
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit(f"an event that matches {pattern}"):
                 async with zk.add_watch("/") as events:
                     async for event in events:
                         if isinstance(event, coord.WatchEvent) and re.search(

@@ -12,10 +12,10 @@ from benchmarks import local
 from benchmarks.local_locks import KINDS, Holder
 from tests.support.tools import require
 
+pytestmark = pytest.mark.nightly
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=() if name == "filelock" else pytest.mark.nightly) for name in KINDS]
-)
+
+@pytest.mark.parametrize("name", KINDS)
 def test_every_lock_is_measured(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     peer = KINDS[name].peer
     if reason := local.missing().get(peer):

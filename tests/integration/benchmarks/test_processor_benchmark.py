@@ -33,6 +33,7 @@ def test_each_sample_is_of_one_kind() -> None:
     assert kinds_of(SAMPLES) == {"program": 2, "network": 1, "waiting": 1, "disk": 1, "other": 1}
 
 
+@pytest.mark.nightly
 @pytest.mark.needs(missing_program("cc"))
 def test_a_row_is_printed_with_its_parts(capsys: pytest.CaptureFixture[str]) -> None:
     require(missing_perf())

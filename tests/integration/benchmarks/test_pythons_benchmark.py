@@ -10,6 +10,7 @@ from benchmarks.pythons import main
 from benchmarks.server import ROWS
 
 
+@pytest.mark.nightly
 def test_every_row_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
     assert main([sys.executable, "--rounds", "1"]) == 0
     shown = capsys.readouterr().out

@@ -12,6 +12,7 @@ from benchmarks.regions import Regions, missing_for_regions
 DELAY_SECONDS = 0.05
 
 
+@pytest.mark.nightly
 @pytest.mark.skipif(missing_for_regions() is not None, reason=f"regions: {missing_for_regions()}")
 def test_packets_take_their_time() -> None:
     with Regions(2, DELAY_SECONDS) as regions:

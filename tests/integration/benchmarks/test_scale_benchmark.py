@@ -9,14 +9,13 @@ import pytest
 from benchmarks import scale
 from benchmarks.figures import Figure, print_table
 from benchmarks.probe import Timed, p99, worst
+from tests.support.extent import by_night
 
 TINY = [
     *("--only", "coord", "--znodes", "1200", "--sessions", "20", "--watches", "20", "--waiters", "5"),
     *("--copied", "100", "--members", "3", "--seconds", "0.3"),
     *("--children", "2000", "--ephemerals", "300", "--locks", "20", "--values", "2"),
 ]
-DEAR = ("znodes", "children", "ephemerals", "locks", "values", "readers", "regions", "members")
-"""Even so small they take seconds, so they run only at night."""
 FIGURES = {
     "znodes": {"load, multis of 100", "memory after the load", "read, p99, while one is made"},
     "sessions": {"CPU of the server, timeout 6 s", "memory"},
@@ -32,9 +31,7 @@ FIGURES = {
 }
 
 
-@pytest.mark.parametrize(
-    "part", [pytest.param(part, marks=[pytest.mark.nightly] * (part in DEAR)) for part in scale.PARTS]
-)
+@pytest.mark.parametrize("part", [part if part == "watches" else by_night(part) for part in scale.PARTS])
 def test_each_part_has_its_figures(part: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert scale.main([part, *TINY]) == 0
     captured = capsys.readouterr()

@@ -33,10 +33,10 @@ class Questions:
         (dialog.accept if self.answer else dialog.dismiss)()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def window() -> Iterator[tuple[Any, Questions]]:
-    """One window for all tests of a module, since a browser is slow to start. (Playwright's event loop would
-    be in the way of other tests.)"""
+    """One window for the whole run, because Chromium is slow to start. Playwright's event loop stays active
+    until the end and would break asyncio tests, so the browser tests need a pytest run of their own."""
     from tests.integration.browser.console_thread import CHROMIUM, QUIET, expect, playwright
 
     if CHROMIUM is None:

@@ -7,6 +7,7 @@ from typing import Any
 
 from coord import blocking
 from tests.integration.browser.console_thread import expect
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 
 def test_a_job_is_started_and_paused(page: Any, address: str, hosts: str, zk: Any, root: str) -> None:
@@ -20,20 +21,20 @@ def test_a_job_is_started_and_paused(page: Any, address: str, hosts: str, zk: An
         timetable.add("report", work, every=10**9)
         worker = threading.Thread(target=_run, args=(timetable,))
         worker.start()
-        while not timetable.jobs():
-            pass
+        wait_until(timetable.jobs, "the worker registers its job")
         page.goto(f"{address}#/jobs")
         row = page.locator(".timetable", has_text=root).get_by_role("row", name="report")
         expect(row).to_contain_text("none yet")
         row.get_by_role("button", name="Start now").click()
-        assert ended.wait(60)
+        wait_until(ended.is_set, "the job runs")
         expect(row).to_contain_text("done by host7")
         row.get_by_role("button", name="Pause").click()
         expect(row).to_contain_text("paused by")
         expect(row.get_by_role("button", name="Resume")).to_be_focused()
         page.keyboard.press("Enter")
         expect(row.get_by_role("button", name="Pause")).to_be_visible()
-    worker.join()
+    worker.join(WAIT_SECONDS)
+    assert not worker.is_alive()
 
 
 def _run(timetable: Any) -> None:

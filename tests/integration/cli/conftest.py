@@ -15,6 +15,7 @@ import trio
 from trio.testing import MockClock
 
 from coord.__main__ import main
+from tests.support.ensemble.fixtures import ensemble, shared_processes  # noqa: F401 (pytest finds them here)
 from tests.support.running import Running
 from tests.support.servers import HOST
 

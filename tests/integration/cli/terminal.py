@@ -18,7 +18,6 @@ import os
 import re
 import signal
 import termios
-import time
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
@@ -27,9 +26,10 @@ from typing import Final, Self
 import pexpect
 import pyte
 
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 READ_BYTES: Final = 65536
+READ_SECONDS: Final = 0.05
 UNWANTED: Final = {"NO_COLOR", "COLORTERM", "COORD_SERVER", "COORD_AUTH", "COLUMNS", "LINES"}
 """Variables of this process that a program should not see. (The last two would count more than the terminal's
 own size; pytest sets them for the processes that share its tests.)"""
@@ -93,7 +93,13 @@ class Terminal:
     @property
     def rows(self) -> list[str]:
         """The rows of the screen, without trailing blanks."""
-        return [row.rstrip() for row in self.screen.display]
+        # pyte's `display` computes the width of every cell, which is too slow for each poll. The cell after
+        # a wide character is empty, so joining the cells gives the same text.
+        rows = (self.screen.buffer[line] for line in range(self.screen.lines))
+        return [
+            "".join([row[x].data for x in range(min(max(row, default=-1) + 1, self.screen.columns))]).rstrip()
+            for row in rows
+        ]
 
     @property
     def text(self) -> str:
@@ -114,29 +120,31 @@ class Terminal:
     ) -> None:
         """Wait until the screen shows the text, matches the pattern, or meets the condition. Raises
         `AssertionError`, with the screen, if this does not happen, or the program ends first."""
-        deadline = time.monotonic() + seconds
-        while not self._shows(what):
-            left = deadline - time.monotonic()
-            assert left > 0, f"the screen does not show {what!r}:\n{self.text}"
-            try:
-                self._stream.feed(self._child.read_nonblocking(READ_BYTES, timeout=min(left, 0.5)))
-            except pexpect.TIMEOUT:
-                continue
-            except pexpect.EOF:
-                assert self._shows(what), f"ended, and does not show {what!r}:\n{self.text}"
+
+        def is_shown() -> bool:
+            if self._shows(what):
+                return True
+            assert self._read() or self._shows(what), f"ended, and does not show {what!r}:\n{self.text}"
+            return False
+
+        wait_until(is_shown, lambda: f"{what!r} on the screen:\n{self.text}", timeout=seconds, interval=0)
 
     def wait_end(self) -> int:
         """Wait until the program has ended. Return its exit code, or minus the signal that ended it."""
-        while True:
-            try:
-                self._stream.feed(self._child.read_nonblocking(READ_BYTES, timeout=WAIT_SECONDS))
-            except pexpect.TIMEOUT:
-                raise AssertionError(f"it does not end:\n{self.text}") from None
-            except pexpect.EOF:
-                break
+        wait_until(lambda: not self._read(), lambda: f"the end of the program:\n{self.text}", interval=0)
         self._child.wait()
         code = self._child.exitstatus
         return -int(self._child.signalstatus) if code is None else int(code)
+
+    def _read(self) -> bool:
+        """Wait briefly for output and put it on the screen. Return False at the end of the output."""
+        try:
+            self._stream.feed(self._child.read_nonblocking(READ_BYTES, timeout=READ_SECONDS))
+        except pexpect.TIMEOUT:
+            pass
+        except pexpect.EOF:
+            return False
+        return True
 
     def _shows(self, what: Shown) -> bool:
         if isinstance(what, str):

@@ -11,6 +11,7 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -28,7 +29,7 @@ from tests.integration.cli.terminal import CTRL_C, Terminal
 from tests.support.ensemble.processes import EnsembleProcesses
 from tests.support.running import Running
 from tests.support.servers import free_port
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 QUICK = "bench -c 4 -p 5 -n 300 --warm-up 0 --keys 120"
 ALL = " ".join(f"--op {operation}" for operation in OPERATIONS)
@@ -280,9 +281,8 @@ async def test_one_server_of_several_dies(tmp_path: Path) -> None:
         )
         assert process.stdout is not None
         assert process.stderr is not None
-        with trio.fail_after(WAIT_SECONDS):
-            while await _sessions(ensemble.port(follower)) < 2:
-                pass
+        with time_limit("the end of the test"):
+            await until(partial(_has_two_readers, ensemble.port(follower)), "two clients on the follower")
             ensemble.kill(follower)
             out = b"".join([bytes(chunk) async for chunk in process.stdout]).decode()
             err = b"".join([bytes(chunk) async for chunk in process.stderr]).decode()
@@ -295,10 +295,10 @@ async def test_one_server_of_several_dies(tmp_path: Path) -> None:
             assert await zk.children("/") == ["zookeeper"]
 
 
-async def _sessions(port: int) -> int:
-    """Return how many clients of the load a server has: those that read znodes."""
+async def _has_two_readers(port: int) -> bool:
+    """Whether the server has two clients of the load, which are the clients that read znodes."""
     async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
-        return (await ask(stream, "cons")).count("lop=GETD")
+        return (await ask(stream, "cons")).count("lop=GETD") >= 2
 
 
 def test_on_a_terminal_there_is_a_bar_with_the_rate_and_colours(command: list[str], server: str) -> None:

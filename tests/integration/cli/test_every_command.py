@@ -17,7 +17,7 @@ from coord.__main__ import PROGRAMS, main
 from coord.cli import overview
 from coord.cli.command_line import cli
 from tests.integration.cli.conftest import Coord, Ran
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 LINES = {
     "create": ["create /json/new x", "create -s /json/n-"],
@@ -121,8 +121,7 @@ def test_ctrl_c_while_it_waits(command: list[str], words: list[str], closed_addr
         [*command, *words], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE
     ) as process:
         assert process.stderr is not None
-        while not _catches_sigterm(process.pid):
-            assert process.poll() is None
+        wait_until(lambda: process.poll() is not None or _catches_sigterm(process.pid))
         process.send_signal(signal.SIGINT)
         assert process.wait(WAIT_SECONDS) == 130
         assert process.stderr.read() == b""

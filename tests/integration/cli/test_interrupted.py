@@ -20,7 +20,7 @@ from coord.testing import embedded_server
 from tests.integration.cli.conftest import Coord
 from tests.integration.cli.many import create_many
 from tests.support.running import Running
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 COUNT = 6000
 """More than the buffers between a command and its reader can hold."""
@@ -127,19 +127,18 @@ async def test_a_slow_reader_costs_no_session() -> None:
         command = [sys.executable, "-m", "coord", "--server", server.connect_string, "export", "/slow"]
         process = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE)
         assert process.stdout is not None
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("the end of the test"):
             content = bytes(await process.stdout.receive_some(1))
-            while "lop=PING" not in await ask_for_connections(server.port):
-                await trio.sleep(0.01)
+            await until(lambda: has_pinged(server.port), "a ping of the command", interval=0.1)
             while more := await process.stdout.receive_some(1 << 20):
                 content += bytes(more)
             assert await process.wait() == 0
         assert content.endswith(b'{"end": true, "znodes": %d}\n' % COUNT)
 
 
-async def ask_for_connections(port: int) -> str:
+async def has_pinged(port: int) -> bool:
     async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
-        return await ask(stream, "cons")
+        return "lop=PING" in await ask(stream, "cons")
 
 
 def test_work_takes_longer_than_the_time_out_and_ends_without_a_server() -> None:

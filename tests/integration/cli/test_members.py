@@ -17,14 +17,14 @@ from tests.integration.cli.recorder import Recorder
 from tests.support.certificates import Authority
 from tests.support.ensemble.processes import EnsembleProcesses
 from tests.support.servers import HOST, free_port
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 
 
 @pytest.mark.trio
-async def test_the_leadership_is_handed_over_while_clients_write(tmp_path: Path) -> None:
+async def test_the_leadership_is_handed_over_while_clients_write(ensemble: EnsembleProcesses) -> None:
     """No client gets an error, and all of them continue."""
-    with trio.fail_after(WAIT_SECONDS):
-        async with EnsembleProcesses(tmp_path) as ensemble, trio.open_nursery() as nursery:
+    with time_limit("the end of the test"):
+        async with trio.open_nursery() as nursery:
             done: list[int] = []
 
             async def write(one: int) -> None:
@@ -54,7 +54,7 @@ async def test_the_leadership_is_handed_over_while_clients_write(tmp_path: Path)
 
 @pytest.mark.trio
 async def test_silent_servers_are_listed(tmp_path: Path) -> None:
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the end of the test"):
         async with EnsembleProcesses(tmp_path, config={"4lw.commands.whitelist": "srvr"}) as ensemble:
             leader = await ensemble.leader()
             with pytest.raises(NotDone, match="does not hand over: ydld is not executed because"):
@@ -92,23 +92,23 @@ async def test_why_a_server_is_silent(tmp_path: Path) -> None:
 
 
 @pytest.mark.trio
-async def test_the_members_of_the_ensemble_are_those_of_its_configuration(tmp_path: Path) -> None:
-    with trio.fail_after(WAIT_SECONDS):
-        async with EnsembleProcesses(tmp_path) as ensemble:
-            await ensemble.until_all_serve()
-            said = Recorder()
-            await config(f"{ensemble.hosts()}/chroot", said, with_stat=True)
-            lines = said.lines[0]
-            assert isinstance(lines, bytes)
-            assert [line.partition(b"=")[0] for line in lines.splitlines()[:4]] == [
-                b"server.1",
-                b"server.2",
-                b"server.3",
-                b"version",
-            ]
-            assert b"cZxid = " in lines
-            with pytest.raises(NotDone, match="no addresses for clients"):
-                await config(ensemble.hosts(), said, for_clients=True)
+async def test_the_members_of_the_ensemble_are_those_of_its_configuration(
+    ensemble: EnsembleProcesses,
+) -> None:
+    with time_limit("the end of the test"):
+        said = Recorder()
+        await config(f"{ensemble.hosts()}/chroot", said, with_stat=True)
+        lines = said.lines[0]
+        assert isinstance(lines, bytes)
+        assert [line.partition(b"=")[0] for line in lines.splitlines()[:4]] == [
+            b"server.1",
+            b"server.2",
+            b"server.3",
+            b"version",
+        ]
+        assert b"cZxid = " in lines
+        with pytest.raises(NotDone, match="no addresses for clients"):
+            await config(ensemble.hosts(), said, for_clients=True)
 
 
 def test_addresses_for_clients_are_those_after_the_semicolon() -> None:

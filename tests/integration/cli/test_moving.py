@@ -28,7 +28,7 @@ from tests.integration.cli.conftest import Coord, Ran, Refused
 from tests.integration.cli.many import cancel_after_turns, create_many
 from tests.integration.cli.recorder import Recorder
 from tests.support.running import Running
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 
 
 @pytest.fixture
@@ -198,7 +198,7 @@ async def test_an_import_reports_its_progress_when_the_server_dies_and_can_be_co
     ):
         await trio.to_thread.run_sync(create_many, server.connect_string, "/many", count, b"x" * 300)
         await export_subtree(zk, Recorder(), "/many", file=file)
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("the end of the test"):
             for number in range(20):
                 copy, imported, out = f"/copy{number}", trio.Event(), Killing()
                 nursery.start_soon(kill_and_restart, imported)
@@ -268,7 +268,7 @@ async def test_flags_of_a_file_are_kept_and_acls_can_be_left_behind(tmp_path: Pa
         assert (await zk.get_acl("/t"))[0] == list(coord.OPEN_ACL)
         await zk.create("/c/child")
         await zk.delete("/c/child")
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("the end of the test"):
             async with zk.watch_exists("/c") as states:  # a container: it goes with its last child
                 async for state in states:
                     if state is None:

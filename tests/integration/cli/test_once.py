@@ -18,6 +18,7 @@ from coord.recipes.timetables.schedules import schedule_from
 from coord.recipes.znode_layouts.timetable import CLAIM, STATE
 from recipes import RunRecord, Timetable
 from tests.integration.cli.conftest import Refused
+from tests.support.extent import by_night
 from tests.support.running import Running
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -52,10 +53,11 @@ def history(server: Running) -> list[RunRecord]:
     return server.do(lambda zk: Timetable(zk, "/jobs").history("report"))
 
 
-def test_ten_machines_run_it_once_however_short_it_is(own: Running) -> None:
-    machines = [begin(own, "--data", f"host{number}", "--", "echo", "made") for number in range(10)]
+@pytest.mark.parametrize("count", [3, by_night(10)])
+def test_many_machines_run_it_once_however_short_it_is(own: Running, count: int) -> None:
+    machines = [begin(own, "--data", f"host{number}", "--", "echo", "made") for number in range(count)]
     results = [ended(one) for one in machines]
-    assert [code for code, _, _ in results] == [0] * 10
+    assert [code for code, _, _ in results] == [0] * count
     assert [out for _, out, _ in results].count("made\n") == 1
     (number,) = [number for number, (_, out, _) in enumerate(results) if out]
     for _, out, err in results:

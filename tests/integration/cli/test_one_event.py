@@ -13,6 +13,7 @@ from coord.cli.results import Happened, printed
 from coord.cli.znodes import commands
 from coord.testing import embedded_server
 from tests.integration.cli.recorder import Recorder
+from tests.support.waiting import until
 
 
 @pytest.mark.trio
@@ -35,8 +36,7 @@ async def test_each_waits_for_its_own_event() -> None:
                     await getattr(commands, command)(zk, out, path, with_watch=True)
 
                 nursery.start_soon(look)
-                while not out.results:
-                    await trio.lowlevel.checkpoint()
+                await until(lambda: out.results, "the command prints its result")
                 await changes[change](path)
             return str(out.lines[-1])
 
@@ -67,8 +67,7 @@ async def test_the_end_of_the_session_ends_the_waiting() -> None:
                     await commands.ls(zk, out, "/", with_watch=True)
 
             nursery.start_soon(look)
-            while not out.results:
-                await trio.lowlevel.checkpoint()
+            await until(lambda: out.results, "the command prints its result")
             async with coord.connect(server.connect_string, session=zk.session.handle):
                 pass  # whoever has the handle can close the session
 

@@ -8,7 +8,6 @@ import json
 import re
 import shlex
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -19,7 +18,7 @@ from coord.config.values import Member
 from tests.integration.cli.conftest import Coord, Ran, Refused
 from tests.support.running import Running
 from tests.support.servers import HOST, free_port
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 SUPER = "--auth digest:super:secret"
 DIGEST = f"super:{base64.b64encode(hashlib.sha1(b'super:secret').digest()).decode()}"
@@ -47,11 +46,13 @@ def server() -> Iterator[str]:
 
 def when_in_step(run: Callable[[str], Ran], line: str) -> str:
     """Return the command's output, once the new server has caught up."""
-    until = time.monotonic() + WAIT_SECONDS
-    while (ran := run(f"{SUPER} {line}")).code:
-        assert "try again when they have caught up" in ran.err
-        assert time.monotonic() < until
-    return ran.out
+
+    def attempt() -> Ran | None:
+        ran = run(f"{SUPER} {line}")
+        assert ran.code == 0 or "try again when they have caught up" in ran.err, ran.err
+        return None if ran.code else ran
+
+    return wait_until(attempt, "the new server catches up").out
 
 
 def changed(run: Callable[[str], Ran], line: str) -> str:

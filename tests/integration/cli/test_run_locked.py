@@ -541,9 +541,7 @@ def test_ctrl_z_stops_it_and_fg_goes_on(lasting: Running, tmp_path: Path, tail: 
         wait_until(one.beats)
         terminal.type("\x1a")
         terminal.wait_for("Stopped")
-        wait_until(
-            one.is_stopped
-        )  # in a pipeline the shell may know of us before the command has come to a stop
+        wait_until(one.is_stopped)  # in a pipeline, the shell may report this before the command stops
         before = one.last()
         terminal.type("fg\r")
         wait_until(lambda: one.last() > before)

@@ -22,7 +22,7 @@ from coord.wire.digest_ids import digest_id
 from tests.integration.cli.conftest import Coord, Refused
 from tests.integration.cli.many import cancel_after_turns, create_many
 from tests.integration.cli.recorder import Recorder
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 
 COUNT = 2500
 
@@ -116,7 +116,7 @@ async def test_a_deletion_goes_on_when_the_server_is_back(tmp_path: Path) -> Non
 
         nursery.start_soon(kill_and_restart)
         out = Killing()
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("the end of the test"):
             await delete_all(zk, out, "/d")
         assert out.progressed["deleting"] == 3001
         assert await zk.exists("/d") is None

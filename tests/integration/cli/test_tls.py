@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from trio.testing import MockClock
 
 from coord.security.tls_context import accepting
 from tests.integration.cli.conftest import Coord, Ran, Refused
 from tests.support.certificates import Authority
 from tests.support.tls_servers import TlsFront
+from tests.support.waiting import WAIT_SECONDS
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +42,6 @@ def options(secure: str, authority: Authority, certificate: Path) -> str:
     "line",
     [
         "create -e /over-tls x",
-        "config",
         "members",
         "version",
         "top --once",
@@ -47,10 +49,16 @@ def options(secure: str, authority: Authority, certificate: Path) -> str:
         'shell -c "create -e /over-tls x; members; ls /"',
     ],
 )
-def test_every_kind_of_command(ok: Coord, run: Callable[[str], Ran], options: str, line: str) -> None:
+def test_every_kind_of_command(run: Callable[[str], Ran], options: str, line: str) -> None:
     ran = run(f"{options} {line}")
-    assert (ran.code, ran.err) == (0, "") or "standalone" in ran.err, ran.err
+    assert (ran.code, ran.err) == (0, "")
     assert "silent" not in ran.out
+
+
+def test_config_reaches_the_server(refused: Refused, options: str) -> None:
+    """A standalone server has no configuration, and the command can know this only from its reply."""
+    code, message = refused(f"{options} config")
+    assert (code, "standalone" in message) == (1, True), message
 
 
 def test_bench(run: Callable[[str], Ran], options: str) -> None:
@@ -89,22 +97,43 @@ def test_an_empty_variable_does_not_switch_tls_off(
     assert f"{variable} is empty" in message
 
 
-def test_what_is_wrong(refused: Refused, server: str, secure: str, authority: Authority) -> None:
-    """One line with the server's address, and an exit code."""
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ("--server {secure} --tls", "{secure}: its certificate is not accepted: "),
+        ("--server {secure} --tls-ca {ca}", "it demands a client certificate that it accepts"),
+        ("--server {plain} --tls-ca {ca}", "TLS"),
+    ],
+    ids=["unknown authority", "no client certificate", "plain port"],
+)
+def test_a_failed_handshake_is_explained(
+    refused: Refused,
+    server: str,
+    secure: str,
+    authority: Authority,
+    clock: MockClock,
+    options: str,
+    reason: str,
+) -> None:
+    """The command retries until its timeout. The clock jumps there when the client has logged the reason."""
+    names = {"plain": server, "secure": secure, "ca": authority.file}
+    reason = reason.format(**names)
 
-    def why(options: str) -> str:
-        """The command tries until its time is over. A busy machine may need more for the first answer."""
-        for seconds in (0.5, 2, 8, 30):
-            code, message = refused(f"{options} --timeout {seconds} ls /")
-            assert code == 3
-            _, _, reason = message.partition(f" within {seconds:g} s: ")
-            if reason and "no answer" not in reason:
-                break
-        return message
+    class JumpToTimeout(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            if reason in record.getMessage():
+                clock.jump(WAIT_SECONDS)
 
-    assert f"{secure}: its certificate is not accepted: " in why(f"--server {secure} --tls")
-    demand = why(f"--server {secure} --tls-ca {authority.file}")
-    assert "it demands a client certificate that it accepts" in demand
-    assert "TLS" in why(f"--server {server} --tls-ca {authority.file}")
+    logger, handler = logging.getLogger("coord.client"), JumpToTimeout()
+    logger.addHandler(handler)
+    try:
+        code, message = refused(f"{options.format(**names)} --timeout {WAIT_SECONDS} ls /")
+    finally:
+        logger.removeHandler(handler)
+    assert code == 3
+    assert reason in message.partition(f" within {WAIT_SECONDS:g} s: ")[2]
+
+
+def test_wrong_files_are_usage_errors(refused: Refused) -> None:
     assert refused("--tls-ca none.pem ls /") == (2, "none.pem: cannot be read: No such file or directory")
     assert refused("--tls-key a.key ls /")[0] == 2

@@ -47,13 +47,13 @@ from tests.integration.cli.conftest import Coord
 from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.terminal import CTRL_C, Terminal
 from tests.support.servers import Flavour, ServerProcess
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 
 @asynccontextmanager
 async def several(count: int = 3) -> AsyncIterator[list[Client]]:
     """Clients of one server, each with a session of its own."""
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the end of the test"):
         async with embedded_server() as server, trio.open_nursery() as nursery:
             clients: list[Client] = []
 
@@ -69,11 +69,6 @@ async def several(count: int = 3) -> AsyncIterator[list[Client]]:
             nursery.cancel_scope.cancel()
 
 
-async def until(holds: Callable[[], object]) -> None:
-    while not holds():
-        await trio.sleep(0.005)
-
-
 async def hold(acquire: Callable[[], Any], task_status: trio.TaskStatus[None]) -> None:
     async with acquire():
         task_status.started()
@@ -86,8 +81,10 @@ async def want(acquire: Callable[[], Any]) -> None:
 
 
 async def in_line(zk: Client, path: str, count: int) -> None:
-    while not await zk.exists(path) or len(await zk.children(path)) < count:
-        await trio.sleep(0.005)
+    async def is_long_enough() -> bool:
+        return await zk.exists(path) is not None and len(await zk.children(path)) >= count
+
+    await until(is_long_enough, f"{count} contenders at {path}")
 
 
 def seen(out: Recorder) -> list[tuple[str, str, str]]:
@@ -151,7 +148,7 @@ async def test_readers_and_permits(layout: Layout) -> None:
         await nursery.start(hold, Semaphore(ann, "/s", 1, data=b"ann", layout=layout).acquire)
         nursery.start_soon(want, Semaphore(bob, "/s", 1, data=b"bob", layout=layout).acquire)
         await in_line(zk, "/s/locks" if layout == CURATOR else "/s-__lock__", 1)
-        await until_async(partial(_waits, zk, out))
+        await until(partial(_waits, zk, out))
         assert seen(out) == [("holds", "permit", "ann"), ("waits", "exclusive", "bob")]
         nursery.cancel_scope.cancel()
 
@@ -159,11 +156,6 @@ async def test_readers_and_permits(layout: Layout) -> None:
 async def _waits(zk: Client, out: Recorder) -> bool:
     await locks(zk, out, "/s")
     return len(seen(out)) == 2
-
-
-async def until_async(holds: Callable[[], Any]) -> None:
-    while not await holds():
-        await trio.sleep(0.005)
 
 
 @pytest.mark.trio
@@ -209,7 +201,7 @@ async def test_brokers_and_what_nobody_leads() -> None:
         async def well() -> bool:
             return await list_brokers(zk, out, "/kafka") == 0
 
-        await until_async(well)
+        await until(well)
         first, second, summary = map(str, out.lines[-3:])
         assert re.match(r" +1  rack rack1 +leads 1 +epoch \d+  PLAINTEXT://host1:9092  controller\Z", first)
         assert "controller" not in second
@@ -233,7 +225,7 @@ async def test_a_brokers_data_cannot_move_the_cursor() -> None:
 
 @pytest.mark.trio
 async def test_changes_are_printed_after_a_restart_of_the_server(tmp_path: Path) -> None:
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the end of the test"):
         async with (
             embedded_server(data_dir=tmp_path, tick_time=1.0) as server,
             coord.connect(server.connect_string) as zk,
@@ -341,7 +333,7 @@ def test_the_tree_in_a_terminal_that_does_not_speak_unicode(command: list[str], 
 
 @pytest.mark.trio
 async def test_once_is_a_table(closed_address: str) -> None:
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the end of the test"):
         async with embedded_server() as server:
             out = Recorder()
             hosts = f"{server.connect_string},{closed_address}"
@@ -355,14 +347,18 @@ async def test_once_is_a_table(closed_address: str) -> None:
 
 @pytest.mark.trio
 async def test_without_a_terminal_lines_follow_with_rates() -> None:
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the end of the test"):
         async with embedded_server() as server, trio.open_nursery() as nursery:
             out = Recorder()
             run = partial(top, server.connect_string, out, Manner(interval=0.05), live=False, as_json=True)
             nursery.start_soon(run)
             async with coord.connect(server.connect_string) as zk:
-                while not any((one.json()["received_per_s"] or 0) > 10 for one in out.results):
+
+                async def shows_a_rate() -> bool:
                     await zk.exists("/")
+                    return any((one.json()["received_per_s"] or 0) > 10 for one in out.results)
+
+                await until(shows_a_rate, "a rate above 10 requests per second", interval=0)
             nursery.cancel_scope.cancel()
 
 
@@ -373,16 +369,19 @@ async def test_a_server_that_hangs_delays_no_other() -> None:
     port = hangs.socket.getsockname()[1]
     async with hangs, embedded_server() as server:
         watcher = ServerWatcher(f"127.0.0.1:{port},{server.connect_string}")
-        with trio.fail_after(WAIT_SECONDS):
-            async with watcher.following(interval=0.05):
-                last, meanwhile = None, set()
-                while len(meanwhile) < 4:
-                    (silent, _), (serving, _) = watcher.overview().pairs
-                    assert silent.status.mode == SILENT
-                    if silent != last:  # another question has ended
-                        last, meanwhile = silent, set()
-                    meanwhile.add(serving.time)
-                    await trio.sleep(0.01)
+        last, meanwhile = None, set()
+
+        def has_four_answers() -> bool:
+            nonlocal last, meanwhile
+            (silent, _), (serving, _) = watcher.overview().pairs
+            assert silent.status.mode == SILENT
+            if silent != last:  # another query has timed out
+                last, meanwhile = silent, set()
+            meanwhile.add(serving.time)
+            return len(meanwhile) >= 4
+
+        async with watcher.following(interval=0.05):
+            await until(has_four_answers, "four answers of one server during one query to the other")
 
 
 def test_a_live_picture_that_fits(server: str, closed_address: str) -> None:

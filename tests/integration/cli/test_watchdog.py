@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,7 +11,7 @@ import pytest
 
 from coord.cli.locks import watchdog
 from coord.cli.locks.watchdog import DONE, ENDED, Watchdog, kin
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 PROGRAM = [sys.executable, "-I", "-S", watchdog.__file__]
 
@@ -45,9 +44,7 @@ def test_kin_are_the_group_and_its_descendants() -> None:
     with subprocess.Popen(
         [sys.executable, "-IS", "-c", script], stdin=subprocess.PIPE, process_group=0
     ) as parent:
-        deadline = time.monotonic() + WAIT_SECONDS
-        while len(kin(parent.pid)) < 2 and Path("/proc").exists():
-            assert time.monotonic() < deadline
+        wait_until(lambda: len(kin(parent.pid)) >= 2 or not Path("/proc").exists())
         parent.communicate(b"")
     assert kin(parent.pid) == set()
 
@@ -86,9 +83,7 @@ def test_no_process_can_fork_while_all_are_killed(tmp_path: Path) -> None:
 
     for _ in range(3):
         with subprocess.Popen([sys.executable, "-IS", program], process_group=0) as spawner:
-            deadline = time.monotonic() + WAIT_SECONDS
-            while len(there()) < 20:
-                assert time.monotonic() < deadline
+            wait_until(lambda: len(there()) >= 20, interval=0)
             one = Watchdog()
             one.group = spawner.pid
             one.kill()

@@ -9,14 +9,13 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from uuid import uuid4
 
 from demos.__main__ import title
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 ROOT = Path(__file__).parents[3]
 MARK = "COORD_TESTED_DEMO"
@@ -37,8 +36,8 @@ def started(name: str) -> Iterator[tuple[subprocess.Popen[str], str]]:
     )
     try:
         yield process, mark
-        process.communicate()
-        wait_until_gone(mark)
+        process.communicate(timeout=WAIT_SECONDS)
+        wait_until(lambda: not any(marked(mark)), lambda: f"the end of processes {list(marked(mark))}")
     finally:
         process.kill()
         process.communicate()
@@ -66,13 +65,6 @@ def proven(lines: list[str]) -> str:
         elif line.startswith("  ") and claims and before.startswith(("✓", "  ")) and line[2] != " ":
             claims[-1] += line[1:]
     return "\n".join(claims)
-
-
-def wait_until_gone(mark: str) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while left := list(marked(mark)):
-        assert time.monotonic() < deadline, left
-        time.sleep(0.01)
 
 
 def marked(mark: str) -> Iterator[int]:

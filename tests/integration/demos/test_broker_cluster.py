@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.extent import by_night
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 ROOT = Path(__file__).parents[3]
 STEPS = 14
@@ -76,7 +76,9 @@ def servers_of(process: subprocess.Popen[str]) -> str:
     return match[1]
 
 
+@pytest.mark.nightly
 def test_every_step_is_observed() -> None:
+    """`make test` runs the demo only up to its first controller, in the next test."""
     process = start()
     servers = servers_of(process)
     folder = folder_of(servers)
@@ -117,8 +119,8 @@ def test_its_processes_end_with_it_in_any_case(how: signal.Signals, tmp_path: Pa
     process.send_signal(how)
     process.communicate(timeout=WAIT_SECONDS)
     assert process.returncode == (-signal.SIGKILL if how is signal.SIGKILL else 130)
-    for child in children:  # when the parent is gone, their standard input ends
-        wait_for_end(child)
+    # When the parent is gone, the standard input of its children ends.
+    wait_until(lambda: all(state_of(child) in "ZX" for child in children), f"processes {children} end")
     assert brokers_of(addresses) + servers_in(folder) == []
     if how is signal.SIGKILL:
         shutil.rmtree(folder)  # the demo cannot do it any longer
@@ -136,14 +138,14 @@ def test_the_live_view_restores_the_terminal() -> None:
         env={**{k: v for k, v in os.environ.items() if k not in ("COLUMNS", "LINES")}, "TERM": "xterm"},
     )
     os.close(theirs)
-    shown = until(ours, "registered")
+    shown = read_up_to(ours, "registered")
     assert OTHER_SCREEN in shown
     server = re.search(ADDRESSES, re.sub(r"\x1b\[[\d;]*m", "", shown))
     assert server is not None
     folder = folder_of(server[0])
     stop(brokers_of(server[0])[0])
     process.send_signal(signal.SIGINT)
-    after = until(ours, None)
+    after = read_up_to(ours, None)
     assert process.wait(WAIT_SECONDS) == 130
     assert FIRST_SCREEN in after
     assert after.rindex(CURSOR_SHOWN) > after.rfind(CURSOR_HIDDEN)
@@ -155,10 +157,11 @@ OTHER_SCREEN, FIRST_SCREEN = "\x1b[?1049h", "\x1b[?1049l"
 CURSOR_SHOWN, CURSOR_HIDDEN = "\x1b[?25h", "\x1b[?25l"
 
 
-def until(terminal: int, text: str | None) -> str:
+def read_up_to(terminal: int, text: str | None) -> str:
     """The output until `text` appears, or until the end, which Linux reports as an error."""
     shown = b""
     while text is None or text.encode() not in shown:
+        wait_until(lambda: select.select([terminal], [], [], 0)[0], f"more output after {shown[-200:]!r}")
         try:
             data = os.read(terminal, 65536)
         except OSError:
@@ -182,14 +185,12 @@ def stop(pid: int) -> None:
     """Freeze a process, and wait until it has stopped. Otherwise it could stop after its demo has ended, and
     stay."""
     os.kill(pid, signal.SIGSTOP)
-    while Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "T":
-        os.sched_yield()
+    wait_until(lambda: state_of(pid) == "T", f"process {pid} stops")
 
 
-def wait_for_end(pid: int) -> None:
+def state_of(pid: int) -> str:
+    """Return the state letter of a process, or "X" if it no longer exists."""
     try:
-        waiting = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return
-    select.select([waiting], [], [], WAIT_SECONDS)
-    os.close(waiting)
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+    except (FileNotFoundError, ProcessLookupError):
+        return "X"

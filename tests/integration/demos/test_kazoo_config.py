@@ -16,7 +16,7 @@ import coord
 from coord.testing import EmbeddedServer, ServerHandle
 from demos.kazoo_config import CONFIG, follow_with_coord, follow_with_kazoo
 from tests.support.kazoo_client import kazoo_client
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, until
 
 State = tuple[dict[str, Any], list[str]]
 
@@ -115,6 +115,5 @@ async def test_workers_of_both_versions_see_each_other(
         await trio.to_thread.run_sync(follow_with_kazoo, client, "kazoo", seen)
         nursery.start_soon(follow_with_coord, zk, "coord", states)
         await trio.to_thread.run_sync(partial(seen.wait, {"batch": 50}, "coord", "kazoo"))
-        while states.last != ({"batch": 50}, ["coord", "kazoo"]):
-            await trio.sleep(0.001)
+        await until(lambda: states.last == ({"batch": 50}, ["coord", "kazoo"]))
         nursery.cancel_scope.cancel()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError, URLError
@@ -15,7 +16,7 @@ from coord.config import Config
 from coord.operating.commands.container import write_configuration
 from tests.support.servers import Flavour, ServerProcess, free_port
 from tests.support.tools import require_module
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 FOLDER = Path(__file__).parents[3] / "contrib" / "kubernetes"
 MANIFESTS = list(yaml.safe_load_all((FOLDER / "coord.yaml").read_text()))
@@ -31,6 +32,7 @@ def container() -> Any:
     return found
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("version", ["1.28", "1.37"])
 def test_kubernetes_accepts_them(version: str) -> None:
     kubernetes_validate = require_module("kubernetes_validate")
@@ -79,9 +81,7 @@ def test_a_pod_becomes_ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
             path = container()[probe]["httpGet"]["path"]
             # The admin port is opened beside the one for clients, and may be later.
-            while (status := answer(f"http://127.0.0.1:{admin}{path}")) == 0:
-                assert not pod.has_ended
-            assert status == 200
+            assert wait_until(partial(answer, f"http://127.0.0.1:{admin}{path}"), pod.tail) == 200
         assert pod.stop() == 0
 
 

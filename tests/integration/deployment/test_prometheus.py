@@ -31,7 +31,7 @@ from coord.server.server import Server
 from tests.support.certificates import Authority, pem
 from tests.support.servers import HOST, free_port
 from tests.support.tools import missing_program
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import until
 
 CONTRIB = Path(__file__).parents[3] / "contrib"
 ALERTS = CONTRIB / "prometheus" / "alerts.yml"
@@ -85,12 +85,11 @@ class Prometheus:
 
     async def until(self, query: str) -> list[dict[str, str]]:
         """Wait until the query finds something."""
-        with trio.move_on_after(WAIT_SECONDS):
-            while True:
-                if found := await self.series(query):
-                    return found
-                await trio.sleep(POLL_SECONDS)
-        raise AssertionError(f"no data for {query}\n{self._log.read_text()[-2000:]}")
+        return await until(
+            lambda: self.series(query),
+            lambda: f"data for {query}\n{self._log.read_text()[-2000:]}",
+            interval=POLL_SECONDS,
+        )
 
     async def alerts(self, *names: str) -> None:
         """Wait until these fire."""
@@ -182,6 +181,7 @@ def rules_for_a_test() -> dict[str, Any]:
     return {"groups": [*rules["groups"], {"name": "easy", "rules": easy}]}
 
 
+@pytest.mark.nightly
 @needs_prometheus
 @pytest.mark.trio
 async def test_board_and_alerts_before_and_after_a_leaders_death(tmp_path: Path) -> None:
@@ -204,6 +204,7 @@ async def test_board_and_alerts_before_and_after_a_leaders_death(tmp_path: Path)
         await prometheus.alerts("the ensemble has no leader", "a member has no leader")
 
 
+@pytest.mark.nightly
 @needs_prometheus
 def test_the_rules_are_valid() -> None:
     subprocess.run(["promtool", "check", "config", CONTRIB / "prometheus" / "prometheus.yml"], check=True)

@@ -7,20 +7,18 @@ from __future__ import annotations
 import re
 import shutil
 import threading
-import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-import trio
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException, NewConfigNoQuorumError
 
 import coord
 from tests.support.ensemble.processes import TEST_SECONDS, EnsembleProcesses
 from tests.support.servers import HOST, Flavour, ServerProcess, free_port
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, wait_until
 
 CHANGEABLE = {"standaloneEnabled": "false", "reconfigEnabled": "true", "skipACL": "yes"}
 
@@ -79,18 +77,18 @@ def client(hosts: str) -> Iterator[KazooClient]:
 def change(hosts: str, joining: str | None = None, leaving: str | None = None) -> list[int]:
     """Repeat the change until it is made, since new voters may have to catch up. Return the ids in the new
     list, also if the connection was lost."""
-    until = time.monotonic() + WAIT_SECONDS
+
+    def attempt() -> tuple[bytes, object] | None:
+        try:
+            return zk.reconfig(joining=joining, leaving=leaving, new_members=None)
+        except NewConfigNoQuorumError:
+            return None
+        except KazooException:
+            zk.retry(zk.sync, "/zookeeper/config")
+            return zk.retry(zk.get, "/zookeeper/config")
+
     with client(hosts) as zk:
-        while True:
-            try:
-                data, _ = zk.reconfig(joining=joining, leaving=leaving, new_members=None)
-                break
-            except NewConfigNoQuorumError:
-                assert time.monotonic() < until, "the new voters do not come into step"
-            except KazooException:
-                zk.retry(zk.sync, "/zookeeper/config")
-                data, _ = zk.retry(zk.get, "/zookeeper/config")
-                break
+        data, _ = wait_until(attempt, "the new voters catch up")
     return [int(one) for one in re.findall(r"^server\.(\d+)=", data.decode(), re.MULTILINE)]
 
 
@@ -107,7 +105,7 @@ class Load:
     def _write(self) -> None:
         with client(self._hosts) as zk:
             try:
-                while not self._over.is_set():
+                while not self._over.wait(0.01):  # the pause leaves CPU time for starting members
                     path = f"/load-{len(self.done)}"
                     zk.retry(zk.ensure_path, path)
                     self.done.append(path)
@@ -116,10 +114,8 @@ class Load:
 
     def more(self) -> None:
         """Wait until some more writes are done."""
-        enough, until = len(self.done) + 20, time.monotonic() + WAIT_SECONDS
-        while len(self.done) < enough and self.error is None:
-            assert time.monotonic() < until, "nothing is written"
-            time.sleep(0.01)
+        enough = len(self.done) + 20
+        wait_until(lambda: len(self.done) >= enough or self.error, "20 more writes")
 
     def __enter__(self) -> Load:
         self._thread.start()
@@ -161,14 +157,26 @@ def test_a_server_becomes_an_ensemble_of_three_and_five_under_load(members: Memb
         assert zk.exists("/last")
 
 
-def test_editing_zoo_cfg_does_not_make_a_second_ensemble(members: Members) -> None:
+@pytest.fixture(scope="module")
+def grown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Members]:
+    """An ensemble that has grown from one member to three. The zoo.cfg of member 1 lists only itself."""
+    members = Members(tmp_path_factory.mktemp("grown"))
+    try:
+        members.start(1)
+        for one in (2, 3):
+            members.start(one, beside=range(1, one))
+        joining = ",".join(members.server_line(one) for one in (2, 3))
+        assert change(members.servers[1].hosts, joining=joining) == [1, 2, 3]
+        with client(members.hosts) as zk:
+            zk.retry(zk.ensure_path, "/there")
+        yield members
+    finally:
+        members.end()
+
+
+def test_editing_zoo_cfg_does_not_make_a_second_ensemble(grown: Members) -> None:
     """Server lines found an ensemble. Later they are only compared, and the log says what they should be."""
-    members.start(1)
-    for one in (2, 3):
-        members.start(one, beside=range(1, one))
-    joining = ",".join(members.server_line(one) for one in (2, 3))
-    assert change(members.servers[1].hosts, joining=joining) == [1, 2, 3]
-    alone = members.servers[1]
+    alone = grown.servers[1]
     alone.restart()
     with client(alone.hosts) as zk:
         data, _ = zk.get("/zookeeper/config")
@@ -178,17 +186,11 @@ def test_editing_zoo_cfg_does_not_make_a_second_ensemble(members: Members) -> No
 
 
 @pytest.mark.parametrize("machine", ["the old machine", "a new machine"])
-def test_a_founder_with_a_new_disk_finds_the_ensemble_that_has_grown(members: Members, machine: str) -> None:
+def test_a_founder_with_a_new_disk_finds_the_ensemble_that_has_grown(grown: Members, machine: str) -> None:
     """Its zoo.cfg lists only itself. On the old machine there is the list that it has kept; a new one has to
     be called by the others."""
-    members.start(1)
-    founder = members.servers[1]
-    for one in (2, 3):
-        members.start(one, beside=range(1, one))
-    joining = ",".join(members.server_line(one) for one in (2, 3))
-    change(founder.hosts, joining=joining)
-    with client(members.hosts) as zk:
-        zk.retry(zk.create, "/there", b"")
+    founder = grown.servers[1]
+    wait_until((founder.directory / "zoo.cfg.members").exists, "the founder stores the configuration")
     founder.kill()
     shutil.rmtree(founder.directory / "data" / "coord")
     if machine == "a new machine":
@@ -231,7 +233,7 @@ def test_a_new_member_without_an_address_is_reached_where_it_came_from(members: 
 @pytest.mark.trio
 async def test_founders_that_lost_their_disks_find_a_leader_that_joined_later(tmp_path: Path) -> None:
     """Their zoo.cfg does not list it. One of the two is still a member, the other only a guest."""
-    with trio.fail_after(TEST_SECONDS):
+    with time_limit("the end of the test", TEST_SECONDS):
         async with EnsembleProcesses(tmp_path, 3, CHANGEABLE, spares=2) as ensemble:
             async with coord.connect(ensemble.hosts()) as zk:
                 await ensemble.change_members(zk, {1: "observer", 4: "participant", 5: "participant"})

@@ -15,10 +15,11 @@ import coord
 from coord import SessionState
 from coord.errors import ErrorCode
 from coord.wire.records import GetDataReply, Op, PathRequest, PathWatchRequest
-from tests.support.ensemble.processes import QUICK_TO_MISS, longer, three
+from tests.support.ensemble.processes import QUICK_TO_MISS, EnsembleProcesses, longer, three
 from tests.support.extent import by_night, extent
 from tests.support.kazoo_client import kazoo_client
 from tests.support.rawclient import Closed, RawClient
+from tests.support.waiting import time_limit
 
 
 def leaves_connected(zk: coord.Client, nursery: trio.Nursery) -> list[SessionState]:
@@ -60,11 +61,13 @@ async def test_kazoo_survives_the_loss_of_any_member(tmp_path: Path) -> None:
 
 
 @pytest.mark.trio
-async def test_clients_of_a_survivor_do_not_notice_that_the_leader_is_killed(tmp_path: Path) -> None:
+async def test_clients_of_a_survivor_do_not_notice_that_the_leader_is_killed(
+    ensemble: EnsembleProcesses,
+) -> None:
     """There are always 2,000 writes in the pipeline. Each is done once, in the order in which they were
     sent."""
     pipeline = 2_000
-    async with three(tmp_path) as ensemble:
+    with time_limit("the end of the test"):
         leader = await ensemble.leader()
         async with coord.connect(ensemble.hosts(ensemble.followers(leader)[0])) as zk:
             await zk.create("/log")
@@ -108,8 +111,10 @@ async def test_clients_of_a_survivor_do_not_notice_that_the_leader_is_killed(tmp
 
 
 @pytest.mark.trio
-async def test_a_linearizable_read_through_a_follower_sees_the_newest_write(tmp_path: Path) -> None:
-    async with three(tmp_path) as ensemble:
+async def test_a_linearizable_read_through_a_follower_sees_the_newest_write(
+    ensemble: EnsembleProcesses,
+) -> None:
+    with time_limit("the end of the test"):
         leader = await ensemble.leader()
         one, other = ensemble.followers(leader)
         async with (
@@ -154,8 +159,10 @@ async def test_sessions_survive_leaders_and_expire_once_when_their_clients_are_s
 
 
 @pytest.mark.trio
-async def test_a_session_that_has_moved_ends_the_old_connection_at_its_next_write(tmp_path: Path) -> None:
-    async with three(tmp_path) as ensemble:
+async def test_a_session_that_has_moved_ends_the_old_connection_at_its_next_write(
+    ensemble: EnsembleProcesses,
+) -> None:
+    with time_limit("the end of the test"):
         for old, new in ((1, 2), (2, 3), (3, 1)):
             with RawClient.open(ensemble.port(old)) as before:
                 assert before.create(f"/before-{old}").err == 0
@@ -171,8 +178,8 @@ async def test_a_session_that_has_moved_ends_the_old_connection_at_its_next_writ
 
 
 @pytest.mark.trio
-async def test_without_a_quorum_no_session_is_opened(tmp_path: Path) -> None:
-    async with three(tmp_path) as ensemble:
+async def test_without_a_quorum_no_session_is_opened(ensemble: EnsembleProcesses) -> None:
+    with time_limit("the end of the test"):
         leader = await ensemble.leader()
         last, killed = ensemble.followers(leader)
         ensemble.kill(leader, killed)
@@ -336,8 +343,8 @@ async def test_nothing_acknowledged_is_lost_when_all_are_killed_at_once(tmp_path
 
 
 @pytest.mark.trio
-async def test_a_member_with_a_full_disk_leaves_and_returns(tmp_path: Path) -> None:
-    async with three(tmp_path) as ensemble:
+async def test_a_member_with_a_full_disk_leaves_and_returns(ensemble: EnsembleProcesses) -> None:
+    with time_limit("the end of the test"):
         for whose in ("follower", "leader"):
             leader = await ensemble.leader()
             victim = leader if whose == "leader" else ensemble.followers(leader)[0]

@@ -16,6 +16,7 @@ import coord
 from tests.robustness.nemesis.workload import Journal, Worker
 from tests.support.ensemble.processes import POLL_SECONDS, QUICK_TO_MISS, TEST_SECONDS, EnsembleProcesses
 from tests.support.extent import by_night
+from tests.support.waiting import time_limit, until
 
 SESSION_SECONDS = 40.0
 """longer than any member is cut off"""
@@ -62,12 +63,14 @@ class Five:
             except coord.ConnectionLost:
                 pass
 
+        async def all_wait() -> bool:
+            return set((await self.ensemble.modes(ids)).values()) == {"waiting"}
+
         async with trio.open_nursery() as nursery:
             for one in ids:
                 nursery.start_soon(ask, one, True)
                 nursery.start_soon(ask, one, False)
-            while set((await self.ensemble.modes(ids)).values()) != {"waiting"}:
-                await trio.sleep(POLL_SECONDS)
+            await until(all_wait, f"members {ids} have no leader", interval=POLL_SECONDS)
             nursery.cancel_scope.cancel()
         return not answered
 
@@ -77,7 +80,7 @@ async def five(directory: Path, seed: int) -> AsyncIterator[Five]:
     """At the end everything is healed, all members must have the same state, and the clients' history is
     checked."""
     print(f"seed {seed}")
-    with trio.fail_after(TEST_SECONDS):
+    with time_limit("the end of the test", TEST_SECONDS):
         async with (
             EnsembleProcesses(directory, ALL, QUICK_TO_MISS, proxied=True) as ensemble,
             AsyncExitStack() as stack,

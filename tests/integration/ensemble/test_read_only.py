@@ -17,6 +17,7 @@ import coord
 from coord import SessionState
 from tests.support.ensemble.processes import QUICK_TO_MISS, TEST_SECONDS, EnsembleProcesses
 from tests.support.rawclient import four_letters
+from tests.support.waiting import time_limit
 
 
 async def word(ensemble: EnsembleProcesses, one: int, what: bytes) -> str:
@@ -27,7 +28,7 @@ async def word(ensemble: EnsembleProcesses, one: int, what: bytes) -> str:
 async def one_of_three(directory: Path) -> AsyncIterator[tuple[EnsembleProcesses, int, int]]:
     """The only member that is left of an ensemble with /a, and a dead one that can be restarted."""
     config = {"readonlymode.enabled": "true", **QUICK_TO_MISS}
-    with trio.fail_after(TEST_SECONDS):
+    with time_limit("the end of the test", TEST_SECONDS):
         async with EnsembleProcesses(directory, 3, config) as ensemble:
             async with coord.connect(ensemble.hosts()) as zk:
                 await zk.create("/a", b"old")

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncIterator, Sized
 from contextlib import asynccontextmanager
 from functools import partial
@@ -19,31 +20,44 @@ from tests.support.ensemble.processes import longer, three
 from tests.support.kazoo_client import kazoo_client
 
 
+class Throttle:
+    """Slows the writers down while a member starts. At full speed they would take most of the CPU time."""
+
+    seconds = 0.0
+
+    async def pause(self) -> None:
+        if self.seconds:
+            await trio.sleep(self.seconds)
+
+
 @pytest.mark.trio
 async def test_a_rolling_restart_fails_no_request(tmp_path: Path) -> None:
     async with three(tmp_path) as ensemble:
-        hosts = ensemble.hosts()
+        hosts, throttle = ensemble.hosts(), Throttle()
         async with (
-            one_write_at_a_time(hosts) as single,
-            a_hundred_writes_at_a_time(hosts) as piped,
-            writes_of_kazoo(hosts) as retried,
+            one_write_at_a_time(hosts, throttle) as single,
+            a_hundred_writes_at_a_time(hosts, throttle) as piped,
+            writes_of_kazoo(hosts, throttle) as retried,
         ):
             for one in ensemble.ids:
                 for done, more in ((single, 50), (piped, 300), (retried, 5)):
                     await ensemble.until(partial(longer, done, len(done) + more))
                 assert await ensemble.stop(one) == 0
+                throttle.seconds = 0.2
                 ensemble.spawn(one)
                 await ensemble.until_all_serve()
+                throttle.seconds = 0.0
 
 
 @asynccontextmanager
-async def one_write_at_a_time(hosts: str) -> AsyncIterator[Sized]:
+async def one_write_at_a_time(hosts: str, throttle: Throttle) -> AsyncIterator[Sized]:
     """From each of six clients. None fails."""
     done: list[int] = []
 
     async def write(zk: coord.Client, path: str) -> None:
         while True:
             done.append((await zk.set(path, b"x")).version)
+            await throttle.pause()
 
     async def live(path: str) -> None:
         async with coord.connect(hosts) as zk:
@@ -58,7 +72,7 @@ async def one_write_at_a_time(hosts: str) -> AsyncIterator[Sized]:
 
 
 @asynccontextmanager
-async def a_hundred_writes_at_a_time(hosts: str) -> AsyncIterator[Sized]:
+async def a_hundred_writes_at_a_time(hosts: str, throttle: Throttle) -> AsyncIterator[Sized]:
     """From one session, whose member ends while it has many unread requests. All are done once, in the order
     in which they were sent."""
     written: list[int] = []
@@ -69,6 +83,7 @@ async def a_hundred_writes_at_a_time(hosts: str) -> AsyncIterator[Sized]:
             number = len(written)
             written.append(number)  # no checkpoint between here and the queue
             versions[number] = (await zk.set("/log", b"%d" % number)).version
+            await throttle.pause()
 
     async with coord.connect(hosts) as zk:
         await zk.create("/log")
@@ -82,7 +97,7 @@ async def a_hundred_writes_at_a_time(hosts: str) -> AsyncIterator[Sized]:
 
 
 @asynccontextmanager
-async def writes_of_kazoo(hosts: str) -> AsyncIterator[Sized]:
+async def writes_of_kazoo(hosts: str, throttle: Throttle) -> AsyncIterator[Sized]:
     """kazoo does not know the goodbye, and takes it for the reply to a ping. It can retry everything that
     fails."""
     done: list[str] = []
@@ -97,6 +112,7 @@ async def writes_of_kazoo(hosts: str) -> AsyncIterator[Sized]:
                 path = f"/kazoo/{len(done)}"
                 zk.retry(zk.ensure_path, path)
                 done.append(path)
+                time.sleep(throttle.seconds)
             assert zk.client_id == session
             assert KazooState.LOST not in states
             assert len(zk.retry(zk.get_children, "/kazoo")) == len(done)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import ExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,7 +20,7 @@ from kazoo.client import KazooClient
 from tests.support.ensemble.processes import POLL_SECONDS, TEST_SECONDS
 from tests.support.extent import by_night
 from tests.support.servers import HOST, Flavour, ServerProcess, free_port, serves
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 SAMPLE = """\
 # The number of milliseconds of each tick
@@ -134,6 +135,11 @@ def behind_nat(one: int, home: Path, ports: AllPorts) -> str:
     return fill(home, f"clientPort={ports[one].client}", servers, listen_on_all="true")
 
 
+async def is_serving(member: ServerProcess) -> bool:
+    assert not member.has_ended, member.tail()
+    return await trio.to_thread.run_sync(serves, member.port)
+
+
 @asynccontextmanager
 async def three_members(directory: Path, text: Text) -> AsyncIterator[dict[int, ServerProcess]]:
     """Three members that serve, until the block ends."""
@@ -150,10 +156,7 @@ async def three_members(directory: Path, text: Text) -> AsyncIterator[dict[int, 
             member.spawn()
             members[one] = member
         for member in members.values():
-            while not await trio.to_thread.run_sync(serves, member.port):
-                assert member.process is not None
-                assert member.process.poll() is None, member.tail()
-                await trio.sleep(POLL_SECONDS)
+            await until(partial(is_serving, member), member.tail, interval=POLL_SECONDS)
         yield members
 
 
@@ -182,7 +185,7 @@ def write(hosts: str) -> int:
 async def test_an_ensemble_starts_from_a_file_that_was_written_for_zookeeper(
     tmp_path: Path, text: Text
 ) -> None:
-    with trio.fail_after(TEST_SECONDS):
+    with time_limit("the end of the test", TEST_SECONDS):
         async with three_members(tmp_path, text) as members:
             for count, member in enumerate(members.values(), 1):
                 assert await trio.to_thread.run_sync(write, f"{HOST}:{member.port}") == count

@@ -21,7 +21,7 @@ from apscheduler.triggers.interval import IntervalTrigger
 
 from coord import ConfigError, blocking
 from coord.testing import ServerHandle
-from tests.support.waiting import wait_until
+from tests.support.waiting import WAIT_SECONDS, until, wait_until
 
 
 def now() -> datetime:
@@ -151,9 +151,8 @@ def test_coroutine_functions_run_in_the_scheduler_s_event_loop(make_scheduler: C
         schedulers = [make_scheduler(AsyncIOScheduler) for _ in range(2)]
         for scheduler in schedulers:
             scheduler.add_job(report, "date", run_date=due, id="report", misfire_grace_time=100)
-        await ended.wait()
-        while not all(map(is_idle, schedulers)):
-            await asyncio.sleep(0.01)
+        await until(ended.is_set, "the job runs")
+        await until(lambda: all(map(is_idle, schedulers)))
         for scheduler in schedulers:
             scheduler.shutdown()
 
@@ -196,7 +195,7 @@ def test_a_process_that_is_killed_or_ends(coord_server: ServerHandle, tmp_path: 
         ending = start(due, "ends")
         wait_until(lambda: len(noted("begun")) == 3)
         (tmp_path / "go-on").touch()
-        assert ending.wait() == 0  # with a job that is done, and recorded
+        assert ending.wait(WAIT_SECONDS) == 0  # with a job that is done, and recorded
         assert noted("ended")[1:] == [ending.pid]
         with blocking.connect(coord_server.connect_string) as zk:
             assert due.isoformat().replace("+00:00", "Z") in zk.get("/jobs/#dates")[0].decode()

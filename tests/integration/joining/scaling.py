@@ -32,6 +32,7 @@ from coord.operating.joining.asking import Others, newcomer, read_name
 from tests.integration.joining import hosts
 from tests.integration.joining.stateful_set import Pod, StatefulSet
 from tests.robustness.nemesis.workload import Journal, Worker, Wrong
+from tests.support.waiting import until
 
 WRITE_SECONDS: Final = 5.0
 PATIENCE_SECONDS: Final = 120.0
@@ -48,12 +49,12 @@ class Scaling:
     async def found(self) -> None:
         await self.pods.scale(1)
         first = self.pods.pods[0]
-        while True:
-            command = ["coord", "init", str(first.home / "conf" / "zoo.cfg")]
-            process = first.host.spawn([sys.executable, "-m", *command], first.log)
-            if await trio.to_thread.run_sync(process.wait) == 0:
-                return
-            await trio.sleep(0.1)
+        command = [sys.executable, "-m", "coord", "init", str(first.home / "conf" / "zoo.cfg")]
+
+        async def succeeds() -> bool:
+            return await trio.to_thread.run_sync(first.host.spawn(command, first.log).wait) == 0
+
+        await until(succeeds, "coord init succeeds", timeout=PATIENCE_SECONDS, interval=0.1)
 
     async def until_voting(self, zk: coord.Client, *pods: Pod) -> None:
         """Until these, and nobody else, vote."""
@@ -134,9 +135,8 @@ class Scaling:
 
     async def until_ready(self, pod: Pod) -> None:
         """As Kubernetes waits before it ends the next one."""
-        with trio.fail_after(PATIENCE_SECONDS):
-            while not await trio.to_thread.run_sync(is_ready, pod):
-                await trio.sleep(0.1)
+        probe = partial(trio.to_thread.run_sync, is_ready, pod)
+        await until(probe, f"{pod.name} is ready", timeout=PATIENCE_SECONDS, interval=0.1)
 
 
 def is_ready(pod: Pod) -> bool:

@@ -24,12 +24,23 @@ from coord.operating.joining.waiting import CannotFound
 from coord.server.server import Server
 from coord.storage.files import DirectoryInUse
 from tests.support.servers import HOST, free_ports
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 pytestmark = pytest.mark.trio
 
-HURRY = Pace(again=0.1, founding=0.5, look=0.05, leaderless=0.3, missing=0.5)
+HURRY = Pace(again=0.1, founding=0.2, look=0.05, leaderless=0.3, missing=0.5)
 SECRET = b"only members know it"
+
+
+class CountingOthers(Others):
+    """Counts how often a member has queried the other servers."""
+
+    rounds = 0
+
+    async def ask(self, *arguments, **options):
+        answers = await super().ask(*arguments, **options)
+        self.rounds += 1
+        return answers
 
 
 class Machine:
@@ -62,13 +73,12 @@ class Machine:
             nursery.cancel_scope.cancel()
 
     def new_member(self) -> JoinedMember:
-        return JoinedMember(
-            self._config, Others(self._config, read_name(self.name)), self.place, pace=self.pace
-        )
+        self.others = CountingOthers(self._config, read_name(self.name))
+        return JoinedMember(self._config, self.others, self.place, pace=self.pace)
 
     async def begin(self) -> None:
         """Run a member for as long as it lasts."""
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("the member ends"):
             await self.new_member().run()
 
     def start(self, nursery: trio.Nursery) -> None:
@@ -112,11 +122,6 @@ class World:
         for one in which:
             self.machines[one].start(self.nursery)
 
-    async def until(self, holds: Callable[[], object]) -> None:
-        with trio.fail_after(WAIT_SECONDS):
-            while not holds():
-                await trio.sleep(0.02)
-
     async def until_voting(self, *which: int) -> None:
         """Until these machines, and nobody else, vote, and all of them know it."""
         places = {self.machines[one].place.election_port for one in which}
@@ -127,12 +132,12 @@ class World:
                 {one.election_port for one in here.members.values() if one.votes} == places for here in lists
             )
 
-        await self.until(is_so)
+        await until(is_so, f"machines {which} are the voters")
 
     async def found(self, which: int) -> str:
         member = self.machines[which].member
         assert member is not None
-        await self.until(lambda: member._beginning is not None and member._beginning._waiting is not None)
+        await until(lambda: member._beginning is not None and member._beginning._waiting is not None)
         return await member.found()
 
     async def form(self, *which: int) -> None:
@@ -209,7 +214,7 @@ async def test_a_member_keeps_its_place_unless_it_leaves(open_world) -> None:
         member = world.machines[2].member
         left = Membership.from_text(await member.leave())
         assert len(left.voters) == 2
-        await world.until(member._removed.is_set)
+        await until(member._removed.is_set)
         await world.machines[2].stop()
         await world.until_voting(0, 1)
 
@@ -242,7 +247,8 @@ async def test_a_lost_disk_founds_no_second_ensemble(open_world) -> None:
         await world.machines[0].stop()
         shutil.rmtree(world.machines[0].folder)
         world.start(0, 1)
-        await trio.sleep(5 * HURRY.founding)
+        rounds = 2 * HURRY.founding / HURRY.again  # twice as long as a bootstrap takes
+        await until(lambda: all(one.others.rounds > rounds or one.list.members for one in world.machines))
         assert [one.list.members for one in world.machines] == [{}, {}]
 
 
@@ -278,7 +284,7 @@ async def test_the_disk_of_another_ensemble_takes_nothing_from_this_one(open_wor
             world.start(one)
             await world.found(one)
             await world.until_voting(one)
-        await world.until(lambda: "ensemble=" in (there.folder / "coord" / "owner").read_text())
+        await until(lambda: "ensemble=" in (there.folder / "coord" / "owner").read_text())
         await there.stop()
         there.name = name
         with pytest.raises(CannotJoin, match="has the data of another ensemble"):
@@ -306,7 +312,7 @@ async def test_a_second_server_in_the_folder_does_not_touch_the_first_ones_comma
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(machine.member.serve, lambda until: until(), trio.sleep_forever)
-            await world.until((home / COMMANDS).exists)
+            await until((home / COMMANDS).exists)
             second = machine.new_member()
             nursery.start_soon(second.serve, lambda until: until(), trio.sleep_forever)
             with pytest.raises(DirectoryInUse):
@@ -327,9 +333,8 @@ async def test_who_interrupts_a_command_does_not_want_it_done_later(tmp_path: Pa
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve_commands, tmp_path, {"leave": leave})
-        with trio.fail_after(WAIT_SECONDS):
-            while not (tmp_path / COMMANDS).exists():
-                await trio.sleep(0.01)
+        with time_limit("the end of the test"):
+            await until((tmp_path / COMMANDS).exists)
             with connect_in(tmp_path, COMMANDS) as caller:
                 caller.sendall(b"leave")
                 await began.wait()

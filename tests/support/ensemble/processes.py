@@ -26,7 +26,7 @@ import secrets
 import shutil
 import sys
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sized
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -38,12 +38,14 @@ from coord.wire.server_status import read_status
 from tests.support.ensemble import sick_disk
 from tests.support.ensemble.encryption import Encryption
 from tests.support.ensemble.switchboard import Switchboard
+from tests.support.extent import NIGHTLY
 from tests.support.servers import HOST, Flavour, ServerProcess, free_port, own_host
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
-TEST_SECONDS = 5 * WAIT_SECONDS
-"""for a whole test with many waits, so that the processes are ended before pytest gives the test up"""
-POLL_SECONDS = 0.01
+TEST_SECONDS = 600 if NIGHTLY else 170
+"""The limit for a whole test. It is below pytest's timeout, so that the processes are still cleaned up."""
+POLL_SECONDS = 0.05
+"""Each poll opens a connection to every member, which takes CPU time from the members that are starting."""
 ANSWER_SECONDS = 10.0
 SLOW_TO_MISS = {"tickTime": "3000", "minSessionTimeout": "60000"}
 QUICK_TO_MISS = {"tickTime": "2000", "minSessionTimeout": "4000"}
@@ -52,6 +54,11 @@ QUICK_TO_MISS = {"tickTime": "2000", "minSessionTimeout": "4000"}
 def longer(things: Sized, length: int) -> bool:
     """Whether there are more than `length`; for `until`."""
     return len(things) > length
+
+
+def _only_leader(modes: Mapping[int, str]) -> int | None:
+    leaders = [one for one, mode in modes.items() if mode == "leader"]
+    return leaders[0] if len(leaders) == 1 else None
 
 
 class Member(ServerProcess):
@@ -269,25 +276,30 @@ class EnsembleProcesses:
         first, and connections may be lost."""
         joining = ",".join(self.server_line(one, role) for one, role in roles.items())
         leaving = ",".join(str(one) for one in self.ids if one not in roles)
-        while True:
-            try:
+
+        async def is_accepted() -> bool:
+            with suppress(
+                coord.NewConfigNoQuorum, coord.ReconfigInProgress, coord.ConnectionLost, coord.SessionExpired
+            ):
                 await zk.reconfig(joining, leaving)
-                return
-            except (coord.NewConfigNoQuorum, coord.ReconfigInProgress):
-                await trio.sleep(POLL_SECONDS)
-            except (coord.ConnectionLost, coord.SessionExpired):
-                pass
+                return True
+            return False
+
+        await self._poll(is_accepted, lambda: f"the reconfiguration to {roles}", TEST_SECONDS)
 
     # -- how they are ---------------------------------------------------------------------------------
 
     async def until(
         self, condition: Callable[[], object], what: str = "the condition", seconds: float = WAIT_SECONDS
     ) -> None:
-        with trio.move_on_after(seconds):
-            while not condition():
-                await trio.sleep(POLL_SECONDS)
-            return
-        raise AssertionError(f"{what} did not come within {seconds} s\n{self._logs()}")
+        """`tests.support.waiting.until`, with the members' logs in the failure message."""
+        await until(condition, lambda: f"{what}\n{self._logs()}", timeout=seconds)
+
+    async def _poll(self, condition: Callable[[], object], what: Callable[[], str], seconds: float) -> Any:
+        """Like `until`, for a condition that queries the members."""
+        return await until(
+            condition, lambda: f"{what()}\n{self._logs()}", timeout=seconds, interval=POLL_SECONDS
+        )
 
     async def modes(self, ids: Iterable[int] | None = None) -> dict[int, str]:
         """``leader``, ``follower``, … as srvr says; ``waiting`` without a leader; ``silent``."""
@@ -306,35 +318,32 @@ class EnsembleProcesses:
     ) -> int:
         """Wait until one of the awake members says that it leads, and return it."""
         ids = [one for one in (self.awake if among is None else among) if one != apart_from]
-        with trio.move_on_after(seconds):
-            while True:
-                modes = await self.modes(ids)
-                leaders = [one for one, mode in modes.items() if mode == "leader"]
-                if len(leaders) == 1:
-                    return leaders[0]
-                await trio.sleep(POLL_SECONDS)
-        raise AssertionError(f"no leader within {seconds} s\n{self._logs()}")
+
+        async def find() -> int | None:
+            return _only_leader(await self.modes(ids))
+
+        return await self._poll(find, lambda: f"a leader among {ids}", seconds)
 
     async def until_all_serve(self, seconds: float = WAIT_SECONDS) -> int:
         """Wait until all awake members lead or follow, with or without a vote. Return the leader."""
-        with trio.move_on_after(seconds):
-            while True:
-                ended = [one for one in self.awake if self._servers[one].has_ended]
-                assert not ended, f"{ended} ended by themselves\n{self._logs()}"
-                modes = await self.modes()
-                leaders = [one for one, mode in modes.items() if mode == "leader"]
-                if len(leaders) == 1 and set(modes.values()) <= {"leader", "follower", "observer"}:
-                    return leaders[0]
-                await trio.sleep(POLL_SECONDS)
-        raise AssertionError(f"not everybody serves after {seconds} s: {modes}\n{self._logs()}")
+        modes: dict[int, str] = {}
+
+        async def find() -> int | None:
+            nonlocal modes
+            ended = [one for one in self.awake if self._servers[one].has_ended]
+            assert not ended, f"{ended} ended by themselves\n{self._logs()}"
+            modes = await self.modes()
+            return _only_leader(modes) if set(modes.values()) <= {"leader", "follower", "observer"} else None
+
+        return await self._poll(find, lambda: f"all members serve; their modes are {modes}", seconds)
 
     async def until_gone(self, one: int, seconds: float = WAIT_SECONDS) -> None:
         """Wait until the member answers no more, whether or not its process has ended."""
-        with trio.move_on_after(seconds):
-            while await self.srvr(one):
-                await trio.sleep(POLL_SECONDS)
-            return
-        raise AssertionError(f"member {one} is still there after {seconds} s\n{self._logs()}")
+
+        async def is_gone() -> bool:
+            return not await self.srvr(one)
+
+        await self._poll(is_gone, lambda: f"member {one} stops answering", seconds)
 
     async def zxid(self, one: int) -> int:
         """The last zxid that the member has applied; -1 if it does not answer."""
@@ -356,13 +365,14 @@ class EnsembleProcesses:
 
     async def until_equal(self, seconds: float = WAIT_SECONDS) -> None:
         """Wait until all awake members have applied the same entries."""
-        with trio.move_on_after(seconds):
-            while True:
-                zxids = {await self.zxid(one) for one in self.awake}
-                if len(zxids) == 1 and -1 not in zxids:
-                    return
-                await trio.sleep(POLL_SECONDS)
-        raise AssertionError(f"they differ after {seconds} s: {zxids}\n{self._logs()}")
+        zxids: set[int] = set()
+
+        async def are_equal() -> bool:
+            nonlocal zxids
+            zxids = {await self.zxid(one) for one in self.awake}
+            return len(zxids) == 1 and -1 not in zxids
+
+        await self._poll(are_equal, lambda: f"all members have the same zxid; they have {zxids}", seconds)
 
     def _logs(self) -> str:
         return "\n".join(f"--- member {one}\n{self.log(one, 12)}" for one in self.ids)
@@ -371,6 +381,6 @@ class EnsembleProcesses:
 @asynccontextmanager
 async def three(directory: Path, *, proxied: bool = False, **config: str) -> AsyncIterator[EnsembleProcesses]:
     """Three members for a test; `config` is added to their zoo.cfg."""
-    with trio.fail_after(TEST_SECONDS):
+    with time_limit("the end of the test", TEST_SECONDS):
         async with EnsembleProcesses(directory, 3, config, proxied=proxied) as ensemble:
             yield ensemble

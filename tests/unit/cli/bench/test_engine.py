@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import resource
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from struct import Struct
 
@@ -18,6 +18,7 @@ from coord.cli.bench.tally import LOST, OUT_OF_ORDER, UNANSWERED
 from coord.cli.bench.workload import Plan, Workload, workload_of
 from coord.wire.frames import FrameBuffer
 from coord.wire.records import Op, Xid
+from tests.support.waiting import wait_until
 
 _REPLY = Struct(">iiqi")
 
@@ -68,6 +69,17 @@ def workload(operation: str = "get", **plan: int) -> Workload:
     return workload_of(operation, Plan(operations=(operation,), **plan), "/bench")
 
 
+def run_until_idle(engine: Engine, step: Callable[[], object]) -> None:
+    """Call `step`, which runs the engine for a moment, until the engine has no work left."""
+
+    def is_idle() -> bool:
+        if not engine.idle:
+            step()
+        return engine.idle
+
+    wait_until(is_idle, "the engine is idle", interval=0)
+
+
 def test_each_connection_has_so_many_in_flight_and_one_more_for_each_reply() -> None:
     with engaged(2, outstanding=3) as (engine, (one, other)):
         engine.start(workload())
@@ -83,12 +95,16 @@ def test_a_limit_is_exact_and_then_it_is_idle() -> None:
     with engaged(2, outstanding=4) as (engine, peers):
         engine.start(workload(), limit=11)
         seen = 0
-        while not engine.idle:
+
+        def step() -> None:
+            nonlocal seen
             for peer in peers:
                 heard = peer.heard()
                 seen += len(heard)
                 peer.say(*(reply(xid) for xid, _ in heard))
             engine.run(0.001)
+
+        run_until_idle(engine, step)
         assert seen == engine.tally.done == engine.tally.counts[0].latencies.count == 11
 
 
@@ -124,8 +140,7 @@ def test_replies_in_any_pieces(cuts: list[int], errors: list[int]) -> None:
             engine.run(0)
             engine.run(0.0001)
         peer.say(stream)
-        while not engine.idle:
-            engine.run(0.01)
+        run_until_idle(engine, lambda: engine.run(0.01))
         whole = engine.tally.together()
         assert whole.latencies.count == errors.count(0)
         assert whole.errors.total() == count - errors.count(0)
@@ -208,11 +223,15 @@ def test_large_requests_are_sent_in_pieces() -> None:
     with engaged(outstanding=3) as (engine, (peer,)):
         engine.start(workload("set", size=1_000_000, keys=2), limit=4)
         heard: list[tuple[int, int]] = []
-        while not engine.idle:
+
+        def step() -> None:
+            nonlocal heard
             new = peer.heard()
             heard += new
             peer.say(*(reply(xid) for xid, _ in new))
             engine.run(0.001)
+
+        run_until_idle(engine, step)
         assert [xid for xid, _ in heard] == [FIRST_XID + n for n in range(4)]
 
 
@@ -275,9 +294,13 @@ def test_at_a_low_rate_it_sleeps_until_the_next_one() -> None:
     with engaged() as (engine, (peer,)):
         engine.start(workload(), limit=3, rate=200)
         heard = 0
-        while not engine.idle:
+
+        def step() -> None:
+            nonlocal heard
             new = peer.heard()
             heard += len(new)
             peer.say(*(reply(xid) for xid, _ in new))
             engine.run(0.002)
+
+        run_until_idle(engine, step)
         assert heard == 3

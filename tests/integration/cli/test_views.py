@@ -356,7 +356,7 @@ async def test_without_a_terminal_lines_follow_with_rates() -> None:
 
                 async def shows_a_rate() -> bool:
                     await zk.exists("/")
-                    return any((one.json()["received_per_s"] or 0) > 10 for one in out.results)
+                    return any((row.json()["received_per_s"] or 0) > 10 for row in out.results)
 
                 await until(shows_a_rate, "a rate above 10 requests per second", interval=0)
             nursery.cancel_scope.cancel()

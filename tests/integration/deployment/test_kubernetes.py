@@ -91,6 +91,7 @@ def answer(url: str) -> int:
         with urlopen(url, timeout=WAIT_SECONDS) as reply:
             return int(reply.status)
     except HTTPError as error:
-        return error.code
+        with error:  # it holds the connection
+            return error.code
     except URLError:
         return 0

@@ -14,7 +14,7 @@ from datetime import UTC, datetime, timedelta
 from math import isfinite
 from pathlib import Path
 from typing import Any
-from urllib.error import URLError
+from urllib.error import HTTPError, URLError
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
@@ -79,7 +79,10 @@ class Prometheus:
         url = f"http://{HOST}:{self._port}/api/v1/query?{urlencode({'query': query})}"
         try:
             answer = json.loads(await trio.to_thread.run_sync(lambda: urlopen(url).read()))
-        except URLError:  # it is starting
+        except HTTPError as error:  # it is not ready yet
+            error.close()
+            return []
+        except URLError:  # it does not listen yet
             return []
         return [one["metric"] for one in answer["data"]["result"] if isfinite(float(one["value"][1]))]
 

@@ -8,14 +8,14 @@ import sqlite3
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
 from coord import blocking
 from coord.testing import ServerHandle
-from tests.support.waiting import wait_until
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 Command = Callable[..., subprocess.Popen[str]]
 LOCK = "/django/migrate/shop.sqlite"
@@ -50,7 +50,7 @@ def command(tmp_path: Path) -> Iterator[Command]:
 
 
 def price(folder: Path) -> int:
-    with sqlite3.connect(folder / "shop.sqlite") as database:
+    with closing(sqlite3.connect(folder / "shop.sqlite")) as database:
         return database.execute("select price from shop_site_article").fetchone()[0]
 
 
@@ -65,13 +65,13 @@ def test_the_next_process_goes_on_after_a_kill(
         wait_until(lambda: len(zk.children(LOCK)) == 2)
     first.kill()
     (tmp_path / "wait").unlink()
-    printed = second.communicate()[0]
+    printed = second.communicate(timeout=WAIT_SECONDS)[0]
     assert second.returncode == 0, printed
     assert re.match(r"Waiting while process \d+ of .* migrates\.\n", printed)
     assert "Applying shop_site.0002_prices_in_cents... OK" in printed
     assert price(tmp_path) == 100
     third = command("migrate_once", server=coord_server.connect_string)
-    assert "No migrations to apply" in third.communicate()[0]
+    assert "No migrations to apply" in third.communicate(timeout=WAIT_SECONDS)[0]
 
 
 def test_a_migration_without_the_lock_is_undone(
@@ -83,7 +83,7 @@ def test_a_migration_without_the_lock_is_undone(
     with blocking.connect(coord_server.connect_string) as zk:
         [holder] = zk.children(LOCK)
         zk.delete(f"{LOCK}/{holder}")
-    printed = process.communicate()[0]
+    printed = process.communicate(timeout=WAIT_SECONDS)[0]
     assert process.returncode == 1
     assert "lock /django/migrate/shop.sqlite lost" in printed
     assert price(tmp_path) == 1
@@ -94,9 +94,9 @@ def test_only_this_command_needs_a_server(command: Command) -> None:
         command("test", "tests.integration.frameworks.shop_site.tests"),
         command("migrate_once"),
     )
-    assert "OK" in tests.communicate()[0]
+    assert "OK" in tests.communicate(timeout=WAIT_SECONDS)[0]
     assert tests.returncode == 0
     assert (
         "CommandError: where is coord's server? Set COORD_SERVER in the settings"
-        in migrate_once.communicate()[0]
+        in migrate_once.communicate(timeout=WAIT_SECONDS)[0]
     )

@@ -25,7 +25,7 @@ from coord import ConfigError, aio, blocking
 from coord.contrib.starlette import blocking_client, client, lifespan
 from coord.testing import ServerHandle
 from tests.support.servers import free_ports
-from tests.support.waiting import wait_until
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 
 def shop(lifespan: Any) -> FastAPI:
@@ -128,9 +128,10 @@ def test_a_worker_that_is_killed_gives_up_its_order(coord_server: ServerHandle) 
 def status(port: int, path: str) -> int:
     """That of the answer; 0 if there is none."""
     try:
-        with urlopen(f"http://127.0.0.1:{port}{path}") as answer:
+        with urlopen(f"http://127.0.0.1:{port}{path}", timeout=WAIT_SECONDS) as answer:
             return answer.status
     except HTTPError as error:
-        return error.code
+        with error:  # it holds the connection
+            return error.code
     except OSError:
         return 0

@@ -248,7 +248,8 @@ async def test_a_lost_disk_founds_no_second_ensemble(open_world) -> None:
         shutil.rmtree(world.machines[0].folder)
         world.start(0, 1)
         rounds = 2 * HURRY.founding / HURRY.again  # twice as long as a bootstrap takes
-        await until(lambda: all(one.others.rounds > rounds or one.list.members for one in world.machines))
+        for machine in world.machines:
+            await until(lambda m=machine: m.others.rounds > rounds or m.list.members)
         assert [one.list.members for one in world.machines] == [{}, {}]
 
 

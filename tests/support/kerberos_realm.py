@@ -12,7 +12,6 @@ import os
 import shutil
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,7 +20,7 @@ import pytest
 
 from tests.support.servers import HOST, free_port
 from tests.support.tools import require
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 REALM = "COORD.TEST"
 SERVER = f"zookeeper/localhost@{REALM}"
@@ -77,7 +76,7 @@ def kerberos_realm(folder: Path) -> Iterator[None]:
             _run("kadmin.local", "ktadd", "-k", f"{folder}/{keytab}", principal)
         with subprocess.Popen(["krb5kdc", "-n"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as kdc:
             try:
-                _wait_for(port, kdc)
+                wait_until(lambda: _listens(port, kdc), "the Kerberos server listens")
                 yield
             finally:
                 kdc.terminate()
@@ -87,12 +86,7 @@ def _run(*command: str) -> None:
     subprocess.run(command, check=True, capture_output=True, timeout=WAIT_SECONDS)
 
 
-def _wait_for(port: int, process: subprocess.Popen[bytes]) -> None:
-    while True:
-        assert process.poll() is None, "the Kerberos server did not start"
-        try:
-            socket.create_connection((HOST, port)).close()
-        except ConnectionRefusedError:
-            time.sleep(0.01)
-            continue
-        return
+def _listens(port: int, process: subprocess.Popen[bytes]) -> bool:
+    assert process.poll() is None, "the Kerberos server did not start"
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0

@@ -13,6 +13,7 @@ ZooKeeper, which is how the tests themselves are checked. Output goes to ``serve
 
 from __future__ import annotations
 
+import atexit
 import os
 import random
 import signal
@@ -21,7 +22,9 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import cycle
+from contextlib import ExitStack, suppress
+from functools import cache
+from itertools import cycle, islice
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -32,7 +35,7 @@ from benchmarks.java import ZOOKEEPER, missing_zookeeper
 from benchmarks.wire import serves
 from coord.operating.commands.ensemble import QUIET_PORTS
 from tests.support.tools import require
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 HOST = "127.0.0.1"
 QUICK_TO_START = ("-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto")
@@ -59,20 +62,27 @@ def java_command(
     )
 
 
-PROCESSES_MAX = 8
-"""`make test` runs so many at a time."""
+PORTS_PER_BLOCK = 400
+_locks = ExitStack()
+"""Holds this process's block of ports until the process ends."""
+atexit.register(_locks.close)
 
 
+@cache
 def _our_ports() -> Iterator[int]:
-    """In any order, again and again. Tests in other processes have others: a server that is down for a moment
-    finds its port free when it comes back."""
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-    ports = list(QUIET_PORTS[worker % PROCESSES_MAX :: PROCESSES_MAX])
-    random.SystemRandom().shuffle(ports)
-    return cycle(ports)
+    """Return an endless, shuffled cycle of ports that no other test process on this machine uses, so that a
+    server finds its port free after a restart.
 
-
-_ports = _our_ports()
+    A process owns a block of ports while it listens on the first one. Unlike a lock file, this works for all
+    users and leaves nothing behind."""
+    starts = QUIET_PORTS[::PORTS_PER_BLOCK]
+    chance = random.SystemRandom()  # tests may seed the module's generator
+    for first in chance.sample(starts, len(starts)):
+        with suppress(OSError):
+            _locks.enter_context(socket.create_server((HOST, first)))
+            ports = range(first + 1, min(first + PORTS_PER_BLOCK, QUIET_PORTS.stop))
+            return cycle(chance.sample(ports, len(ports)))
+    raise AssertionError(f"other test processes own all {len(starts)} blocks of ports")
 
 
 def own_host(member: int) -> str:
@@ -85,7 +95,7 @@ def free_port() -> int:
 
     It is not of the range from which the system takes those of outgoing connections: whoever keeps trying
     the port of a server that is down would sooner or later be given that very port, and reach itself."""
-    for port in _ports:
+    for port in islice(_our_ports(), PORTS_PER_BLOCK):
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
@@ -94,7 +104,7 @@ def free_port() -> int:
             except OSError:
                 continue
         return port
-    raise AssertionError("the ports come again and again")
+    raise AssertionError("all ports of this process are in use")
 
 
 def free_ports(count: int) -> list[int]:
@@ -151,13 +161,18 @@ class ServerProcess:
         """Returns when a session can be opened; raises `RuntimeError` with the end of the log otherwise."""
         began = time.monotonic()
         process = self.spawn()
+
         # Apache ZooKeeper forgets a connection that comes too early, and never answers: it is asked again,
         # each time with more patience, since a machine may be slow.
-        while not serves(self.port, max(0.5, (time.monotonic() - began) / 2)):
-            if process.poll() is not None or time.monotonic() - began > WAIT_SECONDS:
-                self.kill()
-                raise RuntimeError(f"the {self.flavour.value} server did not start:\n{self.tail()}")
-            time.sleep(0.02)
+        def is_ready() -> bool:
+            assert process.poll() is None
+            return serves(self.port, max(0.5, (time.monotonic() - began) / 2))
+
+        try:
+            wait_until(is_ready, interval=0.02)
+        except AssertionError:
+            self.kill()
+            raise RuntimeError(f"the {self.flavour.value} server did not start:\n{self.tail()}") from None
         self.started_in = time.monotonic() - began
         return self
 
@@ -192,6 +207,9 @@ class ServerProcess:
         if not self.log.exists():
             return ""
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
+
+    def wait_for_log(self, text: str) -> None:
+        wait_until(lambda: text in self.tail(1000), lambda: f"{text!r} in this log:\n{self.tail()}")
 
     def _end(self, how: signal.Signals) -> int:
         process, self.process = self.process, None

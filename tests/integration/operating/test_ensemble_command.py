@@ -20,7 +20,7 @@ from coord.operating.commands import ensemble as ensembles
 from coord.operating.commands.ensemble import connect_string, main, prepare, status_of
 from tests.support.rawclient import RawClient
 from tests.support.servers import free_port
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 
 
 def test_the_folders_hold_an_ensemble(tmp_path: Path) -> None:
@@ -67,12 +67,13 @@ class Command:
         self.process = process
         self.said = ""
 
-    async def until(self, condition: Callable[[], object]) -> None:
+    async def read_until(self, condition: Callable[[], object]) -> None:
         assert self.process.stdout is not None
-        while not condition():
-            data = await self.process.stdout.receive_some()
-            assert data, self.said
-            self.said += data.decode()
+        with time_limit(lambda: f"more output after {self.said!r}"):
+            while not condition():
+                data = await self.process.stdout.receive_some()
+                assert data, self.said
+                self.said += data.decode()
 
     def modes(self) -> dict[str, str]:
         """The last printed mode of each member."""
@@ -95,14 +96,14 @@ async def test_an_ensemble_starts_loses_its_leader_and_ends(tmp_path: Path) -> N
     process = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE)
     ensemble = Command(process)
     try:
-        with trio.fail_after(WAIT_SECONDS):
-            await ensemble.until(ensemble.settled)
+        with time_limit("the ensemble starts, fails over and ends"):
+            await ensemble.read_until(ensemble.settled)
             ports = [int(port) for port in re.findall(r"127\.0\.0\.1:(\d+)", ensemble.said)]
             write_and_read_elsewhere(ports)
             leader = next(member for member, mode in ensemble.modes().items() if mode == "leader")
             os.kill(ensemble.pids()[leader], signal.SIGKILL)
-            await ensemble.until(lambda: f"member {leader}: ended by SIGKILL" in ensemble.said)
-            await ensemble.until(
+            await ensemble.read_until(lambda: f"member {leader}: ended by SIGKILL" in ensemble.said)
+            await ensemble.read_until(
                 lambda: (
                     sorted(mode for one, mode in ensemble.modes().items() if one != leader)
                     == ["follower", "leader"]

@@ -6,8 +6,8 @@ import os
 import re
 import signal
 import socket
-import time
-from collections.abc import Callable, Iterator
+import sys
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -21,7 +21,7 @@ from coord.operating.readers.processes import config_of
 from coord.wire.records import Op
 from tests.support.rawclient import Closed, RawClient
 from tests.support.servers import HOST, Flavour, ServerProcess, free_ports
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import wait_until
 
 MEMBER = Member(HOST, 2888, 3888)
 
@@ -32,7 +32,7 @@ def with_reader(directory: Path) -> Iterator[ServerProcess]:
     peer_port, election_port = free_ports(2)
     config = {"readers": "1", "server.1": f"{HOST}:{peer_port}:{election_port}"}
     with ServerProcess(directory, config, flavour=Flavour.COORD) as server:
-        wait_until(lambda: "listening reader=1" in server.tail(1000))
+        server.wait_for_log("listening reader=1")
         yield server
 
 
@@ -40,13 +40,6 @@ def with_reader(directory: Path) -> Iterator[ServerProcess]:
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     with with_reader(tmp_path_factory.mktemp("readers")) as server:
         yield server
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    began = time.monotonic()
-    while not condition():
-        assert time.monotonic() - began < WAIT_SECONDS
-        time.sleep(0.02)
 
 
 def pid_of_reader(server: ServerProcess) -> int:
@@ -66,21 +59,30 @@ def member_of(client: RawClient) -> int:
 def clients_of(server: ServerProcess) -> Iterator[tuple[RawClient, RawClient]]:
     """A client of the server's own process, and one of its reader's. The system chooses one for each
     connection."""
+    if sys.platform != "linux":
+        pytest.skip("only Linux distributes connections among the processes that share a port")
     with ExitStack() as stack:
         found: dict[int, RawClient] = {}
-        while len(found) < 2:
+
+        def connect() -> bool:
             client = stack.enter_context(RawClient.open(server.port))
             found[member_of(client)] = client
+            return len(found) == 2
+
+        wait_until(connect, "each process has accepted a client")
         yield found[1], found[READER_STEP + 1]
 
 
 def resume(server: ServerProcess, lost: RawClient) -> RawClient:
     """Connect again, as clients do until they succeed: a process that dies may still take a connection."""
-    while True:
+
+    def connect() -> RawClient | None:
         try:
             return RawClient.open(server.port, session=lost.session, last_zxid=lost.last_zxid)
         except (Closed, ConnectionError):
-            time.sleep(0.02)
+            return None
+
+    return wait_until(connect, "the session is resumed")
 
 
 def test_clients_of_different_processes_share_data_and_watches(server: ServerProcess) -> None:

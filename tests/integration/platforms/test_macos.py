@@ -182,6 +182,12 @@ def test_the_shell_reads_a_file_to_its_end(
         assert expected in python("-m", "coord", "--server", ensemble[1].hosts, "shell", stdin=stdin)
 
 
+def test_a_fork_of_the_server_makes_a_backup(ensemble: list[ServerProcess], tmp_path: Path) -> None:
+    assert "znodes as of" in python(
+        "-m", "coord", "--server", ensemble[1].hosts, "backup", tmp_path / "backup"
+    )
+
+
 def test_a_server_raises_and_reports_its_limit_of_open_files(ensemble: list[ServerProcess]) -> None:
     metrics = dict(line.split("\t") for line in four_letters(ensemble[1].port, b"mntr").decode().splitlines())
     assert int(metrics["zk_max_file_descriptor_count"]) >= 1024

@@ -29,6 +29,10 @@ from tests.support.rawclient import OPEN, Closed, RawClient
 from tests.support.servers import Flavour, ServerProcess
 from tests.support.waiting import WAIT_SECONDS
 
+needs_prlimit = pytest.mark.skipif(
+    sys.platform != "linux", reason="only Linux changes the limits of a running process"
+)
+
 
 @pytest.fixture
 def server(tmp_path: Path) -> ServerProcess:
@@ -142,6 +146,7 @@ def create_for_ever(zk: RawClient, acknowledged: list[str]) -> None:
         acknowledged.append(path)
 
 
+@needs_prlimit
 def test_a_full_disk_ends_the_server_and_nothing_is_acknowledged_after(server: ServerProcess) -> None:
     """A limit of the file size stands for the full disk: the write fails halfway in the same way."""
     acknowledged: list[str] = []
@@ -168,25 +173,20 @@ def allow_files(server: ServerProcess, count: int) -> None:
     resource.prlimit(server.pid, resource.RLIMIT_NOFILE, (count, count))
 
 
-def wait_for(server: ServerProcess, words: str) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while words not in server.tail(1000):
-        assert time.monotonic() < deadline, server.tail()
-        time.sleep(0.02)
-
-
+@needs_prlimit
 def test_clients_leave_file_descriptors_for_the_log_and_its_snapshots(tmp_path: Path) -> None:
     with ServerProcess(tmp_path, {"snapCount": "50"}, flavour=Flavour.COORD) as server, ExitStack() as stack:
         zk = stack.enter_context(RawClient.open(server.port))
         allow_files(server, 100)
         for _ in range(100):
             stack.enter_context(socket.create_connection(("127.0.0.1", server.port)))
-        wait_for(server, "too many connections")
+        server.wait_for_log("too many connections")
         for number in range(120):
             assert zk.create(f"/n{number}").err == 0
-        wait_for(server, "snapshot made")
+        server.wait_for_log("snapshot made")
 
 
+@needs_prlimit
 def test_the_server_continues_without_file_descriptors(tmp_path: Path) -> None:
     with ServerProcess(tmp_path, flavour=Flavour.COORD) as server, ExitStack() as stack:
         zk = stack.enter_context(RawClient.open(server.port))
@@ -195,7 +195,7 @@ def test_the_server_continues_without_file_descriptors(tmp_path: Path) -> None:
         clients = [socket.create_connection(("127.0.0.1", server.port)) for _ in range(4)]
         for client in clients:
             stack.enter_context(client)
-        wait_for(server, "cannot accept")
+        server.wait_for_log("cannot accept")
         for _ in range(200):
             assert zk.exists("/").err == 0
         tries = server.tail(1000).count("cannot accept")
@@ -206,6 +206,7 @@ def test_the_server_continues_without_file_descriptors(tmp_path: Path) -> None:
         assert clients[3].recv(4) == b"imok", "those that waited are served once there is room"
 
 
+@needs_prlimit
 def test_a_snapshot_whose_process_cannot_start_ends_nothing(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path, {"snapCount": "50"}, flavour=Flavour.COORD)
     with server, RawClient.open(server.port) as zk:
@@ -213,10 +214,11 @@ def test_a_snapshot_whose_process_cannot_start_ends_nothing(tmp_path: Path) -> N
         allow_files(server, len(os.listdir(f"/proc/{server.pid}/fd")) + 2)
         for number in range(60):
             assert zk.create(f"/n{number}").err == 0
-        wait_for(server, "the snapshot failed")
+        server.wait_for_log("the snapshot failed")
         assert zk.exists("/n59").err == 0
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="macOS refuses names that are not UTF-8")
 def test_four_letter_words_are_answered_in_any_working_directory(tmp_path: Path) -> None:
     """One has a name that is not Unicode; the second server's was deleted."""
     here = Path.cwd()
@@ -231,7 +233,7 @@ def test_four_letter_words_are_answered_in_any_working_directory(tmp_path: Path)
             os.chdir(here)
         if gone:
             odd.rmdir()
-        wait_for(server, "serving clients")
+        server.wait_for_log("serving clients")
         try:
             with socket.create_connection(("127.0.0.1", server.port)) as sock:
                 sock.sendall(b"envi")

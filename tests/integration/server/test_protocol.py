@@ -11,7 +11,6 @@ import base64
 import hashlib
 import re
 import struct
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -268,27 +267,16 @@ def test_a_session_expires_with_its_ephemerals_and_is_then_refused(
 
 
 def test_pings_keep_a_session_alive(server: ServerProcess, zk: RawClient, root: str) -> None:
-    while not outlives_a_silent_one(server, zk, root):
-        pass
+    """It outlives a younger session that is silent. Their timeout leaves room for a busy machine."""
+    with RawClient.open(server.port, 4000) as pinging, RawClient.open(server.port, 4000) as silent:
+        assert silent.create(f"{root}/silent", flags=1).err == 0
 
+        def has_expired() -> bool:
+            assert pinging.ask(Op.PING, xid=Xid.PING).err == 0
+            return missing(zk, f"{root}/silent")
 
-def outlives_a_silent_one(server: ServerProcess, zk: RawClient, root: str) -> bool:
-    """Whether a session that pings outlives a silent one. It may only fail if the machine was too busy to
-    ping in time."""
-    with RawClient.open(server.port, 1) as pinging, RawClient.open(server.port, 1) as silent:
-        ephemeral = f"{root}/{silent.session.session_id}"
-        assert silent.create(ephemeral, flags=1).err == 0
-        pinged = time.monotonic()
-        try:
-            while not missing(zk, ephemeral):
-                now = time.monotonic()
-                assert pinging.ask(Op.PING, xid=Xid.PING).err == 0
-                pinged = now
-            assert missing(pinging, ephemeral)
-        except (Closed, OSError):
-            assert time.monotonic() - pinged > pinging.session.timeout_ms / 2000
-            return False
-        return True
+        wait_until(has_expired, "the silent session expires", interval=0.1)
+        assert missing(pinging, f"{root}/silent")
 
 
 def test_a_client_that_saw_more_than_the_server_is_closed_without_a_reply(server: ServerProcess) -> None:

@@ -318,7 +318,7 @@ import gc, os, threading
 
 def left():
     gc.collect()
-    files = len(os.listdir("/proc/self/fd")) if os.path.exists("/proc/self/fd") else 0
+    files = len(os.listdir("/dev/fd"))
     # Others of this process are no fixture's. Trio's idle threads bear this name, and end when they like.
     return {one for one in threading.enumerate() if not one.name.startswith("Trio thread ")}, files
 

@@ -6,23 +6,23 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-import trio
 
 import coord
 from coord.operating.commands.ensemble import prepare, start_process, status_of
-from coord.testing import LocalServer, Status, local_ensemble
-from tests.support.waiting import WAIT_SECONDS
+from coord.testing import local_ensemble
+from tests.support.waiting import time_limit, until
 
 
-async def until(server: LocalServer, mode: str) -> Status:
-    while (status := await server.status()).mode != mode:
-        await trio.sleep(0.02)
-    return status
+async def until_mode(port: int, mode: str) -> None:
+    async def has_mode() -> bool:
+        return (await status_of(port)).mode == mode
+
+    await until(has_mode, f"the server reports the mode {mode}")
 
 
 @pytest.mark.trio
 async def test_a_killed_leader_comes_back_as_a_follower() -> None:
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the ensemble recovers from the kill"):
         async with local_ensemble() as ensemble, coord.connect(ensemble.connect_string) as zk:
             modes = {server.id: (await server.status()).mode for server in ensemble.servers}
             assert sorted(modes.values()) == ["follower", "follower", "leader"]
@@ -37,7 +37,7 @@ async def test_a_killed_leader_comes_back_as_a_follower() -> None:
                 except (coord.ConnectionLost, coord.NodeExists):
                     continue  # applied or not: the next read shows it
             await leader.start()
-            await until(leader, "follower")
+            await until_mode(leader.port, "follower")
             async with coord.connect(f"127.0.0.1:{leader.port}") as other:
                 assert sorted(await other.children("/"))[:2] == ["after", "before"]
     assert not any(server.alive for server in ensemble.servers)
@@ -49,9 +49,8 @@ async def test_a_member_ends_when_its_standard_input_does(tmp_path: Path) -> Non
     process = await start_process(member)
     assert process.stdin is not None
     try:
-        with trio.fail_after(WAIT_SECONDS):
-            while (await status_of(member.client_port)).mode != "standalone":
-                await trio.sleep(0.02)
+        with time_limit("the member starts and ends"):
+            await until_mode(member.client_port, "standalone")
             await process.stdin.aclose()
             assert await process.wait() == 0
     finally:

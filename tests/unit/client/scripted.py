@@ -59,6 +59,7 @@ from coord.wire.records import (
     encode_multi_reply,
     pack_reply_header,
 )
+from tests.support.waiting import time_limit
 
 STAT = Stat(1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1)
 PASSWORD = b"secret-sixteen-b"
@@ -166,15 +167,18 @@ class ScriptedServer:
 
     async def heard(self, op: int, times: int = 1) -> None:
         """Wait until `op` was received this many times."""
-        while self.ops().count(op) < times:
-            self._heard = trio.Event()
-            await self._heard.wait()
+        await self._hear(lambda: self.ops().count(op) >= times, f"{times} requests with the opcode {op}")
 
     async def greeted(self, times: int) -> None:
         """Wait until this many handshakes have begun."""
-        while self.greetings < times:
-            self._heard = trio.Event()
-            await self._heard.wait()
+        await self._hear(lambda: self.greetings >= times, f"{times} handshakes")
+
+    async def _hear(self, condition: Callable[[], bool], what: str) -> None:
+        """Wait without polling, which would advance a virtual clock."""
+        with time_limit(what):
+            while not condition():
+                self._heard = trio.Event()
+                await self._heard.wait()
 
     async def drop(self) -> None:
         """Close all connections."""

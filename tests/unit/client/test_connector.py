@@ -17,6 +17,7 @@ from coord.client.calls import SessionHandle
 from coord.client.watching import EVENTS_MAX
 from coord.errors import ErrorCode
 from coord.wire.records import ChildrenReply, EventType, Op
+from tests.support.waiting import until
 from tests.unit.client.scripted import PASSWORD, client_of, lose_first, open_scripted
 
 
@@ -99,8 +100,7 @@ async def test_a_server_without_a_handshake_is_left_for_the_next(
         setattr(server, fault, True)
 
         async def recover() -> None:
-            while len(set(server.attempts)) < 3:
-                await trio.sleep(0.01)
+            await until(lambda: len(set(server.attempts)) >= 3)
             setattr(server, fault, False)
 
         nursery.start_soon(recover)

@@ -9,11 +9,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-import trio
 
 import coord
 from coord.testing import EmbeddedEnsemble, embedded_ensemble, embedded_server
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until
 
 CONFIG = "/zookeeper/config"
 SUPER = ("digest", "super:secret")
@@ -34,7 +33,7 @@ def line(members: bytes, one: int) -> str:
 @asynccontextmanager
 async def ensemble_of_three() -> AsyncIterator[tuple[EmbeddedEnsemble, coord.Client]]:
     """An ensemble, and a client that may change its members."""
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the ensemble is reconfigured"):
         async with (
             embedded_ensemble(reconfig_enabled=True, super_digest=DIGEST) as ensemble,
             coord.connect(ensemble.connect_string, auth=[SUPER]) as zk,
@@ -55,12 +54,14 @@ async def test_members_leave_join_and_are_named_anew() -> None:
         assert ids(again) == [1, 2, 3]
         assert line(first, 3).encode() in again
         whole = ",".join(line(first, one) for one in (2, 3))
-        while True:
+
+        async def replace_members() -> tuple[bytes, coord.Stat] | None:
             try:
-                others, _ = await zk.reconfig(None, None, whole, stat.mzxid)
-                break
-            except coord.NewConfigNoQuorum:  # a member may still be catching up
-                await trio.sleep(0.1)
+                return await zk.reconfig(None, None, whole, stat.mzxid)
+            except coord.NewConfigNoQuorum:
+                return None
+
+        others, _ = await until(replace_members, "member 3 has caught up", interval=0.1)
         assert ids(others) == [2, 3]
 
 

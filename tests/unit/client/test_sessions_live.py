@@ -12,6 +12,7 @@ import trio
 import coord
 from coord import Client, EventType, SessionState
 from tests.support.proxy import open_proxy
+from tests.support.waiting import until
 from tests.unit.client.conftest import LiveServer
 
 
@@ -84,8 +85,7 @@ async def test_a_session_goes_to_other_servers(server: LiveServer) -> None:
             zk.set_hosts(new.hosts + "/other")
         olds_address, news_address = (one.hosts.partition("/")[0] for one in (old, new))
         zk.set_hosts([news_address])
-        while zk.session.server != news_address:
-            await trio.sleep(0.01)
+        await until(lambda: zk.session.server == news_address)
         assert await zk.ephemerals() == ["/e"]
         assert (zk.session.generation, zk.hosts) == (1, new.hosts)
         zk.set_hosts(f"{olds_address},{new.hosts}")
@@ -181,8 +181,7 @@ async def test_a_short_session_is_kept_alive_by_pings(server: LiveServer) -> Non
     async with coord.connect(server.connect_string, timeout=0.4) as zk:
         with zk.session.guard() as guard:
             began = trio.current_time()
-            while zk.session.valid_until < began + 1.2:  # three timeouts
-                await trio.sleep(0.02)
+            await until(lambda: zk.session.valid_until >= began + 1.2)  # three timeouts
         assert (guard.lost, zk.session.generation) == (False, 1)
 
 
@@ -208,8 +207,7 @@ async def test_writes_in_flight_when_the_server_dies_are_accounted_for(server: L
         async with trio.open_nursery() as nursery:
             for number in range(10):
                 nursery.start_soon(writer, number)
-            while len(acknowledged) < 200:
-                await trio.lowlevel.checkpoint()
+            await until(lambda: len(acknowledged) >= 200, interval=0)
             await server.stop()
             nursery.start_soon(server.start)
             await zk.sync()

@@ -41,7 +41,7 @@ from coord.security.tls_settings import ClientAuth, TlsSettings
 from coord.server.server import Server
 from tests.support.certificates import Authority
 from tests.support.servers import HOST, free_port
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, until
 from tests.unit.operating.made_up_view import View
 
 ADMIN = AdminSettings(port=0)
@@ -90,8 +90,7 @@ async def opened(
     log.set_level(logging.INFO)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run_admin_ports, config, lambda: view, lambda: server)
-        while says not in log.text:
-            await trio.sleep(0.01)
+        await until(lambda: says in log.text)
         yield Ports(log)
         nursery.cancel_scope.cancel()
 
@@ -136,8 +135,7 @@ async def test_a_fault_is_logged_and_the_port_stays_open(caplog: pytest.LogCaptu
     del view.stats
     async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), view) as port:
         assert (await port.get("/metrics")).status == 500
-        while "AttributeError" not in caplog.text:  # it is logged after the answer
-            await trio.sleep(0.01)
+        await until(lambda: "AttributeError" in caplog.text)  # it is logged after the answer
         assert (await port.get("/live")).status == 200
 
 
@@ -295,6 +293,7 @@ async def test_the_console_of_a_server_reads_its_files(
 
 
 @pytest.mark.trio
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
 async def test_the_console_lends_nobody_its_address(caplog: pytest.LogCaptureFixture) -> None:
     """To the server, it is this machine."""
 
@@ -514,8 +513,7 @@ async def test_a_port_that_is_taken_is_opened_when_it_is_free(
             await trio.sleep(100)
             assert caplog.text.count("cannot be opened yet") == 1
             other.close()
-            while "listening for HTTP" not in caplog.text:
-                await trio.sleep(1)
+            await until(lambda: "listening for HTTP" in caplog.text, interval=1)
 
 
 @pytest.mark.trio

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from pathlib import Path
 
 import pytest
-import trio
 
 import coord
 from coord.config import Config
@@ -24,7 +22,7 @@ from coord.storage.log import Log
 from coord.testing import embedded_server
 from coord.wire.log_entry import Batch
 from coord.wire.records import CreateSessionRequest, Op
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until
 from tests.unit.replica.member import Member
 
 HOUR_MS = 3600_000
@@ -212,10 +210,9 @@ async def test_a_server_goes_on_without_its_archive(
     often = {"snap_count": 5, "autopurge_snap_retain_count": 1}
 
     async def logs(text: str) -> None:
-        while not re.search(text, caplog.text):
-            await trio.sleep(0.01)
+        await until(lambda: text in caplog.text, f"the log line {text!r}")
 
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the server answers without its archive"):
         async with (
             embedded_server(data_dir=tmp_path / "data", archive_dir=folder, **often) as server,
             coord.connect(server.connect_string) as zk,

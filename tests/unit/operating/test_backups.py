@@ -24,7 +24,7 @@ from coord.state.acl import digest_id
 from coord.state.machine import Machine
 from coord.storage.backup_file import BackupReader
 from tests.support.servers import Flavour, ServerProcess
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until
 
 ANN = coord.Id("digest", digest_id("ann", "secret"))
 
@@ -35,7 +35,7 @@ async def a_server(*, may_fork: bool = True, **settings: Any) -> AsyncIterator[S
     async with trio.open_nursery() as nursery:
         server: Server = await nursery.start(equipped(config).run)
         backups_of(server).may_fork = may_fork
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("the server answers"):
             yield server
         nursery.cancel_scope.cancel()
 
@@ -83,8 +83,7 @@ async def test_it_begins_while_long_entries_come_without_a_gap() -> None:
         async with trio.open_nursery() as nursery:
             for name in "abc":
                 nursery.start_soon(load, name)
-            while server.replica.is_whole:
-                await trio.lowlevel.checkpoint()
+            await until(lambda: not server.replica.is_whole, interval=0)
             async with backups_of(server).open() as backup:
                 restored(b"".join([part async for part in backup]))
             nursery.cancel_scope.cancel()
@@ -173,10 +172,12 @@ async def test_a_server_under_load(tmp_path: Path) -> None:
             written[path] = stat.czxid
 
     async def until_written(count: int) -> None:
-        while len(written) < count:
-            await trio.sleep(0.01)
+        await until(lambda: len(written) >= count, f"{count} writes")
 
-    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server, trio.fail_after(WAIT_SECONDS):
+    with (
+        ServerProcess(tmp_path, flavour=Flavour.COORD) as server,
+        time_limit("the backup is made while clients write"),
+    ):
         async with coord.connect(server.hosts) as zk, trio.open_nursery() as nursery:
             for writer in range(20):
                 nursery.start_soon(write, zk, writer)

@@ -6,7 +6,6 @@ import re
 from dataclasses import fields
 
 import pytest
-import trio
 
 import coord
 from coord.operating.monitoring.four_letter_words import answer
@@ -23,6 +22,7 @@ from coord.wire.records import AuthPacket, ConnectRequest, CreateRequest, Op, Pa
 from coord.wire.server_status import read_mntr
 from tests.support.rawclient import OPEN
 from tests.support.tools import require_module
+from tests.support.waiting import until
 from tests.unit.replica.member import Member, Talker
 
 
@@ -266,8 +266,7 @@ async def test_followers_count_what_their_leader_sends() -> None:
         for member in set(ensemble.members) - {ensemble.leader}:
             assert member.server is not None
             totals = member.server.replica.totals
-            while totals.learner_commit_received_count < 10:
-                await trio.sleep(0.01)
+            await until(lambda totals=totals: totals.learner_commit_received_count >= 10)
             assert totals.learner_proposal_received_count >= 10
 
 

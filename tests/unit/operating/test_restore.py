@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-import trio
 
 import coord
 from coord.__main__ import main
@@ -16,7 +15,7 @@ from coord.operating.commands.restore import read_moment
 from coord.storage.backup_file import About, encode
 from coord.testing import embedded_ensemble, embedded_server
 from coord.wire.records import CreateMode, CreateSessionRequest, Op
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 from tests.unit.state.applier import Applier
 
 MEMBERS = "".join(f"server.{number}=127.0.0.1:{number}:1{number};1\n" for number in (1, 2, 3))
@@ -86,7 +85,7 @@ async def test_a_new_ensemble_begins_with_it(tmp_path: Path, capsys: pytest.Capt
     assert main(["restore", str(tmp_path / "state"), zoo_cfg(tmp_path, 1)]) == 0
     token = re.findall(r"--token (\w+)", capsys.readouterr().out)[0]
     assert main(["restore", "--token", token, str(tmp_path / "state"), zoo_cfg(tmp_path, 2)]) == 0
-    with trio.fail_after(WAIT_SECONDS):  # the third begins with an empty folder
+    with time_limit("the restored ensemble serves"):  # the third begins with an empty folder
         async with (
             embedded_ensemble(data_dir=tmp_path) as ensemble,
             coord.connect(ensemble.connect_string) as zk,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 from threading import Thread
 
@@ -100,6 +101,7 @@ async def test_a_client_that_is_turned_away_may_be_gone_when_its_request_is_appl
     assert lines[-1].endswith("result=failure")
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /dev/full")
 async def test_files_that_cannot_be_written(tmp_path: Path, monkeypatch, caplog) -> None:
     """That is no reason to fill another log. Only the server's user can read those that can be written."""
     monkeypatch.setattr("coord.operating.monitoring.audit_file.FILE_BYTES_MAX", 1000)

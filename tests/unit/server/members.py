@@ -11,6 +11,7 @@ Synopsis::
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -25,7 +26,7 @@ from coord.wire.peer_messages import Proposal
 from coord.zab.peer import Epochs, Peer
 from coord.zab.quorum import Majority
 from tests.support.servers import free_ports
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 
 TICK_SECONDS = 0.01
 
@@ -128,7 +129,8 @@ class Ensemble:
         return [member for member in self.members.values() if member.runs]
 
     async def until(self, condition: Callable[[], object]) -> None:
-        with trio.fail_after(WAIT_SECONDS):
+        """Check the condition after every turn of a member, so that no brief state is missed."""
+        with time_limit(lambda: inspect.getsource(condition).strip()):
             while not condition():
                 await self._changed.park()
 

@@ -25,7 +25,7 @@ from coord.wire.records import (
 from coord.zab.history import COUNTER_MAX
 from coord.zab.leading import Leading
 from tests.support.rawclient import OPEN
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until
 
 
 @asynccontextmanager
@@ -43,7 +43,7 @@ def greeting(session: ConnectReply | None = None) -> bytes:
 
 
 async def received(sock: socket.socket) -> bytes:
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the socket is readable"):
         await trio.lowlevel.wait_readable(sock)
         return sock.recv(1 << 16)
 
@@ -53,9 +53,7 @@ async def connected(server: Server) -> socket.socket:
     turn."""
     before = len(server.replica.clients.connections)
     sock = socket.create_connection(("127.0.0.1", server.port))
-    with trio.fail_after(WAIT_SECONDS):
-        while len(server.replica.clients.connections) == before:
-            await trio.lowlevel.checkpoint()
+    await until(lambda: len(server.replica.clients.connections) != before, interval=0)
     return sock
 
 

@@ -8,7 +8,7 @@ import os
 import resource
 import signal
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -23,7 +23,7 @@ from coord.server.disk.failure import DiskFailure, errors_in
 from coord.storage.appender import ROOM_BYTES
 from coord.storage.files import StartAgain, StorageDamaged, StorageFailed
 from tests.support.servers import HOST, free_port, free_ports
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, until
 
 
 def member(directory: Path) -> Config:
@@ -49,12 +49,6 @@ def full_disk() -> Iterator[None]:
         yield
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-
-
-async def until(condition: Callable[[], object]) -> None:
-    with trio.fail_after(WAIT_SECONDS):
-        while not condition():
-            await trio.sleep(0.01)
 
 
 async def write_for_ever(zk: coord.Client) -> None:
@@ -114,7 +108,7 @@ async def test_a_member_that_only_needs_a_new_start_begins_again_at_once(
 @pytest.mark.trio
 async def test_signals_end_a_member_that_waits_for_its_disk(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    nowhere = member(Path("/proc/nobody/makes/folders/here"))
+    nowhere = member(Path("/proc/nobody/makes/folders/here"))  # on macOS, / is read-only
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve, DiskFailure(nowhere, backoff=Backoff(0.01, 0.02)))
         await until(lambda: "the disk does not work yet" in caplog.messages)

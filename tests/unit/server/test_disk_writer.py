@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
 from threading import Event
@@ -29,7 +29,7 @@ from coord.storage.log import Log
 from coord.storage.segments import HEADER_BYTES, RECORD_HEADER_BYTES
 from coord.wire.peer_messages import Proposal
 from coord.zab.peer import Epochs, Work
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, until, wait_until
 
 
 class Clock:
@@ -92,7 +92,7 @@ async def test_large_work_is_written_by_the_thread(tmp_path: Path, log: Log, lar
 
 async def reported(disk: ThreadedDisk, ticket: int) -> None:
     """Wait until the thread has written the work."""
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the disk reports its work"):
         async with trio.open_nursery() as nursery:
 
             def persisted(found: int) -> None:
@@ -165,8 +165,7 @@ def test_hiccups_of_the_disk_make_no_debt_while_nobody_reads(tmp_path: Path, log
     disk.begin(work(102), roll=False)
     with disk._in_use:  # which only threads need
         assert disk.finish() is None, "other clients could not even connect"
-    while disk.written() is None:
-        pass
+    wait_until(lambda: disk.written() is not None)
 
 
 def test_a_disk_in_debt_is_waited_for_while_nobody_reads(
@@ -236,7 +235,7 @@ async def test_what_follows_a_write_that_took_long_is_reported_once(tmp_path: Pa
         disk.begin(work(1), roll=False)
         assert disk.finish() is None
         assert disk.needs_trio
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the disk reports its work"):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(disk.run, persisted)
     assert tickets == [1, 2]
@@ -250,18 +249,15 @@ async def test_a_write_that_the_loop_has_found_done_is_not_reported_again(tmp_pa
     disk = ThreadedDisk(log, tmp_path, Clock())
     disk.wake_loop = lambda: None
     tickets: list[int] = []
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the disk reports its work"):
         async with trio.open_nursery() as nursery:
             with disk._in_use:  # longer than the loop has patience
                 disk.begin(work(1), roll=False)
                 assert disk.finish() is None
                 nursery.start_soon(disk.run, tickets.append)
                 await trio.testing.wait_all_tasks_blocked()
-            while (ticket := disk.written()) is None:
-                pass  # `run` cannot go on meanwhile
-            assert ticket == 1
-            while disk.needs_trio:
-                await trio.lowlevel.checkpoint()
+            assert wait_until(disk.written) == 1  # it blocks, so that `run` cannot continue meanwhile
+            await until(lambda: not disk.needs_trio, interval=0)
             nursery.cancel_scope.cancel()
     assert tickets == []
 
@@ -279,18 +275,16 @@ async def test_a_late_wake_does_not_report_what_is_still_being_written(tmp_path:
             disk.begin(work(2), roll=True)
             assert disk.finish() is None
 
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the disk reports its work"):
         async with trio.open_nursery() as nursery:
             with disk._in_use:  # longer than the loop has patience
                 disk.begin(work(1), roll=False)
                 assert disk.finish() is None
             nursery.start_soon(disk.run, persisted)
-            while disk._writing is None or disk._writing.ticket != 2:
-                await trio.lowlevel.checkpoint()
+            await until(lambda: disk._writing is not None and disk._writing.ticket == 2, interval=0)
             late = disk.written()
             disk._in_use.release()
-            while disk.busy:
-                await trio.lowlevel.checkpoint()
+            await until(lambda: not disk.busy, interval=0)
             nursery.cancel_scope.cancel()
     assert late is None
     assert tickets == [1, 2]
@@ -310,7 +304,7 @@ async def test_a_failure_that_the_loop_hears_of_ends_the_server(
     assert awaited or woken.wait(WAIT_SECONDS)
     assert disk.written() is None
     assert disk.needs_trio
-    with trio.fail_after(WAIT_SECONDS), pytest.raises(StorageFailed):
+    with time_limit("the disk fails"), pytest.raises(StorageFailed):
         await disk.run(lambda ticket: None)
 
 
@@ -326,7 +320,7 @@ async def test_a_failure_in_place_ends_the_server_and_acknowledges_nothing(tmp_p
     def never(ticket: int) -> None:
         raise AssertionError(ticket)
 
-    with trio.fail_after(WAIT_SECONDS), pytest.raises(StorageFailed):
+    with time_limit("the disk fails"), pytest.raises(StorageFailed):
         await disk.run(never)
 
 
@@ -376,24 +370,19 @@ async def test_a_hanging_disk_is_noticed_and_given_a_limited_amount_of_work(
     disk = ThreadedDisk(log, tmp_path, clock, alone=alone)
     tickets: list[int] = []
 
-    async def until(condition: Callable[[], bool]) -> None:
-        with trio.fail_after(WAIT_SECONDS):
-            while not condition():
-                await trio.lowlevel.checkpoint()
-
     async with trio.open_nursery() as nursery:
         nursery.start_soon(disk.run, tickets.append)
         with disk._in_use:  # while the log is in use, no write ends
             disk.begin(work(1, BEHIND_BYTES_MAX - 1), roll=False)
             assert disk.finish() is None
-            await until(lambda: disk._writing is not None)
+            await until(lambda: disk._writing is not None, interval=0)
             assert disk.has_room
             disk.begin(work(2), roll=False)
             assert not disk.has_room
             assert disk.answers
             clock.now += ANSWER_SECONDS
             assert not disk.answers
-        await until(lambda: tickets == [1, 2])
+        await until(lambda: tickets == [1, 2], interval=0)
         assert disk.has_room
         assert disk.answers
         nursery.cancel_scope.cancel()

@@ -17,7 +17,7 @@ from coord.server.garbage_collector import sparing_collector
 from coord.server.server import Server
 from coord.wire.records import CreateMode, CreateRequest, DeleteRequest, Op
 from tests.support.rawclient import OPEN, Closed, RawClient, four_letters
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import until
 
 CROWD = 100_000
 
@@ -137,6 +137,4 @@ async def serve(server: Server, rounds: int) -> None:
     """Return when all clients are gone, including the silent ones."""
     for _ in range(rounds):
         await trio.to_thread.run_sync(serve_somebody, server.port)
-    with trio.fail_after(WAIT_SECONDS):
-        while server.replica.clients.connections or server.replica.machine.sessions.timeouts:
-            await trio.sleep(0.01)
+    await until(lambda: not (server.replica.clients.connections or server.replica.machine.sessions.timeouts))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import socket
+import sys
 from dataclasses import replace
 from functools import partial
 
@@ -57,6 +58,7 @@ async def test_members_are_heard_by_both(address: str, host: str) -> None:
 
 
 @pytest.mark.trio
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
 async def test_a_name_that_leads_only_here_is_named(caplog: pytest.LogCaptureFixture) -> None:
     """Debian writes ``127.0.1.1 zk-1`` into /etc/hosts of the machine zk-1."""
     Names().addresses["zk-1"] = "127.0.1.1"

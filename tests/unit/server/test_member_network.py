@@ -58,7 +58,7 @@ from coord.zab.peer import Epochs, Peer
 from coord.zab.quorum import Majority
 from tests.support.extent import extent
 from tests.support.servers import free_ports
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 from tests.unit.server.members import TestMember, an_ensemble, configs_of
 from tests.unit.server.test_selector import Turns
 
@@ -320,7 +320,7 @@ async def test_of_two_servers_with_one_number_the_second_waits() -> None:
 
 async def is_cut_off(stream: trio.SocketStream) -> bool:
     """Read until the other side closes."""
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the member closes the connection"):
         try:
             while await stream.receive_some():
                 pass

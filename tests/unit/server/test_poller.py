@@ -21,7 +21,8 @@ def test_sockets_are_ready_for_what_they_are_watched_for(poller_of: Callable[[],
         there.send(b"!")
         assert poller.ready(0) == [(number, READ)]
         poller.watch(number, READ | WRITE, READ)
-        assert poller.ready(0) == [(number, READ | WRITE)]
+        both, one_by_one = [(number, READ | WRITE)], [(number, READ), (number, WRITE)]  # epoll, kqueue
+        assert sorted(poller.ready(0)) in (both, one_by_one)
         poller.watch(number, WRITE, READ | WRITE)
         assert poller.ready(0) == [(number, WRITE)]
         poller.watch(number, 0, WRITE)

@@ -17,7 +17,7 @@ from coord.storage import snapshots
 from coord.storage.log import Log
 from coord.wire.peer_messages import Proposal
 from coord.zab.peer import Epochs, Work
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 KB = 1024
 
@@ -60,22 +60,17 @@ async def test_a_write_that_waits(tmp_path: Path, end: str) -> None:
     disk, free = ThreadedDisk(log, tmp_path), Disk(10**9)
     disk.room = room = Room(tmp_path / "snapshots", log.directory, free)
     durable: list[int] = []
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the disk writes the second record"):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(disk.run, durable.append)
-
-            async def until(tickets: list[int]) -> None:
-                while durable != tickets:
-                    await trio.lowlevel.checkpoint()
 
             for number, roll in ((1, True), (2, False)):
                 disk.begin(work(number), roll=roll)
                 assert disk.finish() is None
                 if number == 1:
-                    await until([1])
+                    await until(lambda: durable == [1], interval=0)
                     free.free = 0
-            while not room.is_awaited:
-                await trio.lowlevel.checkpoint()
+            await until(lambda: room.is_awaited, interval=0)
             assert disk.answers, "it is no broken disk"
             assert durable == [1]
             if end == "made":
@@ -84,7 +79,7 @@ async def test_a_write_that_waits(tmp_path: Path, end: str) -> None:
                 free.free = 10**9
             else:
                 disk.begin(work(3, epochs=Epochs(1, 1)), roll=False)
-            await until([1, 2, 3] if end == "epochs" else [1, 2])
+            await until(lambda: durable == ([1, 2, 3] if end == "epochs" else [1, 2]), interval=0)
             nursery.cancel_scope.cancel()
     log.close()
 

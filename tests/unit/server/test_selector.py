@@ -12,7 +12,7 @@ from trio.testing import MockClock
 
 from coord.server.network.poller import READ, WRITE
 from coord.server.network.selector import AWAY_SECONDS, SocketSelector
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 
 
 class Turns:
@@ -85,7 +85,7 @@ async def test_the_loop_does_not_linger_while_trio_has_work() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(sockets.run)
             there.send(b"!")
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit("the waker's action runs"):
                 await woken.wait()
             assert shell.settled == 1
             nursery.cancel_scope.cancel()
@@ -115,7 +115,7 @@ async def test_a_socket_is_not_called_again_once_it_is_unregistered() -> None:
             other.send(b"!")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(sockets.run)
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit("the selector handles the socket"):
                 await done.wait()
             nursery.cancel_scope.cancel()
     assert len(told) == 1
@@ -147,7 +147,7 @@ async def test_interest_changes_and_large_data_comes_in_pieces() -> None:
         sockets.watch(here, reader, WRITE)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(sockets.run)
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit("the selector ends a turn"):
                 await settled.park()
                 assert masks == [WRITE]
                 sent = there.send(bytes(range(256)) * 1024)
@@ -236,7 +236,7 @@ async def test_members_messages_are_handled_before_clients_requests() -> None:
         for name, (here, there) in zip(("client", "member", "client"), pairs, strict=True):
             sockets.watch(here, End(name), READ)
             there.send(b"x")
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("the selector handles the sockets"):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(sockets.run)
     assert told[:5] == ["member", "hears", "applies", "client", "client"]
@@ -254,7 +254,7 @@ async def test_another_thread_wakes_the_loop() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(sockets.run)
             await trio.to_thread.run_sync(wake)
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit("the selector handles the socket"):
                 await done.wait()
             nursery.cancel_scope.cancel()
     assert told == ["woken"]

@@ -21,7 +21,7 @@ from coord.limits import BATCH_REQUESTS_MAX, REQUESTS_PER_TURN
 from coord.server.server import BATCHES_PER_TURN, Server
 from coord.storage.files import DirectoryInUse
 from coord.testing import embedded_server
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until
 
 HELLO = struct.pack(">iiqiqi16sb", 45, 0, 0, 30000, 0, 16, bytes(16), 0)
 
@@ -105,7 +105,7 @@ async def test_requests_beyond_one_turn_are_served_in_later_ones() -> None:
         async with stream:
             await stream.send_all(HELLO + struct.pack(">iii", 8, -2, 11) * requests)
             expected, received = 41 + 20 * requests, 0
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit("all replies arrive"):
                 while received < expected:
                     received += len(await stream.receive_some())
             assert received == expected
@@ -121,8 +121,7 @@ async def test_other_clients_are_served_before_a_large_backlog_is_written(tmp_pa
         socks = [socket.create_connection(("127.0.0.1", server.port)) for _ in range(clients)]
         for sock in socks:
             sock.sendall(HELLO)
-        while len(server.replica.machine.sessions.timeouts) < clients:
-            await trio.lowlevel.checkpoint()
+        await until(lambda: len(server.replica.machine.sessions.timeouts) >= clients, interval=0)
         for sock in socks:
             sock.sendall(writes)
         zxids = [server.replica.machine.zxid]
@@ -198,7 +197,7 @@ async def test_garbage_and_silence_do_not_harm_other_clients() -> None:
             stream = await trio.open_tcp_stream("127.0.0.1", port)
             await stream.send_all(garbage)
             async with stream:
-                with trio.fail_after(WAIT_SECONDS):
+                with time_limit("the server closes the connection"):
                     try:
                         while await stream.receive_some():
                             pass
@@ -234,7 +233,7 @@ async def test_no_write_fails_during_an_orderly_restart(tmp_path: Path) -> None:
                 nursery.start_soon(count, zk)
 
     config = Config(client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path, tick_time_ms=200)
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the writers continue after each restart"):
         async with trio.open_nursery() as writers:
             for start in range(4):
                 async with trio.open_nursery() as running:
@@ -243,8 +242,7 @@ async def test_no_write_fails_during_an_orderly_restart(tmp_path: Path) -> None:
                         config = dataclasses.replace(config, client_port=server.port)
                         writers.start_soon(write, server.port)
                     before = len(numbers)
-                    while len(numbers) < before + 300:
-                        await trio.sleep(0.001)
+                    await until(lambda goal=before + 300: len(numbers) >= goal, interval=0.001)
                     if start == 3:
                         writers.cancel_scope.cancel()
                     else:

@@ -19,7 +19,7 @@ from coord.server.disk.writer import ThreadedDisk
 from coord.server.threads import in_thread
 from coord.storage.log import Log
 from coord.testing import embedded_server
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until
 from tests.unit.server.members import an_ensemble, configs_of
 
 
@@ -59,13 +59,12 @@ async def test_what_a_thread_would_do_is_done_without_one() -> None:
 @pytest.mark.trio
 async def test_writes_are_taken_and_snapshots_fail(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     settings = {"data_dir": tmp_path / "data", "archive_dir": tmp_path / "archive", "snap_count": 5}
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the server answers without threads"):
         async with embedded_server(**settings) as server, coord.connect(server.connect_string) as zk:
             with no_threads():
                 for number in range(12):
                     await zk.create(f"/{number}")
-                while "the snapshot failed: its process cannot be started" not in caplog.text:
-                    await trio.sleep(0.01)
+                await until(lambda: "the snapshot failed: its process cannot be started" in caplog.text)
                 assert await zk.exists("/11")
 
 

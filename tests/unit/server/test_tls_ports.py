@@ -15,6 +15,7 @@ from coord.limits import HANDSHAKES_MAX
 from coord.operating.instruments import equipped
 from coord.security.tls_context import connecting
 from coord.security.tls_settings import ClientAuth, Store, StoreKind, TlsSettings
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.trio
 
@@ -167,8 +168,7 @@ async def test_handshakes_that_never_end_are_bounded(authority, nursery, monkeyp
     async with trio.open_nursery() as idle:
         for _ in range(3):
             idle.start_soon(talk, server.secure_port, b"")
-        while len(server.replica.clients.connections) < 3:
-            await trio.testing.wait_all_tasks_blocked()
+        await until(lambda: len(server.replica.clients.connections) >= 3, interval=0)
         assert await talk(server.secure_port, context=context), "it takes the place of the oldest"
         assert server.replica.totals.tls_handshake_exceeded == 1
         idle.cancel_scope.cancel()

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import os
 import stat
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
@@ -43,6 +44,8 @@ class Crashes:
         self._seen: set[tuple[tuple[str, bytes], ...]] = set()
 
     def __enter__(self) -> Self:
+        if sys.platform != "linux":
+            pytest.skip("observes fdatasync, which macOS lacks")
         self._look()
         for inode, fd in self._open.items():
             self._synced(inode, fd)

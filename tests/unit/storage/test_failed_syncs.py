@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ def fail(_: int) -> None:
 
 
 @pytest.mark.parametrize("synced_before", [0, 1])
+@pytest.mark.skipif(sys.platform != "linux", reason="replaces fdatasync, which macOS lacks")
 def test_nothing_relies_on_the_data_of_a_failed_sync(
     synced_before: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

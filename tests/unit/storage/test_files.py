@@ -58,6 +58,7 @@ def test_replacing_a_file(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /dev/full")
 def test_a_full_disk_leaves_the_former_file(tmp_path: Path) -> None:
     """The temporary name is a link to /dev/full, so the kernel itself reports that there is no space."""
     epoch_file.save(tmp_path, SavedEpochs(2, 1))

@@ -192,6 +192,7 @@ def test_other_files_in_the_directory_are_left_alone(tmp_path: Path) -> None:
 # -- errors of the operating system -----------------------------------------------------------------------
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /dev/full")
 def test_a_full_disk_poisons_the_log(tmp_path: Path) -> None:
     """The segment's descriptor is redirected to /dev/full, so the kernel itself returns ENOSPC."""
     log = Log.open(tmp_path)

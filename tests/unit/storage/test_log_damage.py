@@ -33,7 +33,7 @@ RECORDS = [record for group in GROUPS for record in group]
 def no_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each log is opened thousands of times, and power failures are only simulated here."""
     for name in ("fsync", "fdatasync"):
-        monkeypatch.setattr(os, name, lambda fd: None)
+        monkeypatch.setattr(os, name, lambda fd: None, raising=False)  # macOS has no fdatasync
 
 
 def write_log(directory: Path, *, close: bool, vouch: bool = False, roll_after: int = 99) -> Files:

@@ -15,6 +15,7 @@ from trio.testing import MockClock
 import coord
 from coord.limits import TICK_TIME_MS
 from coord.testing import EmbeddedEnsemble, EmbeddedMember, embedded_ensemble
+from tests.support.waiting import until
 
 TICK_SECONDS = TICK_TIME_MS / 1000
 MOMENT_SECONDS = 0.15
@@ -46,8 +47,10 @@ class Writers:
     async def progress(self) -> None:
         """Wait until each of them has written some more."""
         enough = [done + 10 for done in self._done]
-        while any(done < goal for done, goal in zip(self._done, enough, strict=True)):
-            await trio.sleep(PACE_SECONDS)
+        await until(
+            lambda: all(done >= goal for done, goal in zip(self._done, enough, strict=True)),
+            interval=PACE_SECONDS,
+        )
 
 
 @asynccontextmanager

@@ -27,7 +27,7 @@ from coord.testing import (
 )
 from recipes import LockLost
 from tests.support.kazoo_client import SESSION_SECONDS, kazoo_client
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 LONG_SECONDS = 1000
 """Replace real time limits, which would make pytest abort the test."""
@@ -59,9 +59,8 @@ def states(client: KazooClient) -> Queue[str]:
     return states
 
 
-def until(states: Queue[str], state: str) -> None:
-    while states.get(timeout=WAIT_SECONDS) != state:
-        pass
+def until_state(states: Queue[str], state: str) -> None:
+    wait_until(lambda: not states.empty() and states.get() == state, f"kazoo reports {state}")
 
 
 def test_kazoo_is_notified_that_its_session_has_expired(
@@ -72,8 +71,8 @@ def test_kazoo_is_notified_that_its_session_has_expired(
     assert server.sessions() == (session,)
     server.expire_session(client)
     assert server.sessions() == ()
-    until(states, KazooState.LOST)
-    until(states, KazooState.CONNECTED)
+    until_state(states, KazooState.LOST)
+    until_state(states, KazooState.CONNECTED)
     assert client.client_id[0] != session
     assert client.exists("/e") is None
 
@@ -83,15 +82,15 @@ def test_kazoo_keeps_its_session_across_a_restart(
 ) -> None:
     client.create("/e", b"1", ephemeral=True)
     server.restart()
-    until(states, KazooState.SUSPENDED)
-    until(states, KazooState.CONNECTED)
+    until_state(states, KazooState.SUSPENDED)
+    until_state(states, KazooState.CONNECTED)
     assert client.get("/e")[0] == b"1"
     server.kill()
     assert not server.running
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection((server.host, server.port))
     server.start()
-    until(states, KazooState.CONNECTED)
+    until_state(states, KazooState.CONNECTED)
     assert client.get("/e")[0] == b"1"
 
 
@@ -127,7 +126,7 @@ def test_advancing_time_makes_kazoo_silent_to_the_server(
     assert session in server.sessions()
     server.advance(SESSION_SECONDS)
     assert session not in server.sessions()
-    until(states, KazooState.LOST)
+    until_state(states, KazooState.LOST)
 
 
 def test_dropped_connections_are_restored(
@@ -135,8 +134,8 @@ def test_dropped_connections_are_restored(
 ) -> None:
     client.create("/e", ephemeral=True)
     server.drop_connections()
-    until(states, KazooState.SUSPENDED)
-    until(states, KazooState.CONNECTED)
+    until_state(states, KazooState.SUSPENDED)
+    until_state(states, KazooState.CONNECTED)
     assert client.exists("/e")
 
 
@@ -169,8 +168,8 @@ def test_an_ensemble_survives_its_leader(ensemble: EnsembleHandle) -> None:
         assert ensemble.wait_leader() is new
         client.add_listener(states.put)
         ensemble.expire_session(client)
-        until(states, KazooState.LOST)
-        until(states, KazooState.CONNECTED)
+        until_state(states, KazooState.LOST)
+        until_state(states, KazooState.CONNECTED)
         assert client.exists("/e") is None
 
 
@@ -295,7 +294,7 @@ def test_no_threads_are_left() -> None:
 
 
 def open_files() -> int:
-    return len(os.listdir("/proc/self/fd")) if Path("/proc/self/fd").exists() else 0
+    return len(os.listdir("/dev/fd"))
 
 
 def test_the_block_raises_the_error_of_a_failed_server(tmp_path: Path) -> None:

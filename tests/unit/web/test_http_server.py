@@ -28,7 +28,7 @@ from coord.security.tls_settings import ClientAuth
 from coord.web import http_server
 from coord.web.http_server import serve_http
 from tests.support.certificates import Authority
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until
 
 LARGE = 64 * 1024 * 1024
 """more bytes than sockets take for somebody who does not read"""
@@ -84,7 +84,7 @@ async def served(**options: Any) -> AsyncIterator[Callable[[], Any]]:
     """Yields what opens a connection."""
     listening = listen("127.0.0.1", 0)
     port = listening.getsockname()[1]
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the HTTP server answers"):
         async with trio.open_nursery() as nursery:
             await nursery.start(partial(serve_http, PAGES, listening, **options))
             yield partial(trio.open_tcp_stream, "127.0.0.1", port)
@@ -205,8 +205,7 @@ async def test_nothing_is_left_of_a_connection_that_its_client_closes() -> None:
             assert (await stream.receive_some()).startswith(b"HTTP/1.1 200")
             assert parts_of_connections() > 0
             await stream.aclose()
-            while parts_of_connections():
-                await trio.sleep(0.001)
+            await until(lambda: not parts_of_connections(), interval=0.001)
     finally:
         gc.enable()
 

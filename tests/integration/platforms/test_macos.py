@@ -140,7 +140,7 @@ def test_reset_connections_on_every_port(ensemble: list[ServerProcess]) -> None:
         server.resume()
     for port in ports:  # once this connection is closed, the server has accepted those before it
         with suppress(ConnectionError):
-            four_letters(port, b"GET / HTTP/1.0\r\n\r\n".ljust(1024, b"\n"))
+            four_letters(port, b"x" * 1024 + b"\r\n\r\n")
     wait_until_serving(server)
     assert not re.search("ERROR|Traceback|Invalid argument", server.tail(1000)), server.tail(1000)
 
@@ -183,9 +183,8 @@ def test_the_shell_reads_a_file_to_its_end(
 
 
 def test_a_fork_of_the_server_makes_a_backup(ensemble: list[ServerProcess], tmp_path: Path) -> None:
-    assert "znodes as of" in python(
-        "-m", "coord", "--server", ensemble[1].hosts, "backup", tmp_path / "backup"
-    )
+    output = python("-m", "coord", "--server", ensemble[1].hosts, "backup", tmp_path / "backup")
+    assert "znodes as of" in output
 
 
 def test_a_server_raises_and_reports_its_limit_of_open_files(ensemble: list[ServerProcess]) -> None:

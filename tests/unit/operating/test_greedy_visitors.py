@@ -31,8 +31,9 @@ CONNECTIONS = 50
 
 PAGES: Final = [
     *("/live", "/ready", "/metrics", "/commands"),
-    *(f"/commands/{name}" for name in sorted(COMMANDS)),
+    *(f"/commands/{name}" for name in sorted({command.names[0] for command in COMMANDS.values()})),
 ]
+"""An alias of a command runs the same function, so only the first name is requested."""
 
 
 @pytest.fixture(scope="module")

@@ -12,9 +12,7 @@ Exit status 1 if a promise is broken; the shortest way to it is printed.
 from __future__ import annotations
 
 import argparse
-import gc
 import sys
-import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
@@ -22,20 +20,8 @@ from functools import partial
 from math import inf
 from pathlib import Path
 
-from tests.robustness.exploration.explorer import Explorer, Outcome
+from tests.robustness.exploration.explorer import Explorer, Outcome, explore
 from tests.robustness.exploration.scenarios import LARGE, SCENARIOS, Scenario
-
-
-def explore(scenario: Scenario, seconds: float) -> tuple[Outcome, float]:
-    gc.set_threshold(100_000)  # else it looks at millions of states again and again
-    began = time.monotonic()
-    try:
-        outcome = Explorer(scenario).explore(seconds)
-    except Exception as error:
-        outcome = Outcome(
-            1, 0, False, failure=f"{type(error).__name__}: {error} (while the ensemble is formed)"
-        )
-    return outcome, time.monotonic() - began
 
 
 def main(argv: Sequence[str] | None = None) -> int:

@@ -6,6 +6,7 @@ numbers.
 
 from __future__ import annotations
 
+import gc
 import time
 from collections.abc import Iterator, Sequence
 from math import inf
@@ -275,3 +276,15 @@ class Explorer:
             state = self.play(state, found[0])
             yield words
             yield from (f"        {self._places.standing(one)}" for one in state[:-1])
+
+
+def explore(scenario: Scenario, seconds: float) -> tuple[Outcome, float]:
+    gc.set_threshold(100_000)  # else it looks at millions of states again and again
+    began = time.monotonic()
+    try:
+        outcome = Explorer(scenario).explore(seconds)
+    except Exception as error:
+        outcome = Outcome(
+            1, 0, False, failure=f"{type(error).__name__}: {error} (while the ensemble is formed)"
+        )
+    return outcome, time.monotonic() - began

@@ -14,41 +14,12 @@ from __future__ import annotations
 import argparse
 import logging
 import sys
-import time
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from math import inf
-from typing import NamedTuple
 
-from coord.server.disk.failure import errors_in
 from tests.robustness.recipe_exploration.contenders import CONTENDERS
-from tests.robustness.recipe_exploration.orders import orders
-from tests.robustness.recipe_exploration.play import play
-
-
-class Outcome(NamedTuple):
-    ways: int
-    seconds: float
-    ended: bool = True
-    """whether those were all"""
-    failure: str = ""
-
-
-def explore(
-    recipe: str, *, changes: int, troubles: int, contenders: int = 0, seconds: float = inf
-) -> Outcome:
-    contenders = contenders or CONTENDERS[recipe].contenders
-    began, ways = time.monotonic(), 0
-    for way in orders(changes, troubles):
-        if time.monotonic() - began > seconds:
-            return Outcome(ways, seconds, ended=False)
-        ways += 1
-        try:
-            play(recipe, contenders, way)
-        except Exception as error:
-            told = [*way.told, *map(repr, errors_in(BaseExceptionGroup("", [error])))]
-            return Outcome(ways, time.monotonic() - began, failure="\n".join(told))
-    return Outcome(ways, time.monotonic() - began)
+from tests.robustness.recipe_exploration.play import explore
 
 
 def main() -> int:

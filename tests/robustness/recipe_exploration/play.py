@@ -1,4 +1,4 @@
-"""Plays one way: contenders of a recipe, in virtual time, with the order of events that the way chooses.
+"""Runs the contenders of a recipe in virtual time: `play` in one order of events, and `explore` in many.
 
 A step is a request that arrives at the server, together with its reply. Nobody can see what a contender does
 between two requests, so these are all the orders that make a difference.
@@ -7,17 +7,20 @@ between two requests, so these are all the orders that make a difference.
 from __future__ import annotations
 
 import random
+import time
 from contextlib import AsyncExitStack
-from typing import Final
+from math import inf
+from typing import Final, NamedTuple
 
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from coord import Client, SessionExpired
 from coord.recipes.errors import GrantLost
+from coord.server.disk.failure import errors_in
 from coord.wire.records import WRITES, Op
 from tests.robustness.recipe_exploration.contenders import CONTENDERS, Contend, Room
-from tests.robustness.recipe_exploration.orders import Way
+from tests.robustness.recipe_exploration.orders import Way, orders
 from tests.robustness.recipe_exploration.server import (
     BEAT_SECONDS,
     FIRST_CLIENT,
@@ -104,3 +107,28 @@ async def _answer(wires: Wires) -> None:
         chosen, trouble = wires.way.choose([f"{one} {Op(wires.op(one)).name}" for one in waiting], troubles)
         last = waiting[chosen]
         wires.answer(last, trouble)
+
+
+class Outcome(NamedTuple):
+    ways: int
+    seconds: float
+    ended: bool = True
+    """whether those were all"""
+    failure: str = ""
+
+
+def explore(
+    recipe: str, *, changes: int, troubles: int, contenders: int = 0, seconds: float = inf
+) -> Outcome:
+    contenders = contenders or CONTENDERS[recipe].contenders
+    began, ways = time.monotonic(), 0
+    for way in orders(changes, troubles):
+        if time.monotonic() - began > seconds:
+            return Outcome(ways, seconds, ended=False)
+        ways += 1
+        try:
+            play(recipe, contenders, way)
+        except Exception as error:
+            told = [*way.told, *map(repr, errors_in(BaseExceptionGroup("", [error])))]
+            return Outcome(ways, time.monotonic() - began, failure="\n".join(told))
+    return Outcome(ways, time.monotonic() - began)

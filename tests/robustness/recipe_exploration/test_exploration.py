@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from coord.recipes.grants import wait_in_line
-from tests.robustness.recipe_exploration.__main__ import explore
 from tests.robustness.recipe_exploration.contenders import CONTENDERS
 from tests.robustness.recipe_exploration.orders import Choice, Way, orders
-from tests.robustness.recipe_exploration.play import play
+from tests.robustness.recipe_exploration.play import explore, play
 
 
 def test_all_ways_are_tried_with_the_fewest_deviations_first() -> None:

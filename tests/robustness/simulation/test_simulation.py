@@ -9,11 +9,11 @@ import pytest
 from coord.wire.peer_messages import Ack, Proposal
 from coord.zab.links import Link
 from coord.zab.peer import Work
-from tests.robustness.simulation.__main__ import outcomes, play
 from tests.robustness.simulation.chronicle import Violation
 from tests.robustness.simulation.cluster import Cluster
 from tests.robustness.simulation.disk import Disk, decode, encode
 from tests.robustness.simulation.mutants import ROOT, Mutant, problems, verdict
+from tests.robustness.simulation.seeds import outcomes, play
 
 SEEDS = 10
 """`make nightly` plays a thousand (`make sim`)"""

@@ -21,8 +21,8 @@ from coord.wire.records import (
 )
 from tests.robustness.histories.linearizability import Kind as Does
 from tests.robustness.histories.linearizability import Operation, State
-from tests.robustness.simulation.__main__ import outcomes
 from tests.robustness.simulation.chronicle import Violation
+from tests.robustness.simulation.seeds import outcomes
 from tests.robustness.simulation.whole.annals import Annals
 from tests.robustness.simulation.whole.client import Client
 from tests.robustness.simulation.whole.ensemble import Ensemble

@@ -1,0 +1,60 @@
+"""Plays seeds of the simulator, in worker processes. A spawned worker cannot import from `__main__`."""
+
+from __future__ import annotations
+
+import logging
+import os
+import traceback
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from typing import Final, NamedTuple
+
+from tests.robustness.simulation.cluster import Cluster
+from tests.robustness.simulation.whole.ensemble import Ensemble
+
+PARTS: Final[dict[str, Callable[[int, Callable[[str], None] | None], Cluster]]] = {
+    "peers": Cluster,
+    "members": Ensemble,
+}
+
+
+class Outcome(NamedTuple):
+    part: str
+    seed: int
+    ticks: float
+    counts: Counter[str]
+    """what happened: epochs, batches committed, and what clients did"""
+    messages: Counter[str]
+    faults: Counter[str]
+    failure: str | None
+
+    @property
+    def replay(self) -> str:
+        return f"python -m tests.robustness.simulation --part {self.part} --seed {self.seed} --trace"
+
+
+def play(part: str, seed: int) -> Outcome:
+    cluster = PARTS[part](seed, None)
+    failure = None
+    try:
+        cluster.run()
+    except Exception as error:
+        at = traceback.extract_tb(error.__traceback__)[-1]
+        failure = f"{type(error).__name__}: {error} ({os.path.basename(at.filename)}:{at.lineno})"
+    return Outcome(
+        part, seed, cluster.now, cluster.totals(), cluster.chronicle.messages, cluster.injected, failure
+    )
+
+
+def outcomes(part: str, seeds: Iterable[int], processes: int | None = None) -> Iterator[Outcome]:
+    """In the order of the seeds."""
+    seeds = list(seeds)
+    if processes == 1:
+        yield from (play(part, seed) for seed in seeds)
+        return
+    with ProcessPoolExecutor(processes, initializer=logging.disable) as pool:
+        try:
+            yield from pool.map(play, [part] * len(seeds), seeds, chunksize=4)
+        finally:
+            pool.shutdown(cancel_futures=True)

@@ -32,7 +32,6 @@ class AwaitedFunction(ABC):
         self.name: Final = getattr(fn, "__name__", "work")
         self.ended: Final = trio.Event()
         self._portal = portal
-        self._token = trio.lowlevel.current_trio_token()
         self._patience = trio.CancelScope()
         """the wait for its end after it had to stop"""
 
@@ -51,10 +50,8 @@ class AwaitedFunction(ABC):
 
     def note_end(self) -> None:
         """Called where the function has ended."""
-        try:
-            self._token.run_sync_soon(self.ended.set)
-        except trio.RunFinishedError:
-            pass
+        if not self._portal.foreign:
+            self._portal.post(self.ended.set)
 
     async def until_ended(self) -> trio.Cancelled | None:
         """Wait for its end. A cancellation stops it, and is returned then."""

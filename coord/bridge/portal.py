@@ -22,9 +22,7 @@ import os
 import select
 import sys
 import threading
-from collections import deque
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from functools import partial
 from math import inf
 from types import TracebackType
@@ -37,6 +35,7 @@ from coord.bridge.calls import Running, Waited
 from coord.bridge.outcome import Outcome
 from coord.bridge.single_call import SingleCall
 from coord.bridge.steady_clock import SteadyClock
+from coord.client.inbox import Inbox
 from coord.errors import ClientClosed, ForkedClient
 from coord.urgent_warning import warn
 
@@ -83,8 +82,7 @@ class Portal:
         """in the order in which they were entered; only for the trio thread"""
         self._clock = clock or SteadyClock()
         self._thread = threading.Thread(target=self._run, name="coord portal", daemon=True)
-        self._ready = threading.Event()
-        self._token: trio.lowlevel.TrioToken | None = None
+        self._ready: Outcome[None] = Outcome()
         self._nursery: trio.Nursery | None = None
         self._has_ended = False
         """whether the thread has done all it had to. (`Thread.is_alive` takes a living thread for a dead one,
@@ -105,16 +103,10 @@ class Portal:
         """the call that still held it up when a thread stopped waiting"""
         self._call_ended: trio.Event | None = None
         """set after each call that ends while the portal is closing"""
-        self._inbox: deque[Callable[[], object]] = deque()
-        self._openings = 0
-        """how often the trio thread has begun to read the inbox"""
-        self._woken_after = -1
-        """how often it had, when it was last woken for that. If that is unchanged, it is about to begin"""
-        self._waking = 0
-        """the thread that is waking it at this moment"""
+        self._inbox: Final = Inbox()
 
     def __repr__(self) -> str:
-        state = "closed" if self.closing else "running" if self._token is not None else "not started"
+        state = "closed" if self.closing else "running" if self._nursery is not None else "not started"
         return f"<Portal of process {self.pid}, {state}>"
 
     # -- life -----------------------------------------------------------------------------------------
@@ -123,22 +115,21 @@ class Portal:
         """Start the thread; returns when it accepts calls."""
         _check_threads_are_real()
         try:
-            self._thread.start()
+            _thread.start_new_thread(self._start_thread, ())
             self._ready.wait()
-            if self._token is None:
+            if self._nursery is None:
                 raise RuntimeError("trio cannot run in a thread of this program") from self._crash
         except BaseException:  # Ctrl-C: the caller does not get the portal, and so cannot close it
             self.closing = True
-            if self._token is not None and self._nursery is not None:
-                with suppress(trio.RunFinishedError):
-                    self._token.run_sync_soon(self._nursery.cancel_scope.cancel)
+            if self._nursery is not None:
+                self._inbox.post(self._nursery.cancel_scope.cancel)
             raise
         return self
 
     def close(self) -> None:
         """End the blocks, the newest first, cancel all calls, which raise `ClientClosed`, and end the
         thread."""
-        if not (self.foreign or self._token is None or self._has_ended):
+        if not (self.foreign or self._nursery is None or self._has_ended):
             self.check_elsewhere("close")
             self.post(self._begin_close)
             if not self.is_stuck:
@@ -152,6 +143,15 @@ class Portal:
     ) -> None:
         self.close()
 
+    def _start_thread(self) -> None:
+        """Runs in a short-lived thread, where no signal handler runs. `Thread.start` takes a lock that all
+        new threads of the process need."""
+        try:
+            self._thread.start()
+        except Exception as error:
+            self._crash = error
+            self._ready.set_result(None)
+
     def _run(self) -> None:
         self._ident = threading.get_ident()
         try:
@@ -162,8 +162,9 @@ class Portal:
             self._crash = error
         finally:
             self.closing = True
-            self._ready.set()
-            self._open_inbox()  # calls that arrived after the end of the trio run
+            if not self._ready.done():
+                self._ready.set_result(None)
+            self._inbox.close()
             for running in list(self._running):
                 running.fail(self._crash)
             for single in list(self.singles):
@@ -173,9 +174,10 @@ class Portal:
             self._has_ended = True
 
     async def _serve(self) -> None:
+        self._inbox.open()
         async with trio.open_nursery() as nursery:
-            self._nursery, self._token = nursery, trio.lowlevel.current_trio_token()
-            self._ready.set()
+            self._nursery = nursery
+            self._ready.set_result(None)
             if not self.closing:
                 await trio.sleep_forever()
 
@@ -217,7 +219,7 @@ class Portal:
     @property
     def usable(self) -> bool:
         """Whether it accepts calls from this process."""
-        return not (self.foreign or self._token is None or self.closing)
+        return not (self.foreign or self._nursery is None or self.closing)
 
     @property
     def foreign(self) -> bool:
@@ -266,11 +268,11 @@ class Portal:
 
         If nothing else is waiting for the trio thread, the request is sent here. So it overtakes no other.
         """
-        if not (self._inbox or self.closing):
+        if not (self._inbox.pending or self.closing):
             self.singles[asked] = None
             if asked.single.begin_outside(asked.finish, asked.arrivals):
                 return
-        if not self._post(partial(self._begin_single, asked)):
+        if not self._inbox.post(partial(self._begin_single, asked)):
             raise ClientClosed
 
     def call(self, fn: Callable[..., Awaitable[T]], *args: Any) -> T:
@@ -300,26 +302,8 @@ class Portal:
         """Have ``fn(*args)`` called in the trio thread, soon; False if that has ended."""
         if self.foreign:
             raise ForkedClient
-        return self._post(partial(fn, *args))
-
-    def _post(self, fn: Callable[[], object]) -> bool:
-        assert self._token is not None, "the portal was not started"
-        self._inbox.append(fn)
-        openings, me = self._openings, threading.get_ident()
-        # A signal handler may call this function while its own thread is waking the trio thread.
-        if self._woken_after == openings and self._waking != me and not self.closing:
-            return True
-        self._woken_after, self._waking = openings, me
-        try:
-            self._token.run_sync_soon(self._open_inbox)
-        except BaseException as error:  # perhaps Ctrl-C: then the next call has to wake the thread
-            self._woken_after = -1
-            if not isinstance(error, trio.RunFinishedError):
-                raise
-            return False
-        finally:
-            self._waking = 0
-        return True
+        assert self._nursery is not None, "the portal was not started"
+        return self._inbox.post(partial(fn, *args))
 
     def check_elsewhere(self, what: str) -> None:
         """Raise RuntimeError in the portal's own thread, which would wait for itself, and `ForkedClient` in
@@ -332,14 +316,6 @@ class Portal:
             )
 
     # -- in the trio thread ---------------------------------------------------------------------------
-
-    def _open_inbox(self) -> None:
-        self._openings += 1
-        while self._inbox:
-            try:
-                self._inbox[0]()
-            finally:
-                self._inbox.popleft()  # last: until then, no other call may overtake this one
 
     def _begin(self, running: Running[Any]) -> None:
         assert self._nursery is not None

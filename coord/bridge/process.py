@@ -26,36 +26,38 @@ import os
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from coord.bridge.portal import Portal
+from coord.client.signal_safe import call_locked
 
-_lock = threading.Lock()
+_lock = threading.RLock()
 _default: list[Portal] = []
 """the last one is used"""
 
 
 def default_portal() -> Portal:
     """The process's portal, which is started if there is none."""
-    with _lock:
-        if not (_default and _default[-1].usable):
-            _default[:] = [one for one in _default if one.usable]
-            if not _default:
-                _default.append(_start())
-        return _default[-1]
+    return call_locked(_lock, _find_or_start)
+
+
+def _find_or_start() -> Portal:
+    if not (_default and _default[-1].usable):
+        _default[:] = [one for one in _default if one.usable]
+        if not _default:
+            _default.append(_start())
+    return _default[-1]
 
 
 @contextmanager
 def as_default(portal: Portal) -> Iterator[Portal]:
     """In this block, clients connect through `portal`."""
-    with _lock:
-        _default.append(portal)
+    call_locked(_lock, _default.append, portal)
     try:
         yield portal
     finally:
-        with _lock:
-            if portal in _default:
-                _default.remove(portal)
+        with suppress(ValueError):  # it was dropped when it was closed
+            call_locked(_lock, _default.remove, portal)
 
 
 def _start() -> Portal:
@@ -92,7 +94,7 @@ def _end_last(portal: Portal) -> None:
 
 def _begin_child() -> None:
     global _lock  # another thread may have held it at the moment of the fork
-    _lock = threading.Lock()
+    _lock = threading.RLock()
     _default.clear()
 
 

@@ -333,7 +333,8 @@ def _listen(grants: HeldGrants, on_lost: OnLost) -> None:
                 arguments = (facades.wrap(portal, real),)
                 threading.Thread(target=on_lost, args=arguments, name="coord on_lost", daemon=True).start()
 
-        portal.submit(real.wait_lost).add_done_callback(tell)
+        # `tell` takes locks of `threading`, so it must run in the trio thread even if the wait is over.
+        portal.post(portal.submit(real.wait_lost).add_done_callback, tell)
 
     for grant in grants:
         listen(grant._real)

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from functools import partial
 from typing import Final, NoReturn
 
@@ -27,6 +26,7 @@ import trio
 from coord.client.calls import Call, Ended, Fired, Opened, SessionState
 from coord.client.fork_check import this_process
 from coord.client.hosts import Address, Addresses, Host
+from coord.client.inbox import Scheduler, current_scheduler
 from coord.client.loan import Arrivals, Turns
 from coord.client.observer import Telling
 from coord.client.outage import Outage
@@ -87,7 +87,7 @@ class Connector:
         self.closed = False
         self._taken_in: object = None
         """the process that may make calls; None before `open` and after closing"""
-        self._token: trio.lowlevel.TrioToken | None = None
+        self._call_soon: Scheduler | None = None
 
     # -- for callers ----------------------------------------------------------------------------------
 
@@ -98,7 +98,7 @@ class Connector:
         if self.closed or self._taken_in is not None:
             raise RuntimeError("a client can be entered only once: `connect` makes another one")
         self._taken_in = this_process()
-        self._token = trio.lowlevel.current_trio_token()
+        self._call_soon = current_scheduler()
         if self._use.begin(self._core.id, self._core.password):
             logger.info("session %s is continued by another client", in_hex(self._core.id))
 
@@ -241,9 +241,8 @@ class Connector:
     def forget_soon(self, watcher: WatchReceiver) -> None:
         """Like `forget`, but can be called from a finalizer, which may run in any thread and at any
         moment."""
-        if self._token is not None and self._taken_in is this_process():
-            with suppress(trio.RunFinishedError):
-                self._token.run_sync_soon(self.forget, watcher)
+        if self._call_soon is not None and self._taken_in is this_process():
+            self._call_soon(partial(self.forget, watcher))
 
     async def ask(self, call: Call) -> bytes:
         """Submit `call` and wait for its reply. A caller that is already cancelled does not send it."""

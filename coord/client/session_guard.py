@@ -39,6 +39,7 @@ from trio_util import AsyncValue
 from coord.client.calls import SessionHandle, SessionState
 from coord.client.fork_check import this_process
 from coord.client.session import Session
+from coord.client.signal_safe import call_locked
 from coord.client.suspension import Suspension
 from coord.errors import ForkedClient, SessionExpired
 from coord.wire.records import in_hex
@@ -84,14 +85,16 @@ class Guard:
             if self._made_in is not this_process():
                 self.reason = ForkedClient.explanation
             elif self._lapsed:
-                with self._deciding:
-                    if self._lapsed and not self.over:
-                        self.reason = (
-                            self._why_latest
-                            if self.scope.deadline == self._latest
-                            else "the server has not acknowledged the session for too long"
-                        )
+                call_locked(self._deciding, self._check_deadline)
         return bool(self.reason)
+
+    def _check_deadline(self) -> None:
+        if self._lapsed and not self.over:
+            self.reason = (
+                self._why_latest
+                if self.scope.deadline == self._latest
+                else "the server has not acknowledged the session for too long"
+            )
 
     @property
     def _lapsed(self) -> bool:
@@ -125,23 +128,27 @@ class Guard:
 
     def push(self, deadline: float) -> None:
         """Move the deadline. A guard that is already lost stays lost."""
-        deadline = min(deadline, self._latest)
-        with self._deciding:
-            if self.lost:
-                self.scope.cancel(reason=self.reason)  # a thread may have marked it as lost
-                return
-            sooner = deadline < self.scope.deadline
-            self.scope.deadline = deadline
-        if sooner:
+        if call_locked(self._deciding, self._move_deadline, min(deadline, self._latest)):
             self._changed.set()
             self._changed = trio.Event()
 
+    def _move_deadline(self, deadline: float) -> bool:
+        """Return whether the deadline is now earlier."""
+        if self.lost:
+            self.scope.cancel(reason=self.reason)  # a thread may have marked it as lost
+            return False
+        sooner = deadline < self.scope.deadline
+        self.scope.deadline = deadline
+        return sooner
+
     def close(self) -> None:
         """The guarded block has ended: `lost` no longer changes."""
-        with self._deciding:
-            _ = self.lost  # checks the clock for the last time
-            self.over = True
+        call_locked(self._deciding, self._end)
         self._changed.set()
+
+    def _end(self) -> None:
+        _ = self.lost  # checks the clock for the last time
+        self.over = True
 
 
 class _Alarm(trio.abc.Instrument):

@@ -16,13 +16,13 @@ Synopsis::
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 from weakref import WeakValueDictionary
 
 import trio
 
 from coord.client.fork_check import this_process
+from coord.client.inbox import Scheduler, current_scheduler
 
 _newest: Final[WeakValueDictionary[tuple[int, bytes], SessionUse]] = WeakValueDictionary()
 """the newest use of each session (id and password)"""
@@ -35,7 +35,7 @@ class SessionUse:
         self._leave = leave
         self._session = 0, b""
         self._process: object = None
-        self._token: trio.lowlevel.TrioToken | None = None
+        self._call_soon: Scheduler | None = None
         self._lender: SessionUse | None = None
         """the client whose session we continue"""
         self._returned: trio.Event | None = None
@@ -51,7 +51,7 @@ class SessionUse:
         """The client was entered, to resume this session. Returns whether another one is asked to stay
         away."""
         self._process = this_process()
-        self._token = trio.lowlevel.current_trio_token()
+        self._call_soon = current_scheduler()
         lender = _newest.get((session_id, password))
         if lender is None or lender._process is not self._process:
             return False
@@ -93,6 +93,5 @@ class SessionUse:
 
     def _soon(self, fn: Callable[[], object]) -> None:
         """Call `fn` in this client's thread."""
-        if self._token is not None:
-            with suppress(trio.RunFinishedError):
-                self._token.run_sync_soon(fn)
+        if self._call_soon is not None:
+            self._call_soon(fn)

@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import errno
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import count
+from math import inf
 from types import FrameType
 
 import pytest
 
-from coord.blocking import Client, Lock, connect
+import coord
+from coord import blocking
+from coord.blocking import Client, Lock, connect, move_on_after
+from coord.bridge.portal import Portal
 from coord.bridge.threads import leave_newest
+from tests.support.waiting import WAIT_SECONDS, wait_until
 from tests.unit.bridge.conftest import World
 
 
@@ -99,3 +106,85 @@ def test_a_client_is_closed(world: World) -> None:
         with interruption, connect(world.hosts) as zk:
             zk.exists("/")
         assert world.portal.call_sync(lambda: list(world.portal.blocks)) == blocks
+
+
+# -- locks --------------------------------------------------------------------------------------------
+# On Python 3.14, a step lies between the `__enter__` of a lock and its block.
+
+
+def succeeds_in_another_thread(fn: Callable[[], object]) -> bool:
+    """The interrupted thread itself would not notice a reentrant lock that it has left held."""
+    results: list[object] = []
+    thread = threading.Thread(target=lambda: results.append(fn()), daemon=True)
+    thread.start()
+    thread.join(WAIT_SECONDS)
+    return bool(results)
+
+
+def test_other_threads_can_make_calls_after_an_interrupted_call(zk: Client) -> None:
+    for interruption in interruptions():
+        with interruption:
+            zk.exists("/", timeout=5)
+        assert succeeds_in_another_thread(lambda: zk.exists("/", timeout=5))
+
+
+def test_other_threads_can_connect_after_an_interrupted_connect(world: World) -> None:
+    for interruption in interruptions():
+        with interruption:
+            connect(world.hosts)
+        assert succeeds_in_another_thread(lambda: connect(world.hosts))
+
+
+def test_a_guard_can_be_closed_after_an_interrupted_read(world: World, zk: Client) -> None:
+    def lapsed_guard() -> coord.Guard:
+        with zk._real.session.guard() as guard:
+            pass
+        guard.over, guard.scope.deadline = False, -inf  # the next reader is the first to notice the loss
+        return guard
+
+    for interruption in interruptions():
+        guard = world.portal.call_sync(lapsed_guard)
+        with interruption:
+            assert guard.lost
+        assert succeeds_in_another_thread(partial(world.portal.call_sync, guard.close))
+
+
+def locks_entered_by(fn: Callable[[], object]) -> list[str]:
+    """The functions that use a lock in a `with` statement while this thread calls `fn`."""
+    found: list[str] = []
+    locks = type(threading.Lock()), type(threading.RLock())
+
+    def look(frame: FrameType, event: str, called: object) -> None:
+        # Before Python 3.14, a profiler sees only the `__exit__` of a `with` statement.
+        is_exit = event == "c_call" and getattr(called, "__name__", "") == "__exit__"
+        if is_exit and isinstance(getattr(called, "__self__", None), locks):
+            found.append(frame.f_code.co_qualname)
+
+    before = sys.getprofile()
+    sys.setprofile(look)
+    try:
+        fn()
+    finally:
+        sys.setprofile(before)
+    return found
+
+
+def test_the_calling_thread_enters_no_lock(world: World) -> None:
+    """This covers the locks inside trio and the standard library, on every version of Python."""
+
+    def control() -> None:
+        threading.Event().set()
+
+    def use() -> None:
+        portal = Portal().start()
+        world.portal.call_sync(threading.Thread(target=portal.close).start)
+        with connect(world.hosts) as zk, move_on_after(5):
+            zk.get("/", watch=zk.watch())  # the finalizer of the watch runs in this thread
+            grant = Lock(zk, "/a").acquire(on_lost=lambda grant: None)
+            repr(grant)
+            grant.release()
+            blocking.Election(zk, "/leader").run(lambda term: None)
+        wait_until(lambda: portal.closing)
+
+    assert locks_entered_by(control) == ["Condition.__exit__"]
+    assert locks_entered_by(use) == []

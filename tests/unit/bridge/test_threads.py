@@ -591,7 +591,7 @@ def test_two_threads_may_close_a_client_at_the_same_time(world: World, in_thread
     zk = connect(world.hosts).start()
     with busy_trio_thread(world.portal):
         closing = [in_thread(zk.close) for _ in range(2)]
-        wait_for(lambda: len(world.portal._inbox) >= 2)
+        wait_for(lambda: len(world.portal._inbox.pending) >= 2)
     for thread in closing:
         thread.join()
     with pytest.raises(coord.ClientClosed):

@@ -17,6 +17,8 @@ Guarantees:
   have been applied. A call made without a connection waits for one; use `trio.fail_after` to limit that.
 - A call that is under way when the session expires raises `SessionExpired`. The client then opens a new
   session.
+- If a background task of the client crashes, the client is closed: pending and later calls raise
+  `ClientClosed`, grants are lost, and the client's block is cancelled and raises the task's exception.
 - Every `CoordError` has the path and the operation as the caller named them.
 """
 
@@ -168,6 +170,9 @@ class Client(Operations):
         try:
             with self._janitor_scope:
                 await self.janitor.run()
+        except Exception as error:  # after Ctrl-C, the client must still be able to close its session
+            self._connector.crashed(error)
+            raise
         finally:
             self._janitor_stopped.set()
 

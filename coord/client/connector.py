@@ -12,6 +12,7 @@ How it works:
 - A caller waits in its own task, not in one task per call. Cancelling it affects only its own call.
 - The connector's task is shielded from the caller's cancellation, so that it can still close the session. It
   ends after `stop`, or when the credentials are refused.
+- If a task of the client crashes, `crashed` closes the client, so that no caller waits for that task.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import Final, NoReturn
 
 import trio
 
-from coord.client.calls import Call, Ended, Fired, Opened, SessionState
+from coord.client.calls import Call, Ended, Fired, Opened, Outcome, SessionState
 from coord.client.fork_check import this_process
 from coord.client.hosts import Address, Addresses, Host
 from coord.client.inbox import Scheduler, current_scheduler
@@ -85,6 +86,10 @@ class Connector:
         self._woken = 0  # how many callers the last received bytes woke
         self.stopped = trio.Event()
         self.closed = False
+        self._crash: BaseException | None = None
+        """the exception of the background task whose crash closed the client"""
+        self._undelivered: list[Outcome] = []
+        """outcomes whose delivery an exception interrupted"""
         self._taken_in: object = None
         """the process that may make calls; None before `open` and after closing"""
         self._call_soon: Scheduler | None = None
@@ -105,10 +110,23 @@ class Connector:
     def _refuse(self, call: Call) -> NoReturn:
         """Raise the reason why `call` is not accepted."""
         if self.closed:
-            raise ClientClosed(path=call.path, operation=call.operation)
+            raise self.closed_error(call.path, call.operation)
         if self._taken_in is None:
             raise RuntimeError("the client is not connected yet: `async with connect(…) as zk:`")
         raise ForkedClient(path=call.path, operation=call.operation)
+
+    def closed_error(self, path: str, operation: str) -> ClientClosed:
+        """Return the error for an operation on the closed client. After a crash, it names the cause."""
+        error = ClientClosed(self._crash_reason, path=path, operation=operation)
+        if self._crash is not None:
+            error.__cause__ = self._crash
+        return error
+
+    @property
+    def _crash_reason(self) -> str:
+        if self._crash is None:
+            return ""
+        return f"the client is closed because its background task has crashed: {self._crash!r}"
 
     def _close(self) -> None:
         self.closed = True
@@ -149,8 +167,10 @@ class Connector:
         # The connection has ended meanwhile, and the trio thread has not seen the call.
         if call.repeatable:
             return False
-        error = ClientClosed if self.closed else ConnectionLost
-        call.error = error(path=call.path, operation=call.operation)
+        if self.closed:
+            call.error = self.closed_error(call.path, call.operation)
+        else:
+            call.error = ConnectionLost(path=call.path, operation=call.operation)
         self._wake_caller(call)
         return True
 
@@ -265,6 +285,11 @@ class Connector:
                         else:
                             await self._attempt(address)
                     resolving.cancel_scope.cancel(reason="no more names are needed")
+        except GeneratorExit:  # the trio run was abandoned, so nothing can be woken
+            raise
+        except BaseException as error:
+            self.crashed(error)
+            raise
         finally:
             self.stopped.set()
             self._use.end()
@@ -275,23 +300,44 @@ class Connector:
         session, the next server has to do it."""
         return not self.closed or self._core.moving
 
-    def stop(self, error: type[CoordError] = ClientClosed) -> None:
+    def stop(self) -> None:
         """End the task, and fail all calls that are waiting for a reply."""
         self._close()
         self._transport = None
         self._scope.cancel(reason="the client is closed")
-        self._fail_all(error)
+        self._fail_all()
         self._core.close()
-        self._fail_all(error)  # what other threads have sent meanwhile
+        self._fail_all()  # what other threads have sent meanwhile
         for watcher in self.watches.end_session() | self.watches.lasting():
             watcher.session_ended()
-        self.session.end("the client was closed")
+        self._release_undelivered()
+        self.session.end(self._crash_reason or "the client was closed")
         self.settle()
 
-    def _fail_all(self, error: type[CoordError]) -> None:
+    def crashed(self, error: BaseException) -> None:
+        """Close the client because one of its background tasks has raised `error`.
+
+        The session is left to expire, because a thread may still be working under one of its locks."""
+        if self._crash is None:
+            self._crash = _sole_exception(error)
+        self.stop()
+        if isinstance(error, Exception):  # KeyboardInterrupt and SystemExit are not bugs
+            logger.error("a background task of the client has crashed", exc_info=error)
+
+    def _fail_all(self) -> None:
         for call in self._core.take_calls():
-            call.error = error(path=call.path, operation=call.operation)
+            call.error = self.closed_error(call.path, call.operation)
             self._wake_caller(call)
+
+    def _release_undelivered(self) -> None:
+        """Wake those who wait for an outcome that the session has already forgotten."""
+        outcomes, self._undelivered = self._undelivered, []
+        for happened in outcomes:
+            if isinstance(happened, Call):
+                self._wake_caller(happened)
+            elif not isinstance(happened, Opened):
+                for watcher in happened.watchers:
+                    watcher.session_ended()
 
     async def goodbye(self) -> None:
         """Close the session at the server, which deletes its ephemeral znodes. Return when this is done."""
@@ -460,11 +506,15 @@ class Connector:
         """Act on everything that the session has reported. Return how many reports there were."""
         core = self._core
         outcomes = core.take_outcomes()
-        for happened in outcomes:
-            if isinstance(happened, Call):
-                self._wake_caller(happened)
-            else:
-                self._tell(happened)
+        try:
+            for happened in outcomes:
+                if isinstance(happened, Call):
+                    self._wake_caller(happened)
+                else:
+                    self._tell(happened)
+        except BaseException:
+            self._undelivered += outcomes  # waking a waiter twice is harmless
+            raise
         self.session.refresh()
         if core.has_outgoing:
             self._wake.set()
@@ -489,6 +539,13 @@ class Connector:
             self.session.end("the session has expired")
             for watcher in happened.watchers:
                 watcher.session_ended()
+
+
+def _sole_exception(error: BaseException) -> BaseException:
+    """Unwrap the exception groups that nurseries have put around a single exception."""
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
+    return error
 
 
 def _reason(error: Exception) -> str:

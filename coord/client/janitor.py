@@ -68,6 +68,7 @@ class Janitor:
         self._handed_over = trio.Event()
         self._idle = trio.Event()
         self._idle.set()
+        self._stopped = False
 
     @property
     def pending(self) -> int:
@@ -91,10 +92,17 @@ class Janitor:
         self._add(_Job(parent, marker, None, self._client.session.generation))
 
     async def idle(self) -> None:
-        """Wait until all jobs have ended."""
+        """Wait until all jobs have ended, or the client is closed."""
         await self._idle.wait()
 
     async def run(self) -> None:
+        try:
+            await self._do_jobs()
+        finally:
+            self._stopped = True
+            self._idle.set()
+
+    async def _do_jobs(self) -> None:
         while True:
             await self._handed_over.wait()
             batch, self._jobs = self._jobs[:JOBS_AT_ONCE], self._jobs[JOBS_AT_ONCE:]
@@ -111,7 +119,7 @@ class Janitor:
         if job.generation:  # before the first session, there is nothing to delete
             self._jobs.append(job)
             self._handed_over.set()
-            if self._idle.is_set():
+            if self._idle.is_set() and not self._stopped:
                 self._idle = trio.Event()
 
     async def _do(self, job: _Job) -> None:

@@ -41,7 +41,7 @@ from coord.client.event_queue import EventQueue, NextEvent
 from coord.client.paths import Chroot
 from coord.client.transport import RECEIVE_BYTES
 from coord.client.watch_table import WatchEvent, WatchKind
-from coord.errors import BadArguments, ClientClosed, SessionExpired
+from coord.errors import BadArguments, SessionExpired
 from coord.wire.records import REPLY_HEADER_BYTES, AddWatchMode, AddWatchRequest, Op, Stat, WatcherEvent
 
 T = TypeVar("T")
@@ -132,11 +132,13 @@ class Watch:
         if self._closed:
             raise trio.ClosedResourceError
         if not self._heard.events and self._connector.closed:
-            raise ClientClosed(operation="watch")
+            raise self._connector.closed_error("", "watch")
         event = self._heard.events.take()
         if isinstance(event, WatchEvent):
             return event
-        raise ClientClosed(operation="watch") if self._connector.closed else SessionExpired(operation="watch")
+        if self._connector.closed:
+            raise self._connector.closed_error("", "watch")
+        raise SessionExpired(operation="watch")
 
     def _next(self) -> NextEvent[WatchEvent]:
         """`wait`, for coord's bridge."""
@@ -297,7 +299,7 @@ class Events(trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         if self._closed:
             raise trio.ClosedResourceError
         if self._connector.closed:
-            raise ClientClosed(path=self._path, operation="addWatch")
+            raise self._connector.closed_error(self._path, "addWatch")
         if not self._entered:
             raise RuntimeError("the watch is not armed yet: `async with zk.add_watch(…) as events:`")
         raise trio.WouldBlock

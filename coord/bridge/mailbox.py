@@ -11,13 +11,13 @@ Synopsis::
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from weakref import WeakKeyDictionary, ref
 
 from coord.bridge.arrivals import Arrivals
+from coord.client import loan
 
 
 class Mailbox:
@@ -30,7 +30,7 @@ class Mailbox:
         self._calls: deque[Callable[[], object]] = deque()
         self._woken = False
         self.arrivals: Arrivals | None = None
-        if sys.platform == "linux":
+        if loan.DIRECT_READ:
             with suppress(NotImplementedError, OSError):  # no add_reader, or no descriptor: trio receives
                 arrivals = Arrivals()
                 loop.add_reader(arrivals.epoll.fileno(), self._receive, arrivals)

@@ -20,7 +20,6 @@ import _thread
 import logging
 import os
 import select
-import sys
 import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -35,6 +34,7 @@ from coord.bridge.calls import Running, Waited
 from coord.bridge.outcome import Outcome
 from coord.bridge.single_call import SingleCall
 from coord.bridge.steady_clock import SteadyClock
+from coord.client import loan
 from coord.client.inbox import Inbox
 from coord.errors import ClientClosed, ForkedClient
 from coord.urgent_warning import warn
@@ -155,7 +155,7 @@ class Portal:
     def _run(self) -> None:
         self._ident = threading.get_ident()
         try:
-            if sys.platform == "linux":
+            if loan.DIRECT_READ:
                 self.spare_arrivals = ThreadArrivals()
             trio.run(self._serve, clock=self._clock, strict_exception_groups=True)
         except BaseException as error:

@@ -7,7 +7,6 @@ import re
 import signal
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -22,7 +21,7 @@ from coord.bridge.threads import hold
 from coord.testing import EmbeddedServer, embedded_server
 from tests.repository.docs.documents import blocks
 from tests.support.tools import require_module
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 ROOT = Path(__file__).parents[3]
 
@@ -78,7 +77,12 @@ class Script:
 
     def says(self, line: str) -> None:
         assert self._process.stdout is not None
-        assert self._process.stdout.readline() == line + "\n"
+        limit = threading.Timer(WAIT_SECONDS, self._process.kill)
+        limit.start()
+        try:
+            assert self._process.stdout.readline() == line + "\n", f"the program did not print {line!r}"
+        finally:
+            limit.cancel()
 
     def interrupt(self, by: signal.Signals = signal.SIGINT) -> None:
         self._process.send_signal(by)
@@ -647,24 +651,35 @@ connect(sys.argv[1])
     assert "RuntimeError: gevent has patched" in ended.stderr.splitlines()[-1]
 
 
+def test_the_gevent_patching_that_the_error_recommends_works(server: EmbeddedServer) -> None:
+    require_module("gevent")
+    text = """
+from gevent import monkey
+monkey.patch_all(thread=False, select=False)
+import sys
+from coord.blocking import Lock, connect
+with connect(sys.argv[1], timeout=60) as zk, Lock(zk, "/gevent"):
+    print(len(zk.children("/gevent")), len(zk.children("/gevent", timeout=60)))
+"""
+    command = [sys.executable, "-c", text, server.connect_string]
+    ended = subprocess.run(
+        command, capture_output=True, text=True, cwd=ROOT, timeout=WAIT_SECONDS, check=False
+    )
+    assert (ended.returncode, ended.stdout, ended.stderr) == (0, "1 1\n", "")
+
+
 def test_a_deadline_applies_in_a_forked_child(server: EmbeddedServer) -> None:
     text = """
 zk = connect(HOSTS, timeout=60).start()
-seconds, status = 0.25, 1
-while status == 1:  # it came before the child had its answer
-    seconds, child, data = 2 * seconds, None, None
-    with blocking.move_on_after(seconds) as scope:
-        zk.get("/")
-        child = os.fork()
-        if child == 0:
-            with connect(HOSTS, timeout=60) as mine:
-                data, _ = mine.get("/")
-                list(mine.watch_data("/"))
+began = time.monotonic()
+with blocking.move_on_after(1) as scope:
+    child = os.fork()
     if child == 0:
-        os._exit(1 if data is None else 5 if scope.cancelled_caught else 2)
-    if child is not None:
-        status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-say(status)
+        with connect(HOSTS, timeout=60) as mine:
+            list(mine.watch_data("/"))
+if child == 0:
+    os._exit(5 if scope.cancelled_caught and time.monotonic() - began >= 1 else 2)
+say(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 """
     assert Script(text, server.connect_string).ends() == (0, "5\n", "")
 
@@ -705,8 +720,7 @@ def test_no_file_descriptor_is_left_open(server: EmbeddedServer) -> None:
     def count() -> int:
         return len(os.listdir("/proc/self/fd"))
 
-    before, pause = count(), threading.Event()
+    before = count()
     for _ in range(10):
         use()
-    while count() > before:  # the server closes its ends when it notices
-        pause.wait(0.001)
+    wait_until(lambda: count() <= before)  # the server closes its ends when it notices

@@ -14,8 +14,14 @@ from coord import aio, blocking
 from coord.bridge.portal import Portal
 from coord.bridge.process import as_default
 from coord.bridge.threads import hold
+from coord.client import loan
 from coord.testing import EmbeddedServer, embedded_server
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, until
+
+needs_direct_read = pytest.mark.skipif(
+    not loan.DIRECT_READ, reason="the direct read needs Linux and a tested CPython with the GIL"
+)
+with_and_without_direct_read = pytest.mark.usefixtures("direct_read")
 
 
 class World:
@@ -59,9 +65,25 @@ class World:
         self.portal.call(self._pass_time_until, holds)
 
     async def _pass_time_until(self, holds: Callable[[], bool]) -> None:
-        while not holds():
+        async def step() -> bool:
+            if holds():
+                return True
             await wait_all_tasks_blocked(0.001)
             self._clock.jump(0.05)
+            return False
+
+        await until(step, f"{holds.__qualname__} in virtual time", interval=0)
+
+
+def join(thread: threading.Thread) -> None:
+    thread.join(WAIT_SECONDS)
+    assert not thread.is_alive(), f"timed out waiting for the end of {thread.name}"
+
+
+@pytest.fixture(params=[pytest.param(True, marks=needs_direct_read), False], ids=["direct", "indirect"])
+def direct_read(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Switch the direct read on or off for the portals and event loops that start later."""
+    monkeypatch.setattr(loan, "DIRECT_READ", request.param)
 
 
 @pytest.fixture
@@ -94,7 +116,6 @@ def in_thread() -> Iterator[Callable[[Callable[[], object]], threading.Thread]]:
 
     yield start
     for thread in threads:
-        thread.join(WAIT_SECONDS)
-        assert not thread.is_alive()
+        join(thread)
     if errors:
         raise errors[0]

@@ -12,8 +12,11 @@ import pytest
 import coord
 from coord import aio, blocking
 from coord.client.event_queue import EventQueue, NextEvent
-from tests.unit.bridge.conftest import World
-from tests.unit.bridge.test_singles import busy_trio_thread, under_way, wait_for
+from tests.support.waiting import wait_until
+from tests.unit.bridge.conftest import World, join, with_and_without_direct_read
+from tests.unit.bridge.test_singles import busy_trio_thread, under_way
+
+pytestmark = with_and_without_direct_read
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 PATHS = [f"/{number}" for number in range(100)]
@@ -61,9 +64,9 @@ def test_a_thread_begins_to_wait_while_the_trio_thread_is_busy(world: World, in_
         waiting = events._real._events._wakers
         with busy_trio_thread(world.portal):
             thread = in_thread(lambda: read.append(events.receive().path))
-            wait_for(lambda: bool(waiting))
+            wait_until(lambda: bool(waiting))
         zk.create("/a")
-        thread.join()
+        join(thread)
         assert (read, waiting) == (["/a"], {})
 
 
@@ -140,10 +143,10 @@ def test_several_threads_share_a_watch(world: World, in_thread: InThread) -> Non
         busy = under_way(world.portal)
         read: list[str] = []
         threads = [in_thread(lambda: read.append(events.receive().path)) for _ in PATHS]
-        wait_for(busy)
+        wait_until(busy)
         create_all(zk)
         for thread in threads:
-            thread.join()
+            join(thread)
         assert sorted(read) == sorted(PATHS)
 
 
@@ -163,7 +166,7 @@ def test_ctrl_c_ends_a_wait_for_an_event(world: World, in_thread: InThread) -> N
         busy = under_way(world.portal)
 
         def interrupt() -> None:
-            wait_for(busy)
+            wait_until(busy)
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
 
         in_thread(interrupt)
@@ -183,7 +186,7 @@ def test_waits_end_with_their_watch_and_with_their_client(world: World, in_threa
                 wait()
 
         in_thread(work)
-        wait_for(busy)
+        wait_until(busy)
 
     with blocking.connect(world.hosts) as zk:
         with zk.watch() as watch, zk.add_watch("/a") as events:
@@ -205,7 +208,7 @@ def test_waiting_in_an_event_loop_is_reported(
         events.receive()
 
     def end_the_wait() -> None:
-        wait_for(lambda: "stands still" in caplog.text)
+        wait_until(lambda: "stands still" in caplog.text)
         zk.create("/a")
 
     with blocking.connect(world.hosts) as zk, zk.add_watch("/") as events:

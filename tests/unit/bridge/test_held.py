@@ -15,7 +15,7 @@ import trio
 from coord import blocking
 from coord.blocking import Client, Grant, Lock, LockLost, connect
 from tests.support.waiting import WAIT_SECONDS
-from tests.unit.bridge.conftest import World
+from tests.unit.bridge.conftest import World, join
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 
@@ -163,7 +163,7 @@ def test_a_thread_releases_only_its_own_grants(
     permits = blocking.Semaphore(zk, "/a", 3)
     others: list[Grant] = []
     mine = [permits.acquire(), permits.acquire()]
-    in_thread(lambda: others.append(permits.acquire())).join()
+    join(in_thread(lambda: others.append(permits.acquire())))
     permits.release()
     assert [one.path for one in permits.holders()] == [mine[0].path, others[0].path]
     permits.release()
@@ -218,7 +218,7 @@ def test_what_another_thread_releases_is_waited_for(world: World, zk: Client, in
         with Lock(zk, "/a"), pytest.raises(RuntimeError, match="holds, or waits for"):
             Lock(zk, "/a").acquire()
     finally:
-        other.join(WAIT_SECONDS)
+        join(other)
 
 
 def test_release_raises_the_loss(world: World, zk: Client) -> None:

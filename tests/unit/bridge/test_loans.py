@@ -7,7 +7,6 @@ import os
 import random
 import signal
 import socket
-import sys
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -20,17 +19,17 @@ import coord
 from coord import aio, blocking
 from coord.bridge.portal import Portal
 from coord.bridge.process import as_default
+from coord.client import loan
 from coord.client.loan import LENDERS_MAX
-from tests.unit.bridge.conftest import World
+from tests.support.waiting import wait_until
+from tests.unit.bridge.conftest import World, join, needs_direct_read, with_and_without_direct_read
 from tests.unit.bridge.test_ctrl_c import interruptions
-from tests.unit.bridge.test_singles import busy_trio_thread, under_way, wait_for
+from tests.unit.bridge.test_singles import busy_trio_thread, signals_to_send, under_way
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 
-linux = pytest.mark.skipif(sys.platform != "linux", reason="lending needs epoll, which only Linux has")
 
-
-@linux
+@needs_direct_read
 def test_calls_succeed_while_the_trio_thread_is_busy(world: World) -> None:
     async def main(portal: Portal) -> None:
         async with aio.connect(world.hosts) as zk:
@@ -75,7 +74,7 @@ class WakeUps(trio.abc.Instrument):
         self.count += 1
 
 
-@linux
+@needs_direct_read
 def test_the_trio_thread_sleeps_on(world: World) -> None:
     wake_ups, calls = WakeUps(), 300
 
@@ -92,28 +91,47 @@ def test_the_trio_thread_sleeps_on(world: World) -> None:
         asyncio.run(main(portal))
 
 
+@with_and_without_direct_read
+def test_the_setting_decides_who_reads_replies(world: World) -> None:
+    def lends(zk: aio.Client | blocking.Client) -> bool:
+        return world.portal.call_sync(lambda: zk._real._connector._transport.turns is not None)
+
+    async def main() -> bool:
+        async with aio.connect(world.hosts) as zk:
+            await zk.get("/")
+            return lends(zk)
+
+    with blocking.connect(world.hosts) as zk:
+        zk.get("/")
+        assert lends(zk) == asyncio.run(main()) == loan.DIRECT_READ
+
+
 def blocked(world: World, meanwhile: Callable[[aio.Client], object]) -> None:
     """Call `meanwhile` in an event loop that has sent a request, and does not receive the answer."""
 
     async def main() -> None:
         async with aio.connect(world.hosts) as zk:
             await zk.get("/")
+            world.portal.call(trio.testing.wait_all_tasks_blocked)
+            wait_until(lambda: not world.portal._inbox.pending)
             task = asyncio.create_task(zk.get("/"))
             await asyncio.sleep(0)
-            assert zk._real._connector._core.outside
+            assert zk._real._connector._core.outside or not loan.DIRECT_READ
             meanwhile(zk)
             assert (await task)[0] == b""
 
     asyncio.run(main())
 
 
+@with_and_without_direct_read
 def test_a_blocked_loop_does_not_hold_up_others(world: World, in_thread: InThread) -> None:
     def meanwhile(zk: aio.Client) -> None:
-        in_thread(lambda: world.portal.call(zk._real.get, "/")).join()
+        join(in_thread(lambda: world.portal.call(zk._real.get, "/")))
 
     blocked(world, meanwhile)
 
 
+@with_and_without_direct_read
 def test_a_blocked_loop_keeps_its_connection(world: World) -> None:
     """The trio thread receives again when a ping is due."""
 
@@ -127,6 +145,7 @@ def test_a_blocked_loop_keeps_its_connection(world: World) -> None:
     blocked(world, meanwhile)
 
 
+@with_and_without_direct_read
 def test_a_connection_that_ends_is_noticed_by_the_loop(world: World) -> None:
     async def main() -> None:
         async with aio.connect(world.hosts) as zk:
@@ -141,12 +160,13 @@ def test_a_connection_that_ends_is_noticed_by_the_loop(world: World) -> None:
     asyncio.run(main())
 
 
+@with_and_without_direct_read
 def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
     handled = 0
 
     async def main() -> None:
         async with aio.connect(world.hosts) as zk:
-            while handled < 1000:
+            while handled < signals_to_send():
                 signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-6, 4e-4))
                 await zk.get("/")
 
@@ -168,7 +188,7 @@ def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
 # -- threads ------------------------------------------------------------------------------------------
 
 
-@linux
+@needs_direct_read
 def test_calls_of_a_thread_succeed_while_the_trio_thread_is_busy(world: World) -> None:
     with Portal() as portal, as_default(portal), blocking.connect(world.hosts) as zk:
         zk.get("/")  # from then on, other threads may send and receive
@@ -183,7 +203,7 @@ def test_calls_of_a_thread_succeed_while_the_trio_thread_is_busy(world: World) -
                 watch.clear()
 
 
-@linux
+@needs_direct_read
 def test_a_thread_is_woken_if_the_trio_thread_has_received_its_answer(
     world: World, in_thread: InThread, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,14 +214,15 @@ def test_a_thread_is_woken_if_the_trio_thread_has_received_its_answer(
         connector = zk._real._connector
         with busy_trio_thread(world.portal):  # that of the server
             alone = in_thread(lambda: zk.get("/"))
-            wait_for(lambda: bool(connector._core.outside))
+            wait_until(lambda: bool(connector._core.outside))
             assert None not in connector._transport.turns._turn
             in_thread(lambda: zk.get("/"))
-            wait_for(lambda: not connector._core.quiet and None in connector._transport.turns._turn)
-        alone.join()
+            wait_until(lambda: not connector._core.quiet and None in connector._transport.turns._turn)
+        join(alone)
 
 
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, TimeoutError, KeyError, ValueError])
+@with_and_without_direct_read
 def test_an_error_of_a_signal_handler_passes_at_any_step(world: World, kind: type[BaseException]) -> None:
     """`signal.alarm` with a handler that raises is how many programs bound a call."""
     with Portal() as portal, as_default(portal), blocking.connect(world.hosts) as zk:
@@ -216,10 +237,10 @@ def test_an_error_of_a_signal_handler_passes_at_any_step(world: World, kind: typ
             turns = zk._real._connector._transport.turns
             assert turns is None or {*turns._turn} <= {None}  # else nobody would notice a broken connection
             assert zk.get("/")[1].version - version in (0, 1)
-        assert (portal.spare_arrivals is not None) == (sys.platform == "linux")
+        assert (portal.spare_arrivals is not None) == loan.DIRECT_READ
 
 
-@linux
+@needs_direct_read
 def test_many_clients_need_one_descriptor_each(world: World) -> None:
     with ExitStack() as stack:
         clients = [stack.enter_context(blocking.connect(world.hosts)) for _ in range(2 * LENDERS_MAX)]

@@ -17,10 +17,9 @@ import coord
 from coord import aio, blocking
 from coord.aio import Client, Grant, Lock, LockLost
 from coord.bridge import cancelling
-from coord.bridge.cancelling import PAUSE_SECONDS
 from coord.testing import advance
-from tests.support.waiting import WAIT_SECONDS
-from tests.unit.bridge.conftest import World
+from tests.support.waiting import WAIT_SECONDS, until
+from tests.unit.bridge.conftest import World, join
 
 Body = Callable[[World, Client], Awaitable[None]]
 
@@ -151,7 +150,11 @@ async def swallow(times: int, seen: list[BaseException]) -> None:
                 raise
 
 
-def test_a_body_that_swallows_a_cancellation_is_cancelled_again(world: World) -> None:
+def test_a_body_that_swallows_a_cancellation_is_cancelled_again(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cancelling, "PAUSE_SECONDS", 0.01)
+
     async def body(world: World, zk: Client) -> None:
         seen: list[BaseException] = []
         task = asyncio.current_task()
@@ -163,7 +166,7 @@ def test_a_body_that_swallows_a_cancellation_is_cancelled_again(world: World) ->
         assert len(seen) == 3
         assert task.cancelling() == 0
         await losing
-        await asyncio.sleep(2 * PAUSE_SECONDS)  # no cancellation is left
+        await asyncio.sleep(2 * cancelling.PAUSE_SECONDS)  # a timer that was left would fire before this one
 
     play(world, body)
 
@@ -258,8 +261,7 @@ def test_a_cancellation_from_outside_passes(world: World, monkeypatch: pytest.Mo
         holding = asyncio.create_task(hold())
         await waiters(zk, 1)
         await in_thread(world.lose_server)
-        while not seen:
-            await asyncio.sleep(0.001)
+        await until(lambda: seen)
         holding.cancel()
         with pytest.raises(asyncio.CancelledError):
             await holding
@@ -545,8 +547,7 @@ def test_after_the_loss_of_its_term_a_function_is_cancelled_repeatedly(world: Wo
         running = asyncio.create_task(aio.Election(zk, "/lead").run(lead))
         await leading.wait()
         await in_thread(world.lose_server)
-        while len(seen) < 3:
-            await asyncio.sleep(0.001)
+        await until(lambda: len(seen) >= 3)
         running.cancel()
         with pytest.raises(asyncio.CancelledError):
             await running
@@ -581,7 +582,7 @@ def test_loops_and_threads_share_one_lock(world: World) -> None:
     for one in threads:
         one.start()
     for one in threads:
-        one.join()
+        join(one)
     assert errors == []
 
 

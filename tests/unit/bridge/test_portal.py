@@ -22,8 +22,8 @@ from coord.bridge.portal import Portal
 from coord.bridge.process import as_default, default_portal
 from coord.bridge.threads import hold
 from coord.testing import embedded_server
-from tests.support.waiting import WAIT_SECONDS
-from tests.unit.bridge.conftest import World
+from tests.support.waiting import wait_until
+from tests.unit.bridge.conftest import World, join
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def test_a_cancelled_call_is_done_only_when_its_task_has_ended(portal: Portal) -
             steps.append("ended")
 
     running = portal.submit(work)
-    began.wait()
+    wait_until(began.is_set)
     assert running.cancel()
     portal.call(trio.lowlevel.checkpoint)
     assert not running.done()
@@ -128,8 +128,8 @@ def test_waiting_callers_get_an_error_when_the_portal_ends() -> None:
     with Portal() as portal:
         thread = threading.Thread(target=wait, args=(portal,))
         thread.start()
-        began.wait()
-    thread.join()
+        wait_until(began.is_set)
+    join(thread)
     assert len(errors) == 1
     uses: list[Callable[[], object]] = [
         lambda: portal.call(answer, 1),
@@ -196,7 +196,7 @@ def test_a_portal_whose_start_is_interrupted_leaves_no_thread() -> None:
         with pytest.raises(KeyboardInterrupt):
             Portal(clock=Interrupting()).start()
     for thread in set(threading.enumerate()) - before:
-        thread.join(WAIT_SECONDS)
+        join(thread)
         assert not thread.is_alive()
 
 

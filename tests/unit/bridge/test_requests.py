@@ -15,7 +15,7 @@ import pytest
 
 from coord.blocking import Client, Grant, Lock, Once, PermitLost, Semaphore, connect
 from coord.bridge import threads
-from tests.unit.bridge.conftest import World
+from tests.unit.bridge.conftest import World, join
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ def test_a_request_waits_for_another_one_of_its_thread(
     ended = in_thread(grant.release)
     with copy_context().run(lock.acquire) as other:
         assert other.token > grant.token
-    ended.join()
+    join(ended)
 
 
 def test_a_request_leaves_its_own_block(zk: Client) -> None:

@@ -19,7 +19,11 @@ import coord
 from coord import aio, blocking
 from coord.bridge.portal import Portal
 from coord.bridge.thread_call import ask
-from tests.unit.bridge.conftest import World
+from coord.client import loan
+from tests.support.waiting import wait_until
+from tests.unit.bridge.conftest import World, join, with_and_without_direct_read
+
+pytestmark = with_and_without_direct_read
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 
@@ -47,21 +51,19 @@ def busy_trio_thread(portal: Portal) -> Iterator[None]:
 
     async def hold() -> None:
         holds.set()
-        release.wait()
+        wait_until(release.is_set)
 
     portal.submit(hold)
-    holds.wait()
+    wait_until(holds.is_set)
     try:
         yield
     finally:
         release.set()
 
 
-def wait_for(holds: Callable[[], bool]) -> None:
-    """Wait in real time for a condition that other threads change."""
-    pause = threading.Event()
-    while not holds():
-        pause.wait(0.001)
+def signals_to_send() -> int:
+    """The direct read has many more steps at which a signal can do harm."""
+    return 1000 if loan.DIRECT_READ else 200
 
 
 def test_all_of_them_are_methods_of_the_client() -> None:
@@ -101,8 +103,8 @@ def test_a_waiting_call_ends_when_its_client_is_closed(
                 call(zk)
 
         thread = in_thread(work)
-        wait_for(busy)
-    thread.join()
+        wait_until(busy)
+    join(thread)
     assert not busy()
 
 
@@ -113,7 +115,7 @@ def test_ctrl_c_ends_a_waiting_call(world: World, in_thread: InThread, call: Cal
         world.portal.call(world.server.kill)
 
         def interrupt() -> None:
-            wait_for(busy)
+            wait_until(busy)
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
 
         in_thread(interrupt)
@@ -141,7 +143,7 @@ def test_a_request_is_sent_while_the_trio_thread_is_busy(
         connector = zk._real._connector
         with busy_trio_thread(world.portal):
             thread = in_thread(work)
-            wait_for(lambda: bool(connector._core.outside))
+            wait_until(lambda: bool(connector._core.outside))
             connector._transport._socket.shutdown(socket.SHUT_RDWR)
         world.pass_time_until(lambda: not thread.is_alive())
         assert results == [b""] * (operation == "get")
@@ -170,7 +172,7 @@ def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
     with blocking.connect(world.hosts) as zk:
         earlier = signal.signal(signal.SIGALRM, handle)
         try:
-            while handled < 1000:
+            while handled < signals_to_send():
                 signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-6, 4e-4))
                 zk.get("/")
         finally:
@@ -230,8 +232,8 @@ def test_a_waiting_call_ends_with_the_portal(in_thread: InThread) -> None:
                 ask(portal, Silent(), "silence")
 
         thread = in_thread(work)
-        began.wait()
-    thread.join()
+        wait_until(began.is_set)
+    join(thread)
 
 
 def test_a_call_with_more_than_one_request_goes_the_general_way(world: World) -> None:
@@ -261,7 +263,7 @@ def test_waiting_in_an_event_loop_is_reported(
         call(zk)
 
     def end_the_wait() -> None:
-        wait_for(lambda: "stands still" in caplog.text)
+        wait_until(lambda: "stands still" in caplog.text)
         zk.close()
 
     with blocking.connect(world.hosts) as zk:

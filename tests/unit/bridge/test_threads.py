@@ -19,9 +19,9 @@ import recipes
 from coord import aio, blocking
 from coord.blocking import Client, Grant, Lock, LockLost, connect, fail_after, move_on_after
 from coord.bridge.threads import call, hold
-from tests.support.waiting import WAIT_SECONDS
-from tests.unit.bridge.conftest import World
-from tests.unit.bridge.test_singles import busy_trio_thread, wait_for
+from tests.support.waiting import WAIT_SECONDS, wait_until
+from tests.unit.bridge.conftest import World, join
+from tests.unit.bridge.test_singles import busy_trio_thread
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 
@@ -81,7 +81,7 @@ def test_wait_lost_returns_at_the_loss(world: World, zk: Client, in_thread: InTh
         assert not grant.wait_lost(timeout=0)
         waiting = in_thread(lambda: heard.append(grant.wait_lost()))
         world.lose_server()
-        waiting.join()
+        join(waiting)
     assert heard == [True]
 
 
@@ -93,11 +93,11 @@ def test_nothing_is_released_while_the_body_runs(world: World, zk: Client, in_th
             inside.set()
             assert grant.wait_lost()
             grant_was_lost.set()
-            leave.wait()
+            wait_until(leave.is_set)
 
     with connect(world.hosts) as other:
         thread = in_thread(body)
-        inside.wait()
+        wait_until(inside.is_set)
         session_id = zk.session.id
         held = other.children("/lock")
         world.pass_time(9)  # longer than the guarantee, but shorter than the session
@@ -105,7 +105,7 @@ def test_nothing_is_released_while_the_body_runs(world: World, zk: Client, in_th
         assert other.children("/lock") == held
         assert zk.session.id == session_id
         leave.set()
-        thread.join()
+        join(thread)
         assert other.children("/lock") == []
 
 
@@ -129,9 +129,8 @@ def test_an_elected_function_ends_when_its_term_is_lost(
             blocking.Election(zk, "/lead").run(lead, pause=0, timeout=100)
 
     thread = in_thread(run)
-    ended.wait()
-    while thread.is_alive():
-        world.pass_time(10)
+    wait_until(ended.is_set)
+    wait_until(lambda: world.pass_time(10) or not thread.is_alive())
 
 
 def test_a_function_is_notified_when_its_caller_gives_up(
@@ -151,9 +150,9 @@ def test_a_function_is_notified_when_its_caller_gives_up(
             blocking.Election(zk, "/lead").run(lead, timeout=5)
 
     thread = in_thread(run)
-    began.wait()
+    wait_until(began.is_set)
     world.pass_time(5)
-    thread.join()
+    join(thread)
     assert told == [True, True]
     assert zk.children("/lead") == []
 
@@ -193,7 +192,7 @@ def test_a_call_inside_a_function_is_cancelled_when_that_has_to_stop(
     with connect(world.hosts) as other, Lock(other, "/other"):
         blocking.Barrier(other, "/gate").close()
         thread = in_thread(run)
-        began.wait()
+        wait_until(began.is_set)
         if is_lost:
             world.expire(zk)
         else:
@@ -226,7 +225,7 @@ def test_a_function_whose_call_succeeded_is_notified_by_the_next_one(
             blocking.Election(zk, "/lead").run(lead, timeout=5)
 
     thread = in_thread(run)
-    began.wait()
+    wait_until(began.is_set)
     world.pass_time(5)
     world.portal.call_sync(go_on.set)
     thread.join(10)
@@ -255,11 +254,11 @@ def test_a_function_that_does_not_stop_is_named(
             blocking.Election(zk, "/lead").run(tidy_up, timeout=5)
 
     thread = in_thread(run)
-    began.wait()
+    wait_until(began.is_set)
     world.pass_time(5)
-    wait_for(lambda: world.pass_time(1) or "tidy_up has to stop, and is waited for (10 s" in caplog.text)
+    wait_until(lambda: world.pass_time(1) or "tidy_up has to stop, and is waited for (10 s" in caplog.text)
     go_on.set()
-    thread.join(WAIT_SECONDS)
+    join(thread)
 
 
 def test_a_leader_can_finish_what_it_has_begun(world: World, zk: Client, in_thread: InThread) -> None:
@@ -289,10 +288,10 @@ def test_a_leader_can_finish_what_it_has_begun(world: World, zk: Client, in_thre
             blocking.Election(zk, "/lead").run(lead, timeout=5)
 
     thread = in_thread(run)
-    began.wait()
+    wait_until(began.is_set)
     world.pass_time(5)
     told.set()
-    thread.join(WAIT_SECONDS)
+    join(thread)
     assert zk.get("/lead")[0] == b"finished"
 
 
@@ -317,10 +316,10 @@ def test_verify_does_not_outlast_the_leadership(
             blocking.Election(zk, "/lead").run(lead, timeout=600)
 
     thread = in_thread(run)
-    began.wait()
-    wait_for(lambda: world.pass_time(1) or results)
+    wait_until(began.is_set)
+    wait_until(lambda: world.pass_time(1) or results)
     world.pass_time(600)
-    thread.join(WAIT_SECONDS)
+    join(thread)
     assert "has not acknowledged the session for too long" in results[0]
 
 
@@ -331,7 +330,7 @@ def test_a_function_that_has_been_notified_can_take_its_time(
 
     def lead(term: Grant) -> None:
         began.set()
-        wait_for(lambda: term.lost)
+        wait_until(lambda: term.lost)
         steps.append(zk.exists("/") is not None)
 
     def run() -> None:
@@ -339,7 +338,7 @@ def test_a_function_that_has_been_notified_can_take_its_time(
             blocking.Election(zk, "/lead").run(lead, timeout=5)
 
     thread = in_thread(run)
-    began.wait()
+    wait_until(began.is_set)
     world.pass_time(5)
     thread.join(10)
     assert steps == [True]
@@ -354,7 +353,7 @@ def test_a_call_has_a_timeout(world: World, zk: Client) -> None:
         with pytest.raises(TimeoutError) as caught:
             attempt()
         assert isinstance(caught.value, trio.TooSlowError)
-    wait_for(lambda: world.pass_time(1) or zk.session.outage)
+    wait_until(lambda: world.pass_time(1) or zk.session.outage)
     reason = rf"within 0 s: get \(no connection to {world.hosts}: .*refused\)"
     with pytest.raises(TimeoutError, match=reason):
         zk.get("/a", timeout=0)
@@ -376,11 +375,11 @@ def test_a_block_bounds_all_calls_of_its_own_thread(world: World, zk: Client, in
 
         waiting = threading.Event()
         threads = [in_thread(wait), in_thread(look)]
-        waiting.wait()
-        wait_for(lambda: len(zk.children("/lock")) == 2)
+        wait_until(waiting.is_set)
+        wait_until(lambda: len(zk.children("/lock")) == 2)
         world.pass_time(5)
         for one in threads:
-            one.join()
+            join(one)
         zk.janitor.idle()
         assert len(zk.children("/lock")) == 1
     assert zk.get("/lock")  # the deadlines belong to other threads
@@ -444,9 +443,9 @@ def test_timeouts_of_recipes_are_timeout_errors(world: World, zk: Client, in_thr
                 raise AssertionError
 
         thread = in_thread(wait)
-        wait_for(lambda: len(zk.children("/lock")) == 2)
+        wait_until(lambda: len(zk.children("/lock")) == 2)
         world.pass_time(5)
-        thread.join()
+        join(thread)
 
 
 @pytest.mark.parametrize("seconds", [-1, float("nan")])
@@ -574,7 +573,7 @@ def test_a_thread_that_would_wait_for_itself_gets_an_error(world: World, zk: Cli
 def test_leaving_a_loop_early_closes_its_watch(world: World, zk: Client) -> None:
     for _ in zk.watch_data("/a"):
         break
-    wait_for(lambda: world.portal.call_sync(lambda: not zk._real._connector.watches.kinds("/a")))  # type: ignore[attr-defined]  # what is left behind is no public matter
+    wait_until(lambda: world.portal.call_sync(lambda: not zk._real._connector.watches.kinds("/a")))  # type: ignore[attr-defined]  # what is left behind is no public matter
 
 
 def test_docstrings_are_those_for_threads() -> None:
@@ -591,9 +590,9 @@ def test_two_threads_may_close_a_client_at_the_same_time(world: World, in_thread
     zk = connect(world.hosts).start()
     with busy_trio_thread(world.portal):
         closing = [in_thread(zk.close) for _ in range(2)]
-        wait_for(lambda: len(world.portal._inbox.pending) >= 2)
+        wait_until(lambda: len(world.portal._inbox.pending) >= 2)
     for thread in closing:
-        thread.join()
+        join(thread)
     with pytest.raises(coord.ClientClosed):
         zk.get("/")
 
@@ -605,5 +604,5 @@ def test_a_log_line_shows_an_object_without_the_trio_thread(world: World, zk: Cl
     with lock as grant:
         things = lock, grant, zk.session, zk.session.state
         with busy_trio_thread(world.portal):
-            in_thread(lambda: shown.extend(map(repr, things))).join(WAIT_SECONDS)
+            join(in_thread(lambda: shown.extend(map(repr, things))))
             assert shown == [repr(one._real) for one in things]

@@ -12,9 +12,22 @@ from __future__ import annotations
 
 import os
 import select
+import sys
 import weakref
 from collections.abc import Callable
 from typing import Final
+
+
+def is_tested_interpreter(implementation: str, version: tuple[int, int], abiflags: str) -> bool:
+    """Whether the steps that the direct read needs to be atomic are tested on this interpreter. That is
+    CPython 3.11 to 3.14, except for the free-threaded builds."""
+    return implementation == "cpython" and (3, 11) <= version <= (3, 14) and "t" not in abiflags
+
+
+DIRECT_READ: Final = sys.platform == "linux" and is_tested_interpreter(
+    sys.implementation.name, sys.version_info[:2], sys.abiflags
+)
+"""Whether callers may read their own replies. Otherwise the trio thread reads all of them."""
 
 
 class Arrivals:

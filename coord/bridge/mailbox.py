@@ -16,8 +16,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from weakref import WeakKeyDictionary, ref
 
+from coord.bridge import arrivals as direct_read
 from coord.bridge.arrivals import Arrivals
-from coord.client import loan
 
 
 class Mailbox:
@@ -30,7 +30,7 @@ class Mailbox:
         self._calls: deque[Callable[[], object]] = deque()
         self._woken = False
         self.arrivals: Arrivals | None = None
-        if loan.DIRECT_READ:
+        if direct_read.DIRECT_READ:
             with suppress(NotImplementedError, OSError):  # no add_reader, or no descriptor: trio receives
                 arrivals = Arrivals()
                 loop.add_reader(arrivals.epoll.fileno(), self._receive, arrivals)

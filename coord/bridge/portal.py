@@ -29,14 +29,13 @@ from typing import Any, Final, Protocol, Self, TypeVar
 
 import trio
 
-from coord.bridge.arrivals import ThreadArrivals
+from coord.bridge import arrivals
 from coord.bridge.calls import Running, Waited
 from coord.bridge.outcome import Outcome
 from coord.bridge.single_call import SingleCall
 from coord.bridge.steady_clock import SteadyClock
-from coord.client import loan
-from coord.client.inbox import Inbox
 from coord.errors import ClientClosed, ForkedClient
+from coord.inbox import Inbox
 from coord.urgent_warning import warn
 
 logger = logging.getLogger("coord.bridge")
@@ -92,7 +91,7 @@ class Portal:
         self._running: dict[Running[Any], None] = {}
         self.singles: Final[dict[SingleCall, None]] = {}
         """the calls in progress that have no task. Each removes itself, in any thread"""
-        self.spare_arrivals: ThreadArrivals | None = None
+        self.spare_arrivals: arrivals.ThreadArrivals | None = None
         """None while a thread has taken it for a call. One is enough: only who is alone gets a loan."""
         self._ident: int | None = None
         """of the thread, while it lives"""
@@ -155,8 +154,8 @@ class Portal:
     def _run(self) -> None:
         self._ident = threading.get_ident()
         try:
-            if loan.DIRECT_READ:
-                self.spare_arrivals = ThreadArrivals()
+            if arrivals.DIRECT_READ:
+                self.spare_arrivals = arrivals.ThreadArrivals()
             trio.run(self._serve, clock=self._clock, strict_exception_groups=True)
         except BaseException as error:
             self._crash = error

@@ -29,7 +29,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from coord.bridge.portal import Portal
-from coord.client.signal_safe import call_locked
+from coord.signal_safe import call_locked
 
 _lock = threading.RLock()
 _default: list[Portal] = []

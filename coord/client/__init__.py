@@ -10,5 +10,4 @@
 - The API: `client` with `operations`, `session_guard`, `watching`, `transaction` and `janitor`.
 - Detectors: `znode_presence` for a deleted znode, `suspension` for a suspended machine, `fork_check` for a
   forked process.
-- Other threads: `inbox` schedules their functions in trio, and `signal_safe` takes their locks.
 """

@@ -27,7 +27,6 @@ import trio
 from coord.client.calls import Call, Ended, Fired, Opened, Outcome, SessionState
 from coord.client.fork_check import this_process
 from coord.client.hosts import Address, Addresses, Host
-from coord.client.inbox import Scheduler, current_scheduler
 from coord.client.loan import Arrivals, Turns
 from coord.client.observer import Telling
 from coord.client.outage import Outage
@@ -49,6 +48,7 @@ from coord.errors import (
     SessionExpired,
     error_of,
 )
+from coord.inbox import Scheduler, current_scheduler
 from coord.urgent_warning import warn
 from coord.wire.records import Op, in_hex
 

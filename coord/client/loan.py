@@ -3,7 +3,7 @@
 The trio thread receives everything else. If it received this, too, it would have to wake up, and to wake the
 caller.
 
-Owns whose turn it is to receive. This *direct read* is used only where `DIRECT_READ` is true.
+Owns whose turn it is to receive. The bridge decides on which interpreters this *direct read* is used.
 
 - The trio thread does not wait for the socket, but for an epoll with the socket in it. While the socket is in
   that of a caller instead, the trio thread sleeps.
@@ -23,7 +23,6 @@ from __future__ import annotations
 
 import select
 import socket
-import sys
 import threading
 from collections.abc import Callable, Hashable
 from contextlib import suppress
@@ -46,18 +45,6 @@ LENDERS_MAX: Final = 16
 
 TRIO: Final = None
 """the trio thread, as the one whose turn it is"""
-
-
-def is_tested_interpreter(implementation: str, version: tuple[int, int], abiflags: str) -> bool:
-    """Whether the steps that the direct read needs to be atomic are tested on this interpreter. That is
-    CPython 3.11 to 3.14, except for the free-threaded builds."""
-    return implementation == "cpython" and (3, 11) <= version <= (3, 14) and "t" not in abiflags
-
-
-DIRECT_READ: Final = sys.platform == "linux" and is_tested_interpreter(
-    sys.implementation.name, sys.version_info[:2], sys.abiflags
-)
-"""Whether callers may read their own replies. Otherwise the trio thread reads all of them."""
 
 
 class Arrivals(Protocol):

@@ -39,9 +39,9 @@ from trio_util import AsyncValue
 from coord.client.calls import SessionHandle, SessionState
 from coord.client.fork_check import this_process
 from coord.client.session import Session
-from coord.client.signal_safe import call_locked
 from coord.client.suspension import Suspension
 from coord.errors import ForkedClient, SessionExpired
+from coord.signal_safe import call_locked
 from coord.wire.records import in_hex
 
 

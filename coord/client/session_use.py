@@ -22,7 +22,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from coord.client.fork_check import this_process
-from coord.client.inbox import Scheduler, current_scheduler
+from coord.inbox import Scheduler, current_scheduler
 
 _newest: Final[WeakValueDictionary[tuple[int, bytes], SessionUse]] = WeakValueDictionary()
 """the newest use of each session (id and password)"""

@@ -188,9 +188,9 @@ def test_in_threads(world, faulty_log, crash, caplog):
             wait_until(lambda: len(zk.children("/lock")) == 2 and zk.exists("/leader"))
             settle(world)
             world.portal.call_sync(crash, zk._real)
-            for one in waiting:
+            for future in waiting:
                 with reports_the_crash():
-                    one.result(WAIT_SECONDS)
+                    future.result(WAIT_SECONDS)
             for call in (lambda: zk.get("/"), lambda: zk.get("/", timeout=5), watch.wait):
                 with reports_the_crash():
                     call()

@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.bridge import arrivals
 from coord.bridge.cancelling import Insistence, _idle_wait_of, check_body_follows
-from coord.client import loan
 from coord.recipes.exit_status import is_chosen_exit
 from coord.recipes.grants.acquirable import runs_event_loop
 from tests.support.waiting import WAIT_SECONDS, wait_until
@@ -54,7 +54,7 @@ def test_the_design_page_lists_every_test_of_a_reliance():
     ],
 )
 def test_the_direct_read_is_only_for_tested_interpreters(implementation, version, abiflags, is_tested):
-    assert loan.is_tested_interpreter(implementation, version, abiflags) is is_tested
+    assert arrivals.is_tested_interpreter(implementation, version, abiflags) is is_tested
 
 
 # -- signals and threads ------------------------------------------------------------------------------
@@ -243,7 +243,7 @@ def test_the_future_that_a_task_waits_for_can_be_found():
             asyncio.Queue().get(),
             asyncio.StreamReader().read(1),
         )
-        tasks = [asyncio.create_task(one) for one in (*idle, wait_for_a_child())]
+        tasks = [asyncio.create_task(wait) for wait in (*idle, wait_for_a_child())]
         await asyncio.sleep(0)
         return [_idle_wait_of(task) is not None for task in tasks]
 

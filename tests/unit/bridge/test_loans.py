@@ -17,9 +17,9 @@ import trio.testing
 
 import coord
 from coord import aio, blocking
+from coord.bridge import arrivals
 from coord.bridge.portal import Portal
 from coord.bridge.process import as_default
-from coord.client import loan
 from coord.client.loan import LENDERS_MAX
 from tests.support.waiting import wait_until
 from tests.unit.bridge.conftest import World, join, needs_direct_read, with_and_without_direct_read
@@ -103,7 +103,7 @@ def test_the_setting_decides_who_reads_replies(world: World) -> None:
 
     with blocking.connect(world.hosts) as zk:
         zk.get("/")
-        assert lends(zk) == asyncio.run(main()) == loan.DIRECT_READ
+        assert lends(zk) == asyncio.run(main()) == arrivals.DIRECT_READ
 
 
 def blocked(world: World, meanwhile: Callable[[aio.Client], object]) -> None:
@@ -116,7 +116,7 @@ def blocked(world: World, meanwhile: Callable[[aio.Client], object]) -> None:
             wait_until(lambda: not world.portal._inbox.pending)
             task = asyncio.create_task(zk.get("/"))
             await asyncio.sleep(0)
-            assert zk._real._connector._core.outside or not loan.DIRECT_READ
+            assert zk._real._connector._core.outside or not arrivals.DIRECT_READ
             meanwhile(zk)
             assert (await task)[0] == b""
 
@@ -237,7 +237,7 @@ def test_an_error_of_a_signal_handler_passes_at_any_step(world: World, kind: typ
             turns = zk._real._connector._transport.turns
             assert turns is None or {*turns._turn} <= {None}  # else nobody would notice a broken connection
             assert zk.get("/")[1].version - version in (0, 1)
-        assert (portal.spare_arrivals is not None) == loan.DIRECT_READ
+        assert (portal.spare_arrivals is not None) == arrivals.DIRECT_READ
 
 
 @needs_direct_read

@@ -17,9 +17,9 @@ import pytest
 
 import coord
 from coord import aio, blocking
+from coord.bridge import arrivals
 from coord.bridge.portal import Portal
 from coord.bridge.thread_call import ask
-from coord.client import loan
 from tests.support.waiting import wait_until
 from tests.unit.bridge.conftest import World, join, with_and_without_direct_read
 
@@ -63,7 +63,7 @@ def busy_trio_thread(portal: Portal) -> Iterator[None]:
 
 def signals_to_send() -> int:
     """The direct read has many more steps at which a signal can do harm."""
-    return 1000 if loan.DIRECT_READ else 200
+    return 1000 if arrivals.DIRECT_READ else 200
 
 
 def test_all_of_them_are_methods_of_the_client() -> None:

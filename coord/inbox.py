@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import logging
 import socket
-import weakref
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -32,15 +31,21 @@ Scheduler = Callable[[Callable[[], object]], bool]
 """Schedules a function in a trio run, from any thread. Returns False if the run has ended."""
 
 
+class _SelfClosingSocket(socket.socket):
+    """Closes with its last reference, without a ResourceWarning, even while the interpreter shuts down."""
+
+    def __del__(self) -> None:
+        self.close()
+
+
 class _Wakeup:
     """A socket pair that stays open while any thread refers to it. An explicit `close` would need a lock,
     because another thread could be about to write to a descriptor number that has been reused."""
 
     def __init__(self) -> None:
-        self.reader, self.writer = socket.socketpair()
-        for sock in (self.reader, self.writer):
-            sock.setblocking(False)
-            weakref.finalize(self, sock.close).atexit = False  # clients are still used at exit
+        self.reader, self.writer = (_SelfClosingSocket(fileno=end.detach()) for end in socket.socketpair())
+        self.reader.setblocking(False)
+        self.writer.setblocking(False)
         with suppress(OSError):  # only on Windows is the pair a TCP connection
             self.writer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 

@@ -8,8 +8,8 @@ trio never start it.
 - When the process exits, clients that are still open are closed, the newest first, so that their ephemeral
   znodes are deleted at once. Calls that still wait in daemon threads are not notified, and end with the
   process.
-- Processes of multiprocessing say that they exit before they wait for their threads. Then the clients are
-  closed after the threads have ended, as in other processes.
+- On older versions of Python, a process of multiprocessing runs its finalizers before it joins its threads.
+  The clients are then closed after the threads have ended, as in other processes.
 
 Synopsis::
 

@@ -570,7 +570,7 @@ def test_a_thread_keeps_its_lock_when_the_main_function_of_its_process_returns(
     server: EmbeddedServer, zk: Client
 ) -> None:
     text = """
-import multiprocessing.util
+import multiprocessing
 def work():
     def job():
         with lock as grant:
@@ -584,7 +584,10 @@ def work():
     for _ in range(2):  # one holds the lock, and the other one waits for it
         threading.Thread(target=job).start()
     holds.wait()
-    multiprocessing.util.Finalize(None, say, args=("returned",), exitpriority=-1)  # after coord's
+    def report():  # where finalizers run before threads are joined, coord's has run by then
+        threading.main_thread().join()
+        say("returned")
+    threading.Thread(target=report, daemon=True).start()
 process = multiprocessing.get_context("fork").Process(target=work)
 process.start()
 process.join()

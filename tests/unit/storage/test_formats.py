@@ -1,14 +1,14 @@
 """This version, and every later one, can read what released versions have written.
 
 ``formats/format-N.tar.xz`` has the folders of servers that used format N, as they were when the servers ended
-(some were killed while they wrote), and ``contents.json`` with the expected contents.
+(some were killed while they wrote), and ``contents.json`` with the expected contents. Commit
+d34588d wrote format 1, and a17983a wrote format 5.
 """
 
 from __future__ import annotations
 
 import base64
 import json
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -19,22 +19,11 @@ from coord.config import Config
 from coord.config.membership import Membership
 from coord.server.disk.recovery import Recovered, recover
 from coord.state.machine import Machine
+from tests.support.archives import unpack
 
 FORMATS = Path(__file__).with_name("formats")
-SAMPLES = [
-    ("one", 1),
-    ("one-killed", 1),
-    *((name, one) for name in ("three", "three-killed") for one in (1, 2, 3)),
-]
-
-
-@pytest.fixture(scope="module")
-def format_1(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("format-1")
-    with tarfile.open(FORMATS / "format-1.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
-        archive.extractall(folder)
-    return folder
+SAMPLES = {"one": [1], "one-killed": [1], "three": [1, 2, 3], "three-killed": [1, 2, 3]}
+"""The ids of the members in each sample."""
 
 
 def config_of(folder: Path, one: int) -> Config:
@@ -69,28 +58,42 @@ def znodes(machine: Machine) -> Iterator[tuple[str, dict[str, Any]]]:
         )
 
 
-@pytest.mark.parametrize(("sample", "one"), SAMPLES)
-def test_format_1_opens_whole(format_1: Path, sample: str, one: int) -> None:
-    said = json.loads((format_1 / "contents.json").read_text())["samples"][sample]
-    with recover(config_of(format_1 / sample / str(one), one)) as recovered:
-        machine = state_of(recovered)
-        assert recovered.ensemble == machine.ensemble != ""
-        assert not recovered.peer.epochs.blank
-    found = dict(znodes(machine))
-    for path, znode in said["znodes"].items():
-        if path != "/load":
-            assert found[path] == znode
-    load = said.get("load") or {"asked": 0, "unanswered": []}
-    for number in set(range(load["asked"])) - set(load["unanswered"]):
-        data = base64.b64decode(found[f"/load/{number}"]["data"])
-        assert data == str(number).encode() * 20
-    for session in said["sessions"]:
-        assert session["id"] in machine.sessions
-    assert Membership.from_text(machine.members or "").version == 0, "zoo.cfg still says who the members are"
+@pytest.mark.parametrize("sample", SAMPLES)
+@pytest.mark.parametrize("version", [1, 5])
+def test_a_released_format_opens_whole(tmp_path: Path, version: int, sample: str) -> None:
+    unpack(FORMATS / f"format-{version}.tar.xz", tmp_path)
+    expected = json.loads((tmp_path / "contents.json").read_text())["samples"][sample]
+    load = expected.get("load") or {"asked": 0, "unanswered": []}
+    acknowledged = set(range(load["asked"])) - set(load["unanswered"])
+    incomplete = []
+    for member in SAMPLES[sample]:
+        with recover(config_of(tmp_path / sample / str(member), member)) as recovered:
+            machine = state_of(recovered)
+            assert recovered.ensemble == machine.ensemble != ""
+            assert not recovered.peer.epochs.blank
+        found = dict(znodes(machine))
+        for path, znode in expected["znodes"].items():
+            if path != "/load":
+                assert found[path] == znode
+        for number in acknowledged:
+            if znode := found.get(f"/load/{number}"):
+                assert base64.b64decode(znode["data"]) == str(number).encode() * 20
+        if any(f"/load/{number}" not in found for number in acknowledged):
+            incomplete.append(member)
+        for session in expected["sessions"]:
+            assert session["id"] in machine.sessions
+        if version == 1:
+            members = Membership.from_text(machine.members or "")
+            assert members.version == 0, "zoo.cfg still says who the members are"
+        else:
+            assert machine.rules >= 5
+    # In this sample the leader's disk had stalled, and the two followers formed the quorum without it.
+    assert incomplete == ([3] if (version, sample) == (5, "three-killed") else [])
 
 
-def test_what_is_written_before_the_rules_are_raised_is_of_format_1(format_1: Path) -> None:
+def test_what_is_written_before_the_rules_are_raised_is_of_format_1(tmp_path: Path) -> None:
     """So one can return to the older version."""
+    format_1 = unpack(FORMATS / "format-1.tar.xz", tmp_path)
     with recover(config_of(format_1 / "one" / "1", 1)) as recovered:
         machine = state_of(recovered)
         snapshot = format_1 / "one" / "1" / "data" / "coord" / "snapshots"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import tarfile
 from pathlib import Path
 from typing import Any
 
@@ -13,14 +12,13 @@ import pytest
 from coord.operating.takeover.history import TheirState
 from coord.operating.takeover.zookeeper_files import read
 from coord.state.tree import CONTAINER
+from tests.support.archives import unpack
 
 SAMPLES = sorted(Path(__file__).with_name("samples").glob("*.tar.xz"))
 
 
 def unpacked(sample: Path, folder: Path) -> dict[str, Any]:
-    with tarfile.open(sample) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
-        archive.extractall(folder)
+    unpack(sample, folder)
     contents: dict[str, Any] = json.loads((folder / "contents.json").read_text())
     return contents
 

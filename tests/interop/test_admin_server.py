@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-import time
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,7 @@ from kazoo.client import KazooClient
 
 from benchmarks.java import JAVA, missing_zookeeper
 from tests.support.servers import HOST, ZOOKEEPER, Flavour, ServerProcess, free_port, java_command
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 JETTY = (
     *("jetty9-server", "jetty9-http", "jetty9-io", "jetty9-util", "jetty9-util-ajax", "jetty9-servlet"),
@@ -57,15 +57,14 @@ class AdminServer(ServerProcess):
 
     def get(self, path: str = "") -> str:
         """Wait until the port is open."""
-        ends = time.monotonic() + WAIT_SECONDS
-        while True:
-            try:
-                with urlopen(f"http://{HOST}:{self.admin_port}/commands{path}") as reply:
-                    return str(reply.read().decode())
-            except URLError:
-                if time.monotonic() > ends:
-                    raise
-                time.sleep(0.1)
+        url = f"http://{HOST}:{self.admin_port}/commands{path}"
+
+        def reply() -> str:
+            with suppress(URLError), urlopen(url) as response:
+                return str(response.read().decode())
+            return ""
+
+        return wait_until(reply, f"{url} answers", interval=0.1)
 
 
 def shape(value: Any) -> Any:

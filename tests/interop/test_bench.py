@@ -9,10 +9,12 @@ import sys
 from collections.abc import Iterator
 
 import pytest
+from kazoo.client import KazooClient
 
 from coord.cli.bench.workload import OPERATIONS
+from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import Flavour, ServerProcess
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = [
     pytest.mark.java,
@@ -51,20 +53,19 @@ def test_every_operation(zookeeper: ServerProcess) -> None:
 def test_ctrl_c(zookeeper: ServerProcess) -> None:
     with begun(zookeeper, "bench -c 5 -t 60 --op create --op set -n 3000") as refused:
         assert refused.wait(WAIT_SECONDS) == 2
-    while not interrupted_in_the_second(zookeeper):
-        pass
+    with (
+        kazoo_client(zookeeper.hosts) as client,
+        begun(zookeeper, "bench -c 5 --op create -t 600 --rate 100 --warm-up 0") as process,
+    ):
+        try:
+            wait_until(lambda: znodes_below(client, "/") > 50, "the benchmark creates znodes")
+        finally:
+            process.send_signal(signal.SIGINT)
+        out, _ = process.communicate(timeout=WAIT_SECONDS)
+    assert process.returncode == 130
+    assert "(ended early)" in out
     assert done(zookeeper, "ls /") == "[zookeeper]\n"
 
 
-def interrupted_in_the_second(server: ServerProcess) -> bool:
-    """Interrupt the second of two operations. Return False if a busy machine had finished both by then."""
-    with begun(server, "bench -c 5 --op get --op create -n 300 --rate 600 --warm-up 0") as process:
-        assert process.stdout is not None
-        assert process.stdout.readline().startswith("get: 300 replies")
-        process.send_signal(signal.SIGINT)
-        out, _ = process.communicate(timeout=WAIT_SECONDS)
-    if "create: 300 replies" in out and "(ended early)" not in out:
-        return False
-    assert process.returncode == 130
-    assert "(ended early)" in out
-    return True
+def znodes_below(client: KazooClient, path: str) -> int:
+    return sum(1 + znodes_below(client, f"{path.rstrip('/')}/{name}") for name in client.get_children(path))

@@ -35,7 +35,7 @@ from kazoo.security import CREATOR_ALL_ACL, OPEN_ACL_UNSAFE, make_digest_acl
 
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import ServerProcess, skip_without_its_server
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 Connect = Callable[..., KazooClient]
 
@@ -113,9 +113,7 @@ def join(*threads: threading.Thread) -> None:
 
 
 def until_gone(zk: KazooClient, path: str) -> None:
-    gone = threading.Event()
-    if zk.exists(path, watch=lambda event: gone.set()) is not None:
-        assert gone.wait(WAIT_SECONDS), f"{path} is still there"
+    wait_until(lambda: zk.exists(path) is None, f"{path} is deleted")
 
 
 # -- znodes -------------------------------------------------------------------------------------------
@@ -492,17 +490,14 @@ def test_a_set_partitioner(connect: Connect, root: str) -> None:
         partitioner = SetPartitioner(
             client, f"{root}/parts", set=tuple(range(6)), identifier=name, time_boundary=0.3
         )
-        deadline = time.monotonic() + WAIT_SECONDS
-        while time.monotonic() < deadline:
+
+        def half_of_the_set() -> list[int]:
             if partitioner.release:
                 partitioner.release_set()
-            elif partitioner.allocating:
-                partitioner.wait_for_acquire(1)
-            elif partitioner.acquired and len(list(partitioner)) == 3:
-                shares[name] = list(partitioner)
-                break
-            else:
-                partitioner.wait_for_acquire(0.05)
+            items = list(partitioner) if partitioner.acquired else []
+            return items if len(items) == 3 else []
+
+        shares[name] = wait_until(half_of_the_set, f"{name} has half of the set")
         together.wait(WAIT_SECONDS)
         partitioner.finish()
 

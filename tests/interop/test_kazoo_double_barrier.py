@@ -12,7 +12,7 @@ from coord import Client
 from recipes import Barrier, DoubleBarrier
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import ServerProcess
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit
 
 PATH = "/shared/phase"
 ROUNDS = 5
@@ -24,10 +24,11 @@ async def in_thread(fn: Callable[..., object], *args: object) -> None:
 
 
 async def until_members(zk: Client, path: str, count: int) -> None:
-    async with zk.watch_children(path) as states:
-        async for names in states:
-            if len(set(names or ()) - {"ready"}) == count:
-                return
+    with time_limit(f"{path} has {count} members"):
+        async with zk.watch_children(path) as states:
+            async for names in states:
+                if len(set(names or ()) - {"ready"}) == count:
+                    return
 
 
 @pytest.mark.trio
@@ -95,7 +96,7 @@ async def test_kazoos_members_and_ours_start_and_finish_together(
             left[number].append("done")
 
     async with coord.connect(server.hosts, timeout=30) as zk:
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("all members pass the barrier"):
             async with trio.open_nursery() as nursery:
                 token = trio.lowlevel.current_trio_token()
                 for _ in range(theirs):
@@ -125,7 +126,7 @@ async def test_members_may_come_and_go_in_any_order(server: ServerProcess, we_le
 
     async with coord.connect(server.hosts, timeout=30) as zk:
         await zk.ensure_path(path)
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("all members pass the barrier"):
             async with trio.open_nursery() as nursery:
                 token = trio.lowlevel.current_trio_token()
                 nursery.start_soon(in_thread, their_member, token)
@@ -164,7 +165,7 @@ async def test_a_newcomer_does_not_block_kazoos_leaving_member(server: ServerPro
             pass
 
     async with coord.connect(server.hosts, timeout=30) as zk:
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("all members pass the barrier"):
             async with trio.open_nursery() as nursery:
                 token = trio.lowlevel.current_trio_token()
                 nursery.start_soon(in_thread, their_member, token)

@@ -20,7 +20,7 @@ from coord import Client
 from recipes import Election, Grant, Lock, ReadWriteLock, Semaphore, SemaphoreMismatch
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import ServerProcess
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit, until
 from tests.unit.recipes.lines import until_waiting
 
 ROUNDS = 8
@@ -112,8 +112,7 @@ async def test_a_writer_of_kazoo_waits_for_our_downgraded_reader(hosts: str, pat
                 order.append(name)
 
     async def until_gone_by(name: str) -> None:
-        while name not in order:
-            await zk.sync()
+        await until(lambda: name in order, f"{name} has had the lock")
 
     async with trio.open_nursery() as nursery:
         async with rw.write as grant:
@@ -161,8 +160,7 @@ async def test_one_order_of_readers_and_writers(hosts: str, path: str, zk: Clien
             await until_waiting(zk, path, 5)
             nursery.start_soon(ours, "our late reader", True)
             await until_waiting(zk, path, 6)
-        while inside.readers < 2:
-            await zk.sync()
+        await until(lambda: inside.readers >= 2)
         release.set()
     assert not inside.broken
     assert sorted(inside.order[:2]) == ["our reader", "their reader"]
@@ -349,13 +347,15 @@ async def test_leaders_of_both_follow_each_other(hosts: str, path: str, zk: Clie
 
     async with trio.open_nursery() as nursery, Election(zk, path).observe() as leaders:
         nursery.start_soon(Election(zk, path, b"ours", preferred=preferred).run, serve)
-        while (leader := await anext(leaders)) is None:
-            pass
+        with time_limit("a leader is elected"):
+            while (leader := await anext(leaders)) is None:
+                pass
         assert leader.data == b"ours"
         nursery.start_soon(trio.to_thread.run_sync, theirs)
         await until_waiting(zk, path, 2)
         assert await Election(zk, path).request_release() == 1
-        while (leader := await anext(leaders)) is None or leader.data != b"kazoo's":
-            pass
+        with time_limit("kazoo leads"):
+            while (leader := await anext(leaders)) is None or leader.data != b"kazoo's":
+                pass
         seen.set()
     assert led == ["ours", "kazoo's"]

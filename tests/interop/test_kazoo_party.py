@@ -11,7 +11,7 @@ import coord
 from recipes import KAZOO, KAZOO_SHALLOW, Layout, Party
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import ServerProcess
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 
 PATH = "/shared/party"
 LAYOUTS = pytest.mark.parametrize("layout", [KAZOO, KAZOO_SHALLOW])
@@ -39,7 +39,7 @@ async def test_each_sees_the_other(server: ServerProcess, layout: Layout) -> Non
         async with coord.connect(server.hosts, timeout=30) as zk:
             party = Party(zk, path, layout=layout)
             async with party.watch() as changes:
-                with trio.fail_after(WAIT_SECONDS):
+                with time_limit("each sees the other join and leave"):
                     assert len(await changes.receive()) == 0
                     await call(theirs.join)
                     view = await changes.receive()

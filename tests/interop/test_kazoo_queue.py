@@ -12,7 +12,7 @@ import coord
 from recipes import Queue
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import ServerProcess
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit
 
 ITEMS = 40
 
@@ -63,7 +63,7 @@ async def test_each_item_is_worked_on_by_one(server: ServerProcess, path: str) -
                 pass
 
     async with coord.connect(server.hosts) as zk:
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("all items are consumed"):
             async with trio.open_nursery() as nursery:
                 await Queue(zk, path).put_all([b"ours %d" % i for i in range(ITEMS // 2)])
                 for _ in range(2):

@@ -18,7 +18,6 @@ AS_JAVA = Path(__file__).parent / "as_java"
 
 
 @pytest.mark.nightly
-@pytest.mark.timeout(180)
 def test_kazoos_own_tests_of_tls_and_sasl(tmp_path: Path) -> None:
     for library in ("jks", "OpenSSL"):
         require_module(library)

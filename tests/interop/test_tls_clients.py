@@ -18,7 +18,7 @@ from kazoo.security import CREATOR_ALL_ACL
 import coord
 from coord.security.tls_settings import TlsSettings
 from tests.interop.curator.driver import Jvm, check_shared_lock, needs_curator
-from tests.interop.test_c_client import CLI
+from tests.interop.test_c_client import CLI, MISSING_CLI
 from tests.support.certificates import Authority
 from tests.support.servers import Flavour, ServerProcess, free_port, java_command
 from tests.support.waiting import WAIT_SECONDS
@@ -143,18 +143,11 @@ async def test_curator_shares_a_lock(secure: Secure, tmp_path: Path, monkeypatch
 # -- C ----------------------------------------------------------------------------------------------------
 
 
-def c_client_without_tls() -> str:
-    """The reason why ZooKeeper's C client cannot speak TLS here; "" if it can."""
-    if not CLI:
-        return "cli_mt is not installed"
-    usage = subprocess.run([CLI], capture_output=True, text=True).stderr
-    if "--ssl" in usage:
-        return ""
-    return f"{CLI} is built without OpenSSL, as Debian's is (cmake -DWITH_OPENSSL=ON builds one with it)"
-
-
-@pytest.mark.skipif(bool(c_client_without_tls()), reason=c_client_without_tls() or "cli_mt has TLS")
+@pytest.mark.needs(MISSING_CLI)
 def test_the_c_client(secure: Secure) -> None:
+    if "--ssl" not in subprocess.run([CLI], capture_output=True, text=True).stderr:
+        # No package has such a build, so this is not a missing tool.
+        pytest.skip(f"{CLI} is built without OpenSSL, as Debian's is; build it with cmake -DWITH_OPENSSL=ON")
     # Without a password it would leave out the certificate, even if the key needs none.
     files = f"{secure.authority.file},{secure.client},{secure.client},any"
     ran = subprocess.run(

@@ -43,7 +43,7 @@ import coord
 from benchmarks.java import JAVA, missing_zookeeper
 from recipes import CURATOR, Lock
 from tests.support.servers import java_command
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit
 from tests.unit.recipes import lines
 
 SOURCE = Path(__file__).with_name("Driver.java")
@@ -74,7 +74,7 @@ class CuratorError(Exception):
 
 async def until_waiting(zk: coord.Client, path: str, count: int) -> None:
     """Wait until this many contenders are in line at `path`."""
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit(f"{path} has {count} children"):
         await lines.until_waiting(zk, path, count)
 
 
@@ -248,7 +248,7 @@ class Recipe:
 
     async def event(self, seconds: float = WAIT_SECONDS) -> list[str]:
         """Return the next event."""
-        with trio.fail_after(seconds):
+        with time_limit(f"an event of {self._name}", seconds):
             return await self._events.receive()
 
     async def until(self, *words: str) -> None:

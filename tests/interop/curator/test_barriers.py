@@ -10,20 +10,12 @@ import trio
 import coord
 from coord import Client
 from recipes import Barrier, DoubleBarrier
-from tests.interop.curator.driver import Curator, CuratorClient, needs_curator
-from tests.support.waiting import WAIT_SECONDS
+from tests.interop.curator.driver import Curator, CuratorClient, needs_curator, until_waiting
+from tests.support.waiting import time_limit, until
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
 PATH = "/shared/barrier"
-
-
-async def until_children(zk: Client, count: int) -> None:
-    with trio.fail_after(WAIT_SECONDS):
-        async with zk.watch_children(PATH) as states:
-            async for names in states:
-                if len(names or ()) == count:
-                    return
 
 
 async def test_each_waits_until_the_other_opens(zk: Client, java: CuratorClient) -> None:
@@ -72,8 +64,7 @@ async def test_nobody_starts_or_goes_on_before_the_others(zk: Client, curator: C
         nonlocal started
         started += 1
         assert len(await zk.children(PATH)) == size + 1  # all, and `ready`
-        while started < (number + 1) * size:  # all are inside together
-            await trio.sleep(0.001)
+        await until(lambda: started >= (number + 1) * size, "all are inside together")
 
     async def end(number: int) -> None:
         nonlocal gone
@@ -104,7 +95,7 @@ async def test_nobody_starts_or_goes_on_before_the_others(zk: Client, curator: C
                 assert finishing == (number + 1) * size
                 await end(number)
 
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("all members pass the barrier"):
         async with trio.open_nursery() as nursery:
             for _ in range(2):
                 nursery.start_soon(we)
@@ -128,10 +119,10 @@ async def test_a_dead_member_is_not_waited_for(zk: Client, curator: Curator, hos
 
             nursery.start_soon(they)
             nursery.start_soon(they_die)
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit("coord passes the barrier"):
                 async with DoubleBarrier(zk, PATH, 3):
                     pass
-        await until_children(zk, 0)
+        await until_waiting(zk, PATH, 0)
 
 
 async def test_our_death_lets_them_go_on(zk: Client, java: CuratorClient, hosts: str) -> None:
@@ -153,5 +144,5 @@ async def test_our_death_lets_them_go_on(zk: Client, java: CuratorClient, hosts:
                 async with coord.connect(hosts, session=mortal.session.handle):
                     pass
                 await trio.sleep_forever()
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("coord leaves the barrier"):
             await left.wait()

@@ -17,7 +17,7 @@ from tests.interop.curator.driver import (
     needs_curator,
     until_waiting,
 )
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
@@ -89,7 +89,7 @@ async def test_each_follows_the_other_whose_session_ends(
                 await trio.sleep_forever()
         assert await their.event() == ["leading"]
         nursery.start_soon(java.expire)
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("coord leads"):
             async with ours(zk, layout).lead() as second:
                 assert await their.event() == ["following"]
                 assert second.token > first.token

@@ -25,7 +25,7 @@ from tests.interop.curator.driver import (
     needs_curator,
     until_waiting,
 )
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, time_limit
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
@@ -140,7 +140,7 @@ async def test_curators_session_ends_while_it_holds(zk: Client, curator: Curator
         assert held is not None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(java.expire)
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit("coord gets the lock"):
                 async with ours(zk) as grant:
                     assert grant.token > held.token
 
@@ -163,7 +163,7 @@ async def test_our_session_ends_while_we_hold(hosts: str, java: CuratorClient) -
                 async with coord.connect(hosts, session=zk.session.handle):
                     pass
                 await trio.sleep_forever()
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("the waiter gets the lock"):
             await waited.wait()
 
 
@@ -176,7 +176,7 @@ async def test_a_jvm_that_dies_or_stops_is_followed(zk: Client, hosts: str, tmp_
             held = await mutex.acquire()
             assert held is not None
             jvm.pause()
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit("coord gets the lock of the paused JVM"):
                 async with ours(zk) as grant:
                     assert grant.token > held.token
                     jvm.resume()
@@ -188,7 +188,7 @@ async def test_a_jvm_that_dies_or_stops_is_followed(zk: Client, hosts: str, tmp_
             await mutex.release()
             assert await mutex.acquire() is not None
             jvm.kill()
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("coord gets the lock again"):
             async with ours(zk):
                 pass
 
@@ -232,7 +232,7 @@ async def test_each_can_revoke_the_others_lock(zk: Client, java: CuratorClient) 
     mutex = await java.mutex(PATH)
     async with ours(zk) as grant:
         await java.revoke(grant.path)
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("Curator's revocation arrives"):
             await grant.wait_revoked()
         async with grant.transaction() as transaction:
             transaction.create("/done", b"")

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
+from typing import Any
+
 import pytest
-import trio
 
 import coord
 from coord import Client
 from recipes import CURATOR, MemberNameTaken, Party
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
@@ -20,8 +22,12 @@ def ours(zk: Client) -> Party:
     return Party(zk, PATH, layout=CURATOR)
 
 
+async def has_members(party: Any, expected: dict[str, str]) -> bool:
+    return await party.members() == expected
+
+
 async def until_members(zk: Client, **expected: str) -> None:
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the party has the expected members"):
         async with ours(zk).watch() as changes:
             async for view in changes:
                 if {one.name: one.data.decode() for one in view} == expected:
@@ -34,12 +40,8 @@ async def test_both_see_who_is_there(zk: Client, java: CuratorClient) -> None:
     await until_members(zk, theirs="host8")
     async with ours(zk).join(b"host7", name="ours"):
         await until_members(zk, theirs="host8", ours="host7")
-        with trio.fail_after(WAIT_SECONDS):
-            while await theirs.members() != {"theirs": "host8", "ours": "host7"}:
-                await trio.sleep(0.01)
-    with trio.fail_after(WAIT_SECONDS):
-        while await theirs.members() != {"theirs": "host8"}:
-            await trio.sleep(0.01)
+        await until(partial(has_members, theirs, {"theirs": "host8", "ours": "host7"}))
+    await until(partial(has_members, theirs, {"theirs": "host8"}))
     await theirs.close()
     await until_members(zk)
 
@@ -51,7 +53,7 @@ async def test_they_come_back_in_a_new_session(zk: Client, curator: Curator, hos
         await until_members(zk, theirs="host8")
         (before,) = await ours(zk).members()
         await java.expire()
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("Curator's member is back"):
             async with ours(zk).watch() as changes:
                 async for view in changes:
                     if any(one.czxid > before.czxid for one in view):

@@ -13,8 +13,8 @@ import trio
 import coord
 from coord import Client
 from recipes import CURATOR, ItemLost, Queue
-from tests.interop.curator.driver import Curator, CuratorClient, needs_curator
-from tests.support.waiting import WAIT_SECONDS
+from tests.interop.curator.driver import Curator, CuratorClient, needs_curator, until_waiting
+from tests.support.waiting import time_limit
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
@@ -26,12 +26,8 @@ def ours(zk: Client) -> Queue:
 
 
 async def until_empty(zk: Client) -> None:
-    with trio.fail_after(WAIT_SECONDS):
-        for path in (PATH, LOCKS):
-            async with zk.watch_children(path) as states:
-                async for names in states:
-                    if not names:
-                        break
+    for path in (PATH, LOCKS):
+        await until_waiting(zk, path, 0)
 
 
 async def test_each_item_goes_to_one_consumer_of_either(zk: Client, curator: Curator, hosts: str) -> None:
@@ -71,7 +67,7 @@ async def test_each_item_goes_to_one_consumer_of_either(zk: Client, curator: Cur
         for number in range(size // 2):
             await producer.put(f"theirs {number}")
             await ours(zk).put(f"ours {number}".encode())
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("all items are taken"):
             await all_there.wait()
         await until_empty(zk)
         nursery.cancel_scope.cancel()
@@ -115,7 +111,7 @@ async def test_what_curator_was_at_when_its_session_ended_comes_again(
                 raise AssertionError("Curator is at it")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(java.expire)
-            with trio.fail_after(WAIT_SECONDS):
+            with time_limit("coord takes the item"):
                 async with ours(zk).take() as item:
                     assert item.data == b"slow"
         await consumer.go()

@@ -14,8 +14,8 @@ import trio
 import coord
 from coord import Client
 from recipes import CURATOR, PermitLost, Semaphore
-from tests.interop.curator.driver import Curator, CuratorClient, Mutex, needs_curator
-from tests.support.waiting import WAIT_SECONDS
+from tests.interop.curator.driver import Curator, CuratorClient, Mutex, needs_curator, until_waiting
+from tests.support.waiting import WAIT_SECONDS, time_limit
 
 pytestmark = [*needs_curator, pytest.mark.trio]
 
@@ -25,14 +25,6 @@ COUNT = "/licences-limit"
 
 def ours(zk: Client, limit: int | None = 2, *, shared_count: str | None = None) -> Semaphore:
     return Semaphore(zk, PATH, limit, b"ours", layout=CURATOR, shared_count=shared_count, strict=True)
-
-
-async def until_children(zk: Client, below: str, count: int) -> None:
-    with trio.fail_after(WAIT_SECONDS):
-        async with zk.watch_children(f"{PATH}/{below}") as states:
-            async for names in states:
-                if len(names or ()) == count:
-                    return
 
 
 async def test_at_most_so_many_of_both(zk: Client, curator: Curator, hosts: str) -> None:
@@ -67,8 +59,8 @@ async def test_at_most_so_many_of_both(zk: Client, curator: Curator, hosts: str)
     assert together.total() == 60
     assert together["they+we"]
     assert together.keys() <= {"we", "they", "they+they", "they+we", "we+we"}  # two at most
-    await until_children(zk, "leases", 0)
-    await until_children(zk, "locks", 0)
+    await until_waiting(zk, f"{PATH}/leases", 0)
+    await until_waiting(zk, f"{PATH}/locks", 0)
 
 
 async def test_each_waits_for_the_others_permits_and_sees_them(zk: Client, java: CuratorClient) -> None:
@@ -94,9 +86,9 @@ async def test_each_waits_for_the_others_permits_and_sees_them(zk: Client, java:
                 async with ours(zk).acquire(wait=False):
                     raise AssertionError("both are taken")
             nursery.start_soon(they)
-            await until_children(zk, "locks", 1)
+            await until_waiting(zk, f"{PATH}/locks", 1)
             assert not got.is_set()
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("coord gets a permit"):
             await got.wait()
     with pytest.raises(trio.TooSlowError):
         async with ours(zk).acquire(timeout=0.1):
@@ -120,11 +112,11 @@ async def test_a_session_that_ends_gives_its_permit_back(curator: Curator, hosts
                     nursery.start_soon(java.expire)
 
                 nursery.start_soon(they)
-                await until_children(zk, "locks", 1)
+                await until_waiting(zk, f"{PATH}/locks", 1)
                 async with coord.connect(hosts, session=mortal.session.handle):
                     pass
                 await trio.sleep_forever()
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("coord gets the permit of the ended session"):
             async with ours(zk, 1):
                 pass
         assert await again.acquire() is not None
@@ -139,11 +131,11 @@ async def test_the_limit_in_a_shared_count(zk: Client, java: CuratorClient) -> N
     async with trio.open_nursery() as nursery:
 
         async def raise_limit() -> None:
-            await until_children(zk, "locks", 1)
+            await until_waiting(zk, f"{PATH}/locks", 1)
             await count.set(2)
 
         nursery.start_soon(raise_limit)
-        with trio.fail_after(WAIT_SECONDS):
+        with time_limit("coord gets a permit under the shared limit"):
             async with ours(zk, None, shared_count=COUNT):
                 assert await semaphore.acquire(seconds=0.1) is None
                 await ours(zk, None, shared_count=COUNT).set_limit(3)

@@ -75,12 +75,15 @@ class Server:
 
     async def insert(self, number: int) -> None:
         """Until it is acknowledged. The servers recognize a repeated block and keep it only once."""
-        while True:
+
+        async def inserted() -> bool:
             try:
                 await self.ask(f"INSERT INTO visits VALUES ('2026-12-20', {number})")
-                return
             except AssertionError:
-                await trio.sleep(0.2)
+                return False
+            return True
+
+        await until(inserted, f"row {number} is acknowledged")
 
 
 async def run(trial: Trial) -> None:

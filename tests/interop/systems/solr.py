@@ -91,12 +91,15 @@ class Node:
     async def index(self, number: int) -> None:
         """Index a book until that is acknowledged. Without ZooKeeper, Solr refuses it."""
         book = json.dumps([{"id": str(number), "title": f"Volume {number}"}]).encode()
-        while True:
+
+        async def indexed() -> bool:
             try:
                 await self.ask(f"/{COLLECTION}/update", book)
-                return
             except NoAnswer:
-                await trio.sleep(0.2)
+                return False
+            return True
+
+        await until(indexed, f"book {number} is acknowledged")
 
     async def books(self) -> set[int]:
         """The books in this node's own replica."""

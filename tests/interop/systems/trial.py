@@ -12,18 +12,20 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from glob import glob
 from pathlib import Path
 
 import trio
 
 from demos._maven import downloads
+from tests.support import waiting
 from tests.support.ensemble.processes import EnsembleProcesses
-from tests.support.waiting import WAIT_SECONDS
 
-POLL_SECONDS = 0.1
+until = partial(waiting.until, interval=0.1)
+"""A condition often asks another program, so it is checked less often than in other tests."""
 
 
 class Missing(Exception):
@@ -142,19 +144,6 @@ async def python_with(name: str, *packages: str) -> str:
         raise Missing(f"pip cannot install {' '.join(packages)}: {answer}")
     (folder / ".ready").touch()
     return str(python)
-
-
-async def until(
-    condition: Callable[[], object | Awaitable[object]], what: str, seconds: float = WAIT_SECONDS
-) -> None:
-    """Wait until the condition holds; raises `AssertionError` if that takes too long."""
-    with trio.move_on_after(seconds):
-        while True:
-            holds = condition()
-            if await holds if isinstance(holds, Awaitable) else holds:
-                return
-            await trio.sleep(POLL_SECONDS)
-    raise AssertionError(f"not within {seconds:.0f} s: {what}")
 
 
 async def versions(python: str, *packages: str) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
@@ -11,6 +10,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 
 from tests.support.kazoo_client import kazoo_client
+from tests.support.waiting import wait_until
 
 PER_KIND = 2
 """one holds, the others wait"""
@@ -60,8 +60,7 @@ def contenders(hosts: str) -> Iterator[list[Contender]]:
         found = [
             Contender(stack.enter_context(kazoo_client(hosts)), number) for number in range(2 * PER_KIND)
         ]
-        while sum(one.holds for one in found) < 2:
-            time.sleep(0.01)
+        wait_until(lambda: sum(one.holds for one in found) >= 2)
         yield found
         for one in found:
             one.release.set()
@@ -75,9 +74,7 @@ def check(found: list[Contender], signal: bytes) -> None:
         stat = one.client.exists(one.path)
         assert stat is not None
         assert stat.ephemeralOwner == one.session_id == one.client.client_id[0], "kazoo has lost a session"
-        while one.seen != signal:
-            time.sleep(0.01)
+        wait_until(lambda one=one: one.seen == signal)
     for one in holders:
         one.release.set()
-    while any(one.holds for one in holders) or sum(one.holds for one in found) < 2:
-        time.sleep(0.01)
+    wait_until(lambda: not any(one.holds for one in holders) and sum(one.holds for one in found) >= 2)

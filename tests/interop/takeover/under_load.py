@@ -37,7 +37,7 @@ from tests.interop.takeover.curator_contenders import CuratorContenders
 from tests.interop.takeover.kazoo_contenders import Contender
 from tests.interop.takeover.their_server import TheirServer
 from tests.support.servers import HOST, Flavour, free_ports, serves
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until, wait_until
 
 CONTENDERS = 4
 """of each lock"""
@@ -80,8 +80,7 @@ class Servers:
 
     def wait(self) -> None:
         """Return when one of them opens sessions."""
-        while not any(serves(member.port, 1) for member in self.members):
-            time.sleep(0.01)
+        wait_until(lambda: any(serves(member.port, 1) for member in self.members))
 
     def stop(self) -> TheirServer:
         """Stop the leader last, and return it: it has everything."""
@@ -189,8 +188,7 @@ def take_over(servers: Servers) -> dict[str, float]:
     leader = max(servers.members, key=_leads)
     others = [member for member in servers.members if member is not leader]
     waiting = run_coord("serve", "--take-over", leader.directory / "zoo.cfg", log=leader.log)
-    while b"following ZooKeeper" not in leader.log.read_bytes():
-        time.sleep(0.1)
+    wait_until(lambda: b"following ZooKeeper" in leader.log.read_bytes())
     if others:
         with timed(steps, "prepare the other members"):
             [(until, token)] = re.findall(rb"--until (\S+) --token (\S+)", leader.log.read_bytes())
@@ -207,8 +205,7 @@ def take_over(servers: Servers) -> dict[str, float]:
         leader.stop()
     with timed(steps, "until coord serves"):
         leader.process, leader.flavour = waiting, Flavour.COORD
-        while not serves(leader.port, 1):
-            time.sleep(0.01)
+        wait_until(lambda: serves(leader.port, 1))
     for member in others[len(others) // 2 :]:
         member.stop()
         start_coord(member)
@@ -244,9 +241,8 @@ def take_over_by_network(theirs: Servers, ours: Servers) -> dict[str, float]:
 
 
 def wait_for_line(member: TheirServer, text: str) -> None:
-    while text.encode() not in member.log.read_bytes():
-        assert not member.has_ended, member.tail()
-        time.sleep(0.01)
+    wait_until(lambda: text.encode() in member.log.read_bytes() or member.has_ended, member.tail)
+    assert text.encode() in member.log.read_bytes(), member.tail()
 
 
 def start_coord(member: TheirServer) -> None:
@@ -275,13 +271,11 @@ def give_back(servers: Servers) -> dict[str, float]:
 async def check(clients: Clients, signal: bytes, kazoos: list[Contender]) -> None:
     """Everything is as it was, and goes on."""
     written = len(clients.created)
-    while len(clients.created) == written:
-        await trio.sleep(0.01)
+    await until(lambda: len(clients.created) != written)
     grants = {number: len(tokens) for number, tokens in clients.tokens.items()}
     async with coord.connect(clients.hosts, timeout=SESSION_SECONDS) as zk:
         await zk.set("/signal", signal)
-        while set(clients.seen.values()) != {signal}:
-            await trio.sleep(0.01)
+        await until(lambda: set(clients.seen.values()) == {signal})
         assert len(await zk.children("/held")) == clients.count + len(kazoos)
         written = clients.written.copy()
         assert written <= {f"/written/{name}" for name in await zk.children("/written")}, "a write was lost"
@@ -290,8 +284,7 @@ async def check(clients: Clients, signal: bytes, kazoos: list[Contender]) -> Non
     for number, event in clients.release.items():
         clients.release[number] = trio.Event()
         event.set()
-    while not all(len(tokens) > grants[number] for number, tokens in clients.tokens.items()):
-        await trio.sleep(0.01)
+    await until(lambda: all(len(tokens) > grants[number] for number, tokens in clients.tokens.items()))
     for tokens in (clients.created, *clients.tokens.values()):
         assert tokens == sorted(set(tokens)), "tokens must rise"
 
@@ -320,14 +313,14 @@ async def main(members: int, znodes: int, sessions: int, by_network: bool) -> No
                     nursery.start_soon(clients.write)
                     for number in range(sessions):
                         nursery.start_soon(clients.run, number)
-                    with trio.fail_after(WAIT_SECONDS):
-                        while clients.ready < sessions or len(clients.tokens) < sessions // CONTENDERS:
-                            await trio.sleep(0.01)
+                    await until(
+                        lambda: clients.ready >= sessions and len(clients.tokens) >= sessions // CONTENDERS
+                    )
                     for change in changes:
                         began = time.monotonic()
                         steps = await trio.to_thread.run_sync(change)
                         name = change.func.__name__
-                        with trio.fail_after(WAIT_SECONDS):
+                        with time_limit("all clients continue after the switch"):
                             await check(clients, name.encode(), kazoos)
                             await curator.swap()
                         print(f"{name}: no write for {clients.pause(began):.0f} ms")

@@ -16,7 +16,7 @@ from coord.errors import ConfigError
 from coord.operating.commands.serve import read_config
 from coord.operating.instruments import equipped
 from coord.server.server import Server
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import time_limit, until
 
 
 @asynccontextmanager
@@ -27,7 +27,7 @@ async def serving(**settings: Any) -> AsyncIterator[Server]:
 
 
 async def received(sock: socket.socket) -> bytes:
-    with trio.fail_after(WAIT_SECONDS):
+    with time_limit("the server replies or closes the connection"):
         await trio.lowlevel.wait_readable(sock)
     return sock.recv(100)
 
@@ -48,9 +48,8 @@ async def test_without_an_address_both_families_are_served(address: str) -> None
 async def test_an_ipv4_client_has_its_ipv4_address() -> None:
     async with serving() as server:
         connections = server.replica.clients.connections
-        with socket.create_connection(("127.0.0.1", server.port)) as sock, trio.fail_after(WAIT_SECONDS):
-            while not connections:
-                await trio.lowlevel.checkpoint()
+        with socket.create_connection(("127.0.0.1", server.port)) as sock:
+            await until(lambda: connections)
             assert [one.name for one in connections] == [f"127.0.0.1:{sock.getsockname()[1]}"]
 
 

@@ -18,6 +18,7 @@ from coord.console import walk
 from coord.console.app import open_console
 from coord.testing import EmbeddedServer
 from recipes import BrokerInfo, BrokerRegistry, Lock, Run, Timetable, Topics, assign
+from tests.support.waiting import until
 from tests.unit.console.conftest import browser
 
 pytestmark = pytest.mark.trio
@@ -261,8 +262,7 @@ async def test_jobs_are_found_and_ordered(page: httpx2.AsyncClient, zk: coord.Cl
     timetable.add("report", work, every=10**9)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(timetable.run)
-        while not await timetable.jobs():
-            await trio.sleep(0.01)
+        await until(timetable.jobs)
         assert [line["path"] for line in await lines(page, "api/timetables") if "path" in line] == [
             "/app/jobs"
         ]

@@ -18,6 +18,7 @@ from coord.cli.output import Printer
 from coord.cli.runner import Target
 from coord.errors import how_to_install
 from coord.testing import EmbeddedServer
+from tests.support.waiting import until
 
 
 async def run(hosts: str, **options: Any) -> None:
@@ -36,9 +37,13 @@ async def test_it_prints_where_it_serves(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(run, server.connect_string, kept=(tmp_path,)))
         printed = ""
-        while not printed.endswith("\n"):
-            await trio.sleep(0.01)
+
+        def has_printed_a_line() -> bool:
+            nonlocal printed
             printed += capfd.readouterr().out
+            return printed.endswith("\n")
+
+        await until(has_printed_a_line)
         assert re.fullmatch(r"http://127\.0\.0\.1:\d+/\n", printed)
         async with httpx2.AsyncClient(base_url=printed.strip(), timeout=None) as browser:
             facts = (await browser.get("api/console")).json()

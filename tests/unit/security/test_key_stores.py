@@ -275,6 +275,7 @@ def test_a_missing_file(tmp_path: Path) -> None:
         TlsSettings.from_files(key="a.key")
 
 
+@pytest.mark.java
 @pytest.mark.needs(missing_program("keytool"))
 def test_a_store_that_java_has_written(issued: Issued, tmp_path: Path) -> None:
     packed, store = write(tmp_path / "a.p12", issued.pkcs12(PASSWORD)).file, tmp_path / "a.jks"

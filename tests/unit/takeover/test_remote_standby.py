@@ -24,6 +24,7 @@ from coord.storage.zookeeper.transaction_log import LogEntry
 from coord.wire.jute import pack_bool, pack_buffer, pack_int, pack_ustring, pack_vector
 from coord.wire.records import ACL, Id
 from tests.support.servers import free_port
+from tests.support.waiting import time_limit, until
 from tests.unit.storage.test_formats import state_of
 from tests.unit.takeover.their_leader import TheirEnsemble
 
@@ -58,11 +59,6 @@ async def take_over(config: Config, places: list[Place]) -> None:
     prepared.finish()
 
 
-async def until(text: str, caplog: pytest.LogCaptureFixture) -> None:
-    while text not in caplog.text:
-        await trio.sleep(0.001)
-
-
 def state_in(config: Config) -> Machine:
     with recover(config) as recovered:
         return state_of(recovered)
@@ -77,13 +73,13 @@ async def test_writes_that_were_answered_at_the_very_end_arrive(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config, theirs.places[2:])
-        await until("following ZooKeeper until it ends", caplog)
+        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
         theirs.propose(created("/a", EPOCH + 2))
         theirs.commit(EPOCH + 2)
         theirs.end(1)
         theirs.propose(created("/b", EPOCH + 3))
         theirs.end(2)  # it has acknowledged the write, and the client was answered
-        await until("coord has everything", caplog)
+        await until(lambda: "coord has everything" in caplog.text)
         theirs.end(3)  # and has not sent the commit any more
     logged = caplog.records[-1]
     machine = state_in(config)
@@ -104,19 +100,18 @@ async def test_it_waits_if_something_may_be_missing(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config, theirs.places)
-        await until("following ZooKeeper until it ends", caplog)
+        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
         for one in (3, 2, 1):
             theirs.end(one)
-        await until("coord may lack its last writes", caplog)
+        await until(lambda: "coord may lack its last writes" in caplog.text)
         theirs.propose(created("/a", EPOCH + 2))
         theirs.commit(EPOCH + 2)
         theirs.greetings = 0
         await nursery.start(theirs.run)
-        while theirs.greetings < 3:  # coord knows that all run
-            await trio.sleep(0.001)
+        await until(lambda: theirs.greetings >= 3, "coord knows that all members run")
         theirs.end(1)
         theirs.end(2)
-        await until("coord has everything", caplog)
+        await until(lambda: "coord has everything" in caplog.text)
         theirs.end(3)
     assert state_in(config).tree.ephemerals == {SESSION: {"/a": None}}
 
@@ -131,17 +126,18 @@ async def test_it_waits_for_the_answer(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
-        await until("following ZooKeeper until it ends", caplog)
+        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
         theirs.end(1)
         theirs.end(2)
         zxid = EPOCH + 1
-        while not theirs.questions:
-            zxid += 1
-            theirs.propose(created(f"/{zxid}", zxid))
-            theirs.commit(zxid)
-            await trio.lowlevel.checkpoint()
+        with time_limit("coord asks the leader whether it still leads"):
+            while not theirs.questions:
+                zxid += 1
+                theirs.propose(created(f"/{zxid}", zxid))
+                theirs.commit(zxid)
+                await trio.lowlevel.checkpoint()
         theirs.end(3)
-        await until("coord may lack its last writes", caplog)
+        await until(lambda: "coord may lack its last writes" in caplog.text)
         nursery.cancel_scope.cancel()
     assert "coord has everything" not in caplog.text
 
@@ -155,17 +151,15 @@ async def test_a_leader_that_is_found_too_late_proves_nothing(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
-        await until("following ZooKeeper until it ends", caplog)
+        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
         for one in (3, 2, 1):
             theirs.end(one)
-        await until("coord may lack its last writes", caplog)
+        await until(lambda: "coord may lack its last writes" in caplog.text)
         await nursery.start(theirs.run_member, 3)
-        await until("ZooKeeper has a leader again", caplog)
-        while not theirs.questions:
-            await trio.sleep(0.001)
+        await until(lambda: "ZooKeeper has a leader again" in caplog.text)
+        await until(lambda: theirs.questions)
         theirs.ping()
-        while not theirs.pongs:
-            await trio.sleep(0.001)
+        await until(lambda: theirs.pongs)
         nursery.cancel_scope.cancel()
     assert "coord has everything" not in caplog.text
 
@@ -180,7 +174,7 @@ async def test_a_leader_without_a_majority_is_forgotten(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
-        await until("following ZooKeeper until it ends", caplog)
+        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
         nursery.cancel_scope.cancel()
     assert [zxid for _, zxid in theirs.followers] == [0, 0]
 
@@ -198,12 +192,12 @@ async def test_a_port_that_only_accepts_connections_is_left_out(
         others.start_soon(trio.serve_listeners, trio.SocketStream.aclose, listeners)
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config, [place, *theirs.places])
-        await until("following ZooKeeper until it ends", caplog)
+        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
         theirs.end(1)
         theirs.end(2)
-        await until("coord has everything", caplog)
+        await until(lambda: "coord has everything" in caplog.text)
         theirs.end(3)
-        await until("took over from ZooKeeper", caplog)
+        await until(lambda: "took over from ZooKeeper" in caplog.text)
         others.cancel_scope.cancel()
 
 
@@ -217,7 +211,7 @@ async def test_a_silent_leader_is_left(
     place = listeners[0].socket.getsockname()
     async with listeners[0], trio.open_nursery() as nursery:
         nursery.start_soon(take_over, Config(data_dir=tmp_path), [place])
-        await until("no leader of ZooKeeper was found", caplog)
+        await until(lambda: "no leader of ZooKeeper was found" in caplog.text)
         nursery.cancel_scope.cancel()
     assert "it was silent" in str(caplog.records[0].__dict__)
 
@@ -231,7 +225,7 @@ async def test_a_leader_that_hangs_is_left(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config_in(tmp_path, tick_time_ms=10), theirs.places)
-        await until("the connection to ZooKeeper's leader broke", caplog)
+        await until(lambda: "the connection to ZooKeeper's leader broke" in caplog.text)
         nursery.cancel_scope.cancel()
     assert "it was silent for 0.015 s" in str([record.__dict__ for record in caplog.records])
 
@@ -269,7 +263,7 @@ async def test_a_port_that_closes_connections_is_named(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(trio.serve_listeners, trio.SocketStream.aclose, [listener])
         nursery.start_soon(take_over, Config(data_dir=tmp_path), [place])
-        await until("no leader of ZooKeeper was found", caplog)
+        await until(lambda: "no leader of ZooKeeper was found" in caplog.text)
         nursery.cancel_scope.cancel()
     [record] = caplog.records
     assert f"127.0.0.1:{place[1]}: it closes the connection" in str(record.__dict__)
@@ -305,9 +299,9 @@ async def test_a_blocked_election_port_is_noticed(
         async with trio.open_nursery() as nursery:
             await nursery.start(theirs.run)
             nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
-            await until("following ZooKeeper until it ends", caplog)
+            await until(lambda: "following ZooKeeper until it ends" in caplog.text)
             theirs.end(1)
             theirs.end(2)
-            await until("coord has everything", caplog)
+            await until(lambda: "coord has everything" in caplog.text)
             for _ in range(PINGS_MAX + 1):
                 theirs.ping()

@@ -59,12 +59,12 @@ def test_what_is_written_while_it_waits_arrives(
     content = log.read_bytes()
     log.write_bytes(content[:16] + bytes(len(content) - 16))
     assert read(tmp_path).machine.zxid < complete.zxid
-    waiting = Thread(target=take_over, args=(config,))
+    waiting = Thread(target=take_over, args=(config,), daemon=True)
     waiting.start()
     wait_until(lambda: "following ZooKeeper until it ends" in caplog.messages)
     log.write_bytes(content)
     theirs.kill()
-    waiting.join()
+    wait_until(lambda: not waiting.is_alive(), "the take-over has finished")
     with recover(config) as recovered:
         machine = state_of(recovered)
     assert machine.tree.fingerprint == complete.tree.fingerprint

@@ -1,0 +1,73 @@
+"""Records a release, by running its code::
+
+    python -m tests.repository.released.record CHECKOUT NAME
+
+It writes ``records/NAME.txt``, with the lines of the interface that no other record has, and the samples of
+stored data in ``records/NAME.tar.xz``. Run it on Linux, because other systems lack some metrics.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.repository.released.interface import RECORDS, read_record, recorded_lines, write_record
+from tests.repository.released.server_interface import PORTS_NEEDED
+from tests.support.servers import free_ports
+
+SITECUSTOMIZE = """\
+import os, sys
+
+def log_import(event, arguments):
+    file = getattr(arguments[0], "co_filename", "") if event == "exec" else ""
+    if file.endswith(("/coord/__init__.py", "/recipes/__init__.py", "/pytest_coord/__init__.py")):
+        with open({log!r}, "a") as log:
+            print(os.getpid(), os.path.realpath(file), file=log)
+
+sys.addaudithook(log_import)
+"""
+"""Every Python process runs this first, also the servers that the release starts. It logs from where
+they import coord."""
+
+
+def record(checkout: Path, name: str, *, servers: bool) -> None:
+    with tempfile.TemporaryDirectory() as directory:
+        # This directory combines the release's packages with today's tests.
+        root = Path(directory)
+        for package in ("coord", "recipes", "pytest_coord", "demos"):
+            (root / package).symlink_to(checkout / package)
+        (root / "tests").symlink_to(Path(__file__).resolve().parents[2])
+        log = root / "imported"
+        (root / "sitecustomize.py").write_text(SITECUSTOMIZE.format(log=str(log)))
+
+        def run(module: str, *arguments: object) -> None:
+            command = [sys.executable, "-m", f"tests.repository.released.{module}", *map(str, arguments)]
+            subprocess.run(command, cwd=root, env={**os.environ, "PYTHONPATH": directory}, check=True)
+
+        ports = ["--ports", *free_ports(PORTS_NEEDED)] if servers else []
+        run("interface", root / "interface", "--find-keys", *ports)
+        if servers:
+            run("stored_data", root / "samples")
+
+        imports = [line.split(" ", 1) for line in log.read_text().splitlines()]
+        if foreign := {file for _, file in imports if not Path(file).is_relative_to(checkout)}:
+            sys.exit(f"expected only code from {checkout}, but these files were imported: {sorted(foreign)}")
+        print(f"{len({pid for pid, _ in imports})} processes imported coord, all from {checkout}")
+
+        (RECORDS / f"{name}.txt").unlink(missing_ok=True)
+        write_record(RECORDS / f"{name}.txt", read_record(root / "interface") - recorded_lines())
+        if servers:
+            (RECORDS / f"{name}.tar.xz").write_bytes((root / "samples").read_bytes())
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description="Record the interface and the stored data of a release.")
+    parser.add_argument("checkout", type=Path, help="a directory with the source of the release")
+    parser.add_argument("name", help="the version or the commit")
+    parser.add_argument("--no-servers", action="store_true", help="record only names, commands and keys")
+    options = parser.parse_args()
+    record(options.checkout.resolve(), options.name, servers=not options.no_servers)

@@ -1,0 +1,271 @@
+"""The programs that write a release's samples of stored data. The tests run them again on those samples.
+
+=============  =================================================================================
+``local/``     a ``local:`` directory with the records of the recipes, Celery and APScheduler
+``joined/``    the data directory of member 2, which joined an ensemble that member 1 then left
+``backup``     the output of ``coord backup`` for that ensemble
+``export.*``   the output of ``coord export``, in both formats
+``znodes``     the data of all znodes in ``local/``, as the release read them
+=============  =================================================================================
+
+The results depend neither on the date of a test run, nor on whether its clock is behind the recorded times.
+"""
+
+from __future__ import annotations
+
+import base64
+import fcntl
+import json
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from pathlib import Path
+from typing import IO
+
+from apscheduler.events import EVENT_JOB_EXECUTED, EVENT_JOB_SUBMITTED
+from apscheduler.schedulers.background import BackgroundScheduler
+from celery import Celery
+
+from coord import blocking
+from coord.contrib.apscheduler import OnceExecutor
+from coord.contrib.celery import Scheduler
+from tests.repository.released.server_interface import HOST, four_letter_word, running, serving
+from tests.support.archives import pack
+from tests.support.waiting import WAIT_SECONDS, wait_until
+
+FIFTY_YEARS = timedelta(days=50 * 365)
+PAST = datetime(2020, 1, 1, tzinfo=UTC)
+
+RECORDED_PORTS = range(9781, 9787)
+"""The peer, election and client ports of the two joining members. No other test uses them."""
+
+NOT_IN_SAMPLES = ("newest", "server.log")
+"""These files describe the recording machine. A program would run the interpreter that `newest` names."""
+
+
+def coord_command(*arguments: object) -> str:
+    command = [sys.executable, "-m", "coord", *map(str, arguments)]
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, timeout=WAIT_SECONDS).stdout
+
+
+def znodes(zk: blocking.Client, path: str = "") -> dict[str, object]:
+    """Return the data and the Stat of all znodes below `path`, except the server's own."""
+    found: dict[str, object] = {}
+    for child in (f"{path}/{name}" for name in sorted(zk.children(path or "/"))):
+        if child != "/zookeeper":
+            data, stat = zk.get(child)
+            found |= {child: [base64.b64encode(data).decode(), list(stat)], **znodes(zk, child)}
+    return found
+
+
+# -- recipes and frameworks -------------------------------------------------------------------------------
+
+
+def take_turns(zk: blocking.Client, name: str) -> list[str]:
+    """Ask for the turn `name` of each kind of `Once`, and return the jobs for which it was due."""
+    jobs = [
+        (blocking.Once(zk, "/once/serial"), name),
+        (blocking.Once(zk, "/once/parallel", parallel=True), name),
+        (blocking.Once(zk, "/once/unnamed", within=FIFTY_YEARS.total_seconds()), None),
+    ]
+    due = []
+    for once, turn in jobs:
+        with once.turn(turn) as grant:
+            if grant:
+                due.append(once.path)
+    return due
+
+
+def run_timetable(hosts: str) -> None:
+    """Run the timetable until the job "report" has run once more, which is started by hand."""
+    with blocking.connect(hosts) as zk, blocking.connect(hosts) as worker:
+        timetable = blocking.Timetable(worker, "/jobs", identifier="worker")
+        observer = blocking.Timetable(zk, "/jobs", identifier="operator")
+        for name in ("paused", "report"):
+            timetable.add(name, lambda _: None, cron="0 0 29 2 *", missed=0)
+        with running(worker, timetable):
+            wait_until(lambda: len(observer.jobs()) == 2, "both jobs are registered")
+            before = observer.history("report")
+            observer.start("report")
+            wait_until(lambda: observer.history("report") != before, "the job has run")
+
+
+def queue_of(zk: blocking.Client) -> blocking.Queue:
+    return blocking.Queue(zk, "/queue", tries=2)
+
+
+def fill_queue(zk: blocking.Client) -> None:
+    """Leave one item that was set aside, one that has failed once, and two that nobody has taken."""
+    queue = queue_of(zk)
+    for data, priority in (
+        (b"consumed", 1),
+        (b"set aside", 2),
+        (b"failed once", 3),
+        (b"last", None),
+        (b"urgent", 4),
+    ):
+        queue.put(data, priority)
+    with queue.take():
+        pass
+    for _ in range(3):
+        with suppress(ZeroDivisionError), queue.take():
+            raise ZeroDivisionError
+
+
+def run_beat(hosts: str, names: Sequence[str]) -> dict[str, object]:
+    """Run Celery's beat until no entry is due, and return the tasks that it sent and the run counts.
+    Without its record, an entry is due at once."""
+    app = Celery("shop", broker="memory://", set_as_current=False)
+    app.conf.update(coord_server=hosts, result_expires=None)
+    entry = {"schedule": FIFTY_YEARS, "last_run_at": PAST - 2 * FIFTY_YEARS}
+    app.conf.beat_schedule = {name: {"task": name, **entry} for name in names}
+    scheduler = Scheduler(app)
+    try:
+        entries = scheduler.schedule
+        wait_until(lambda: scheduler.tick() > 0 and not any(one.is_due()[0] for one in entries.values()))
+        with app.connection() as connection, connection.SimpleQueue("celery") as messages:
+            sent = [messages.get(block=False) for _ in range(messages.qsize())]
+            for message in sent:
+                message.ack()
+        counts = {name: entries[name].total_run_count for name in names}
+        return {"sent": sorted(message.headers["task"] for message in sent), "counts": counts}
+    finally:
+        scheduler.close()
+        app.close()
+
+
+def run_apscheduler(hosts: str, *extra_ids: str) -> list[str]:
+    """Let one job for each kind of trigger become due, and return the names of the jobs that ran."""
+    executor = OnceExecutor("/apscheduler", hosts)
+    scheduler = BackgroundScheduler(
+        executors={"default": executor}, job_defaults={"misfire_grace_time": None}, timezone=UTC
+    )
+    submitted, executed = [], []
+    scheduler.add_listener(submitted.append, EVENT_JOB_SUBMITTED)
+    scheduler.add_listener(lambda event: executed.append(event.retval), EVENT_JOB_EXECUTED)
+
+    def add(name: str, trigger: str, **options: object) -> None:
+        scheduler.add_job("builtins:str", trigger, args=[name], **{"id": name, **options})
+
+    add("cron", "cron", year=PAST.year, month=1, day=1, next_run_time=PAST)
+    add("interval", "interval", days=FIFTY_YEARS.days, next_run_time=datetime.now(UTC))
+    add("without id", "date", run_date=PAST, id=None)
+    for name in ("date", *extra_ids):
+        add(name, "date", run_date=PAST)
+    count = len(scheduler.get_jobs())
+    scheduler.start()
+    try:
+        # APScheduler has no event for a job that the executor skips, so this reads its count of running jobs.
+        wait_until(lambda: len(submitted) == count and not any(executor._instances.values()))
+    finally:
+        scheduler.shutdown()
+    return sorted(executed)
+
+
+# -- servers ----------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def local_server(directory: Path) -> Iterator[str]:
+    """Yield the connect string of a ``local:`` directory, and end its server after the block."""
+    try:
+        yield f"local:{directory}"
+    finally:
+        with suppress(FileNotFoundError):
+            (directory / "coord" / "clients").unlink()  # the server ends when its socket is deleted
+            with (directory / "coord" / "lock").open() as lock:
+                wait_until(lambda: _can_lock(lock), "the local server has ended")
+
+
+def _can_lock(file: IO[str]) -> bool:
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+@contextmanager
+def joining(data: Path, ports: Sequence[int], election_ports: Sequence[int]) -> Iterator[Path]:
+    """Run ``coord serve --join`` on its peer, election and client port, and yield its zoo.cfg."""
+    config, secret = data.with_suffix(".cfg"), data.with_suffix(".secret")
+    secret.touch(0o600)
+    secret.write_text("the secret of the sample ensemble")
+    config.write_text(
+        f"tickTime=2000\ndataDir={data}\nclientPortAddress={HOST}\nclientPort={ports[2]}\n"
+        "admin.enableServer=false\n4lw.commands.whitelist=*\n"
+    )
+    others = ",".join(f"{HOST}:{port}" for port in election_ports)
+    address = f"{HOST}:{ports[0]}:{ports[1]};{HOST}:{ports[2]}"
+    with serving(config, "--join", others, "--secret", str(secret), "--advertise", address):
+        yield config
+
+
+@contextmanager
+def recorded_ports_reserved() -> Iterator[None]:
+    """Wait until the ports are free, and hold them. A member tries its old address when it starts, and must
+    not reach another program there."""
+    with ExitStack() as stack:
+        for port in RECORDED_PORTS:
+            sock = stack.enter_context(socket.socket())
+            wait_until(partial(_can_bind, sock, port), f"port {port} is free")
+        yield
+
+
+def _can_bind(sock: socket.socket, port: int) -> bool:
+    try:
+        sock.bind((HOST, port))
+    except OSError:
+        return False
+    return True
+
+
+def _write_joined_member(samples: Path, scratch: Path) -> None:
+    with recorded_ports_reserved():
+        ports = RECORDED_PORTS
+    hosts = f"{HOST}:{ports[5]}"
+    with joining(scratch / "founder", ports[:3], ports[1::3]) as founder:
+        wait_until((scratch / "founder" / "coord" / "commands").exists, "the founder accepts commands")
+        coord_command("init", founder)
+        with joining(scratch / "joined", ports[3:], ports[1::3]):
+            with blocking.connect(hosts) as zk:
+                zk.create("/app/config", b"\xff written by the release", make_parents=True)
+                wait_until(lambda: b"server.2=" in zk.get("/zookeeper/config")[0], "member 2 votes")
+            coord_command("leave", founder)
+            wait_until(lambda: re.search("Mode: (leader|standalone)", four_letter_word(ports[5], "srvr")))
+            coord_command("--server", hosts, "backup", samples / "backup")
+            for form in ("json", "cbor"):
+                coord_command(
+                    "--server", hosts, "export", "--format", form, "-o", samples / f"export.{form}", "/app"
+                )
+
+
+def write_samples(archive: Path) -> None:
+    with tempfile.TemporaryDirectory() as directory:
+        scratch = Path(directory)
+        samples = scratch / "samples"
+        samples.mkdir()
+        with local_server(scratch / "local") as hosts, blocking.connect(hosts) as zk:
+            for name in ("monday", "tuesday"):
+                assert take_turns(zk, name)
+            run_timetable(hosts)
+            blocking.Timetable(zk, "/jobs", identifier="operator").pause("paused")
+            fill_queue(zk)
+            assert run_beat(hosts, ["report"])["sent"] == ["report"]
+            assert run_apscheduler(hosts) == ["cron", "date", "interval", "without id"]
+            (samples / "znodes").write_text(json.dumps(znodes(zk)))
+        _write_joined_member(samples, scratch)
+        for name in ("local", "joined"):
+            shutil.copytree(scratch / name, samples / name, ignore=shutil.ignore_patterns(*NOT_IN_SAMPLES))
+        pack(samples, archive)
+
+
+if __name__ == "__main__":
+    write_samples(Path(sys.argv[1]))

@@ -1,0 +1,121 @@
+"""This version opens the data that released versions stored, and continues where they stopped.
+
+`stored_data` describes the samples, and has the programs that wrote them.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from coord import blocking
+from coord.testing import server_in_thread
+from tests.repository.released import stored_data
+from tests.repository.released.interface import RECORDS
+from tests.repository.released.server_interface import HOST
+from tests.repository.released.stored_data import coord_command
+from tests.support.archives import unpack
+from tests.support.servers import free_ports
+from tests.support.waiting import wait_until
+
+RELEASES = ("9dbd3dc9",)
+CONFIG = b"\xff written by the release"
+
+
+class Opened(NamedTuple):
+    hosts: str
+    zk: blocking.Client
+    znodes: dict[str, object]
+    """as they were before any test changed them"""
+
+
+@pytest.fixture(scope="module", params=RELEASES)
+def samples(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    assert {path.name for path in RECORDS.glob("*.tar.xz")} == {f"{name}.tar.xz" for name in RELEASES}
+    return unpack(RECORDS / f"{request.param}.tar.xz", tmp_path_factory.mktemp("samples"))
+
+
+@pytest.fixture(scope="module")
+def local(samples: Path) -> Iterator[Opened]:
+    """The ``local:`` directory. Each test changes only the znodes of its own recipe."""
+    with stored_data.local_server(samples / "local") as hosts, blocking.connect(hosts, timeout=40) as zk:
+        yield Opened(hosts, zk, stored_data.znodes(zk))
+
+
+def test_a_local_directory_has_all_its_znodes(samples: Path, local: Opened) -> None:
+    assert local.znodes == json.loads((samples / "znodes").read_text())
+
+
+def test_once_does_not_repeat_a_finished_turn(local: Opened) -> None:
+    assert stored_data.take_turns(local.zk, "monday") == []
+    assert stored_data.take_turns(local.zk, "tuesday") == []
+    assert stored_data.take_turns(local.zk, "wednesday") == ["/once/serial", "/once/parallel"]
+
+
+def test_a_timetable_continues_its_history(local: Opened) -> None:
+    timetable = blocking.Timetable(local.zk, "/jobs")
+    (released,) = timetable.history("report")
+    assert (released.outcome, released.worker, released.by) == ("done", "worker", "operator")
+    assert [(job.name, job.last) for job in timetable.jobs()] == [("paused", None), ("report", released)]
+
+    stored_data.run_timetable(local.hosts)
+    new, old = timetable.history("report")
+    assert old == released
+    assert (new.number, new.outcome) == (released.number + 1, "done")
+    assert [job.paused_by for job in timetable.jobs()] == ["operator", ""]
+
+
+def test_a_queue_keeps_its_order_and_counts_of_tries(local: Opened) -> None:
+    queue = stored_data.queue_of(local.zk)
+    taken = []
+    for _ in range(queue.size()):
+        with queue.take(wait=False) as item:
+            taken.append((item.data, item.tries))
+    assert taken == [(b"failed once", 2), (b"urgent", 1), (b"last", 1)]
+
+    (name,) = queue.aside()
+    queue.put_back(name)
+    with queue.take(wait=False) as item:
+        assert item.data == b"set aside"
+
+
+def test_celery_beat_does_not_send_a_task_again(local: Opened) -> None:
+    result = stored_data.run_beat(local.hosts, ["report", "new"])
+    assert result == {"sent": ["new"], "counts": {"report": 1, "new": 1}}
+
+
+def test_apscheduler_does_not_run_a_due_time_again(local: Opened) -> None:
+    assert stored_data.run_apscheduler(local.hosts, "new") == ["new"]
+
+
+def test_a_joined_member_keeps_its_id_and_data_at_a_new_address(samples: Path) -> None:
+    ports = free_ports(3)
+    with (
+        stored_data.recorded_ports_reserved(),
+        stored_data.joining(samples / "joined", ports, ports[1:2]),
+        blocking.connect(f"{HOST}:{ports[2]}") as zk,
+    ):
+        line = f"server.2={HOST}:{ports[0]}:{ports[1]}:participant"
+        wait_until(lambda: zk.get("/zookeeper/config")[0].decode().startswith(line), "member 2 has moved")
+        assert zk.get("/app/config")[0] == CONFIG
+        assert sorted(zk.children("/zookeeper/disks")) == ["1", "2"]
+        assert zk.set("/app/config", b"new").version == 1
+
+
+def test_a_backup_is_restored_and_exports_are_imported(samples: Path, tmp_path: Path) -> None:
+    config = tmp_path / "zoo.cfg"
+    config.write_text(
+        f"dataDir={tmp_path / 'data'}\nclientPortAddress={HOST}\nclientPort={free_ports(1)[0]}\n"
+    )
+    coord_command("restore", samples / "backup", config)
+    with (
+        server_in_thread(data_dir=tmp_path / "data") as server,
+        blocking.connect(server.connect_string) as zk,
+    ):
+        for form in ("json", "cbor"):
+            coord_command("--server", server.connect_string, "import", samples / f"export.{form}", f"/{form}")
+        assert [zk.get(f"/{name}/config")[0] for name in ("app", "json", "cbor")] == [CONFIG] * 3

@@ -9,6 +9,7 @@ import errno
 import os
 import select
 import socket
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -54,8 +55,24 @@ def is_in_use(host: str, port: int) -> bool:
     return True
 
 
+def _is_running(process: int) -> bool:
+    """Return whether the process has a thread that is not a zombie."""
+    try:
+        state = Path(f"/proc/{process}/stat").read_bytes().rpartition(b")")[2].split()[0]
+        return state != b"Z" or len(os.listdir(f"/proc/{process}/task")) > 1
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
 def until_ended(processes: Iterable[int], pause_ms: int) -> Iterator[None]:
     """Yield every `pause_ms` until the processes have ended, and return at once then."""
+    if not hasattr(os, "pidfd_open"):
+        # conda-forge's builds of Python lack it. Polling notices the end up to one pause later.
+        for process in processes:
+            while _is_running(process):
+                yield
+                time.sleep(pause_ms / 1000)
+        return
     with ExitStack() as stack:
         waiting = select.poll()
         running = set()

@@ -50,9 +50,17 @@ def theirs(tmp_path: Path, config: Config) -> Iterator[subprocess.Popen[bytes]]:
         process.kill()
 
 
+@pytest.mark.parametrize("hide_pidfd", [False, True])
 def test_what_is_written_while_it_waits_arrives(
-    config: Config, theirs: subprocess.Popen[bytes], tmp_path: Path, caplog: pytest.LogCaptureFixture
+    config: Config,
+    theirs: subprocess.Popen[bytes],
+    tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    hide_pidfd: bool,
 ) -> None:
+    if hide_pidfd:  # as in conda-forge's builds of Python
+        monkeypatch.delattr(os, "pidfd_open", raising=False)
     caplog.set_level(logging.INFO)
     complete = read(tmp_path).machine
     log = Path(str(theirs.args[-1]))  # type: ignore[index]  # a list

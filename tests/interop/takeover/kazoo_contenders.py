@@ -60,7 +60,7 @@ def contenders(hosts: str) -> Iterator[list[Contender]]:
         found = [
             Contender(stack.enter_context(kazoo_client(hosts)), number) for number in range(2 * PER_KIND)
         ]
-        wait_until(lambda: sum(one.holds for one in found) >= 2)
+        wait_until(lambda: sum(contender.holds for contender in found) >= 2)
         yield found
         for one in found:
             one.release.set()
@@ -77,4 +77,9 @@ def check(found: list[Contender], signal: bytes) -> None:
         wait_until(lambda one=one: one.seen == signal)
     for one in holders:
         one.release.set()
-    wait_until(lambda: not any(one.holds for one in holders) and sum(one.holds for one in found) >= 2)
+    wait_until(
+        lambda: (
+            not any(contender.holds for contender in holders)
+            and sum(contender.holds for contender in found) >= 2
+        )
+    )

@@ -31,7 +31,7 @@ GLOBAL_FLAGS = {"--auth", "--json", "--server", "--timeout", "--tls", "--tls-ca"
 """Most commands accept these, too. To keep the records small, they are listed for `coord` and `coord get`."""
 
 KEY_PREFIXES = (
-    *("admin.", "admin.snapshot.", "metricsProvider.", "metricsProvider.ssl.", "connection_throttle_"),
+    *("admin.", "admin.snapshot.", "connection_throttle_"),
     *(
         f"ssl.{side}{store}"
         for side in ("", "quorum.")
@@ -49,6 +49,12 @@ def command_interface() -> Iterator[str]:
     yield from flags("coord", root, with_global=True)
     for command in {*root.list_commands(click.Context(root)), *root.commands}:
         yield from flags(f"coord {command}", parser_of(command, "--help"), with_global=command == "get")
+    # These have no option object: click adds the first two itself, and `coord demo` looks for the last one.
+    yield from (
+        f"coord {flag}" for flag in root.get_help_option_names(click.Context(root, **root.context_settings))
+    )
+    for demo in re.findall(r"^coord demo (\w+)$", output_of("demo", "--list"), re.MULTILINE):
+        yield f"coord demo --list: {demo}"
     variables = source_strings(r"(?:COORD|ZOO)_[A-Z0-9_]*[A-Z]")
     yield from (f"environment variable {name}" for name in variables)
 
@@ -69,11 +75,11 @@ def accepted_keys(recorded: set[str], *, search: bool) -> Iterator[str]:
             except ConfigError as error:
                 messages.append(str(error))
             # A hint at a similar key follows the semicolon.
-            return [message.replace(f": {key}", ": KEY").partition(";")[0] for message in messages]
+            return [message.replace(f":4: {key}", ":4: KEY").partition(";")[0] for message in messages]
 
-        # An unknown key that resembles a security setting gets an error of its own, as does a typo in it.
-        found = {key for key in _possible_keys() if reaction(key) != reaction(f"{key}x")} if search else set()
-        for key in recorded | found:
+        # An unknown key that resembles a known one gets an error of its own.
+        words = _possible_keys() if search else ()
+        for key in recorded | {word for word in words if "not a key" not in str(reaction(word))}:
             prefix = re.match(r"(connection_throttle_|.*\.)?", key)[0]
             if reaction(key) != reaction(f"{prefix}misspelled"):
                 yield f"zoo.cfg {key}"
@@ -90,7 +96,8 @@ def _possible_keys() -> set[str]:
                 words.update(word for word in node.value.split() if re.fullmatch(r"\w[\w.-]+\w", word))
                 suffixes.add(node.value)
     suffixes &= words
-    return {*words, "metricsProvider.className", *(one + word for one in KEY_PREFIXES for word in suffixes)}
+    words |= {f"metricsProvider.{name}" for name in ("className", "httpHost", "httpPort")}
+    return words | {prefix + suffix for prefix in KEY_PREFIXES for suffix in suffixes}
 
 
 def source_strings(pattern: str) -> set[str]:
@@ -140,11 +147,11 @@ def flags(command: str, parser: Parser, *, with_global: bool = False) -> Iterato
     if isinstance(parser, click.Command):
         options = [
             (
-                [*one.opts, *one.secondary_opts] if isinstance(one, click.Option) else [],
-                getattr(one.type, "choices", ()),
+                [*parameter.opts, *parameter.secondary_opts] if isinstance(parameter, click.Option) else [],
+                getattr(parameter.type, "choices", ()),
             )
-            for one in parser.params
-            if with_global or not {*one.opts} & GLOBAL_FLAGS
+            for parameter in parser.params
+            if with_global or not {*parameter.opts} & GLOBAL_FLAGS
         ]
     else:
         options = [(action.option_strings, action.choices or ()) for action in parser._actions]

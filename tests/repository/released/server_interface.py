@@ -176,7 +176,7 @@ def running(zk: blocking.Client, timetable: blocking.Timetable) -> Iterator[None
 
 def _json_output(command: str, directory: Path, *options: str) -> Iterator[str]:
     name, *arguments = split(command)
-    output = output_of(*options, name, *(one.format(directory=directory) for one in arguments))
+    output = output_of(*options, name, *(word.format(directory=directory) for word in arguments))
     for line in output.splitlines():
         if not line.startswith("{"):
             print(f"coord {command}: {line}", file=sys.stderr)  # an error explains a missing field

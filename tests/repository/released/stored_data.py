@@ -129,7 +129,7 @@ def run_beat(hosts: str, names: Sequence[str]) -> dict[str, object]:
     scheduler = Scheduler(app)
     try:
         entries = scheduler.schedule
-        wait_until(lambda: scheduler.tick() > 0 and not any(one.is_due()[0] for one in entries.values()))
+        wait_until(lambda: scheduler.tick() > 0 and not any(item.is_due()[0] for item in entries.values()))
         with app.connection() as connection, connection.SimpleQueue("celery") as messages:
             sent = [messages.get(block=False) for _ in range(messages.qsize())]
             for message in sent:

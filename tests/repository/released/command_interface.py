@@ -77,11 +77,10 @@ def accepted_keys(recorded: set[str], *, search: bool) -> Iterator[str]:
             # A hint at a similar key follows the semicolon.
             return [message.replace(f":4: {key}", ":4: KEY").partition(";")[0] for message in messages]
 
-        # An unknown key that resembles a known one gets an error of its own.
-        words = _possible_keys() if search else ()
-        for key in recorded | {word for word in words if "not a key" not in str(reaction(word))}:
+        for key in recorded | (_possible_keys() if search else set()):
             prefix = re.match(r"(connection_throttle_|.*\.)?", key)[0]
-            if reaction(key) != reaction(f"{prefix}misspelled"):
+            # An unknown key that resembles a known one gets an error of its own.
+            if reaction(key) != reaction(f"{prefix}misspelled") and "not a key" not in str(reaction(key)):
                 yield f"zoo.cfg {key}"
 
 

@@ -71,8 +71,8 @@ def znodes(zk: blocking.Client, path: str = "") -> dict[str, object]:
 def take_turns(zk: blocking.Client, name: str) -> list[str]:
     """Ask for the turn `name` of each kind of `Once`, and return the jobs for which it was due."""
     jobs = [
-        (blocking.Once(zk, "/once/serial"), name),
-        (blocking.Once(zk, "/once/parallel", parallel=True), name),
+        (blocking.Once(zk, "/once/serial", remember=FIFTY_YEARS.total_seconds()), name),
+        (blocking.Once(zk, "/once/parallel", parallel=True, remember=FIFTY_YEARS.total_seconds()), name),
         (blocking.Once(zk, "/once/unnamed", within=FIFTY_YEARS.total_seconds()), None),
     ]
     due = []
@@ -253,7 +253,8 @@ def write_samples(archive: Path) -> None:
         samples = scratch / "samples"
         samples.mkdir()
         with local_server(scratch / "local") as hosts, blocking.connect(hosts) as zk:
-            for name in ("monday", "tuesday"):
+            # The newest hundred turns are stored in another form than the older ones.
+            for name in ("oldest", *map(str, range(100)), "newest"):
                 assert take_turns(zk, name)
             run_timetable(hosts)
             blocking.Timetable(zk, "/jobs", identifier="operator").pause("paused")

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -51,9 +52,9 @@ def test_a_local_directory_has_all_its_znodes(samples: Path, local: Opened) -> N
 
 
 def test_once_does_not_repeat_a_finished_turn(local: Opened) -> None:
-    assert stored_data.take_turns(local.zk, "monday") == []
-    assert stored_data.take_turns(local.zk, "tuesday") == []
-    assert stored_data.take_turns(local.zk, "wednesday") == ["/once/serial", "/once/parallel"]
+    assert stored_data.take_turns(local.zk, "oldest") == []
+    assert stored_data.take_turns(local.zk, "newest") == []
+    assert stored_data.take_turns(local.zk, "next") == ["/once/serial", "/once/parallel"]
 
 
 def test_a_timetable_continues_its_history(local: Opened) -> None:
@@ -92,6 +93,10 @@ def test_apscheduler_does_not_run_a_due_time_again(local: Opened) -> None:
     assert stored_data.run_apscheduler(local.hosts, "new") == ["new"]
 
 
+def member_ids(zk: blocking.Client) -> list[str]:
+    return sorted(re.findall(r"server\.(\d+)=", zk.get("/zookeeper/config")[0].decode()))
+
+
 def test_a_joined_member_keeps_its_id_and_data_at_a_new_address(samples: Path) -> None:
     ports = free_ports(3)
     with (
@@ -102,8 +107,13 @@ def test_a_joined_member_keeps_its_id_and_data_at_a_new_address(samples: Path) -
         line = f"server.2={HOST}:{ports[0]}:{ports[1]}:participant"
         wait_until(lambda: zk.get("/zookeeper/config")[0].decode().startswith(line), "member 2 has moved")
         assert zk.get("/app/config")[0] == CONFIG
-        assert sorted(zk.children("/zookeeper/disks")) == ["1", "2"]
         assert zk.set("/app/config", b"new").version == 1
+
+        # Id 1 belongs to the disk of the member that has left.
+        with stored_data.joining(samples / "newcomer", free_ports(3), ports[1:2]):
+            wait_until(lambda: len(member_ids(zk)) == 2, "a new member has joined")
+            assert member_ids(zk) == ["2", "3"]
+            assert sorted(zk.children("/zookeeper/disks")) == ["1", "2", "3"]
 
 
 def test_a_backup_is_restored_and_exports_are_imported(samples: Path, tmp_path: Path) -> None:

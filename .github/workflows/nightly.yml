@@ -42,6 +42,8 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - run: .ci/install nightly
+      - run: .ci/build-c-client /usr/local/bin
+        if: startsWith(matrix.target, 'test-')
       - run: mkdir -p build && make ${{ matrix.target }} 2>&1 | tee build/output.log
         shell: bash # with pipefail
       - uses: actions/upload-artifact@v6

@@ -69,4 +69,6 @@ jobs:
           python-version: "3.13"
           cache: pip
       - run: make .venv/.ready
-      - run: .venv/bin/python -m pytest --numprocesses auto tests/unit tests/integration/local tests/repository/docs/test_readme.py
+      - run: >-
+          .venv/bin/python -m pytest --numprocesses auto tests/unit
+          tests/integration/{local,operating,platforms,server,testing} tests/repository/docs/test_readme.py

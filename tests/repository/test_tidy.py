@@ -315,6 +315,31 @@ def test_whoever_silences_a_checker_says_why() -> None:
     assert [one for one in offenders if not one.startswith("tests/repository/test_tidy.py")] == []
 
 
+# -- tests --------------------------------------------------------------------------------------------
+
+
+def test_tests_poll_only_through_the_shared_wait_functions() -> None:
+    """A loop that only sleeps has neither a limit nor a message. Use `tests.support.waiting` instead."""
+    offenders = [
+        f"{module.path.relative_to(ROOT)}:{line}"
+        for module in _modules("tests")
+        if "while " in module.text and "sleep(" in module.text
+        if module.path.name != "sick_disk.py"  # its loop simulates a disk that hangs
+        for line in _unlimited_polling(module.tree)
+    ]
+    assert offenders == []
+
+
+def _unlimited_polling(node: ast.AST) -> Iterator[int]:
+    if isinstance(node, ast.With) and "move_on_after(" in ast.unparse(node.items[0]):
+        return
+    is_conditional_loop = isinstance(node, ast.While) and not isinstance(node.test, ast.Constant)
+    if is_conditional_loop and all(re.match(r"(await )?\w+\.sleep\(", ast.unparse(s)) for s in node.body):
+        yield node.lineno
+    for child in ast.iter_child_nodes(node):
+        yield from _unlimited_polling(child)
+
+
 # -- documents ----------------------------------------------------------------------------------------
 
 

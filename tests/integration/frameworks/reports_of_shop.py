@@ -9,13 +9,13 @@ from __future__ import annotations
 import os
 import sys
 import threading
-import time
 from datetime import datetime
 from pathlib import Path
 
 from apscheduler.schedulers.background import BackgroundScheduler
 
 from coord.contrib.apscheduler import OnceExecutor
+from tests.support.waiting import wait_until
 
 begun = threading.Event()
 
@@ -28,8 +28,7 @@ def note(what: str) -> None:
 def report() -> None:
     note("begun")
     begun.set()
-    while not Path("go-on").exists():
-        time.sleep(0.01)
+    wait_until(Path("go-on").exists, "the test lets the report finish")
     note("ended")
 
 

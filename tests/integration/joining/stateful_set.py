@@ -25,6 +25,7 @@ import trustme
 import yaml
 
 from tests.integration.joining.hosts import DOMAINS, HUB, Host, Network
+from tests.support.waiting import until
 
 MANIFEST: Final = Path(__file__).parents[3] / "contrib" / "kubernetes" / "scalable.yaml"
 ACCOUNT: Final = Path("/run/secrets/kubernetes.io/serviceaccount")
@@ -48,8 +49,7 @@ class Pod:
         return self.home / "log"
 
     async def ended(self) -> None:
-        while self.process is not None and self.process.poll() is None:
-            await trio.sleep(POLL_SECONDS)
+        await until(lambda: self.process is None or self.process.poll() is not None, f"{self.home} ends")
 
 
 class StatefulSet:

@@ -28,6 +28,7 @@ def settings(realm: Path, **others: bool) -> KerberosSettings:
     return KerberosSettings(principal=SERVER, keytab=realm / "server", **others)
 
 
+@pytest.mark.nightly
 def test_exchange(realm: Path) -> None:
     server, client = KerberosAcceptor(settings(realm)).exchange(), KerberosClient("localhost")
     tokens: list[bytes | None] = []
@@ -47,6 +48,7 @@ def test_exchange(realm: Path) -> None:
         server.step(b"")
 
 
+@pytest.mark.nightly
 def test_the_name_without_realm(realm: Path) -> None:
     server = KerberosAcceptor(settings(realm, remove_realm=True)).exchange()
     client = KerberosClient("localhost")
@@ -57,6 +59,7 @@ def test_the_name_without_realm(realm: Path) -> None:
 
 
 @pytest.mark.parametrize("token", [b"", b"garbage", b"x" * (TOKEN_BYTES_MAX + 1)])
+@pytest.mark.nightly
 def test_garbage(realm: Path, token: bytes) -> None:
     server = KerberosAcceptor(settings(realm)).exchange()
     with pytest.raises(SaslFailed):
@@ -64,6 +67,7 @@ def test_garbage(realm: Path, token: bytes) -> None:
     assert server.user == ""
 
 
+@pytest.mark.nightly
 def test_acting_as_somebody_else(realm: Path) -> None:
     """ZooKeeper lets a user do so for whose realm it has no rule."""
     gssapi = require_module("gssapi")
@@ -77,11 +81,13 @@ def test_acting_as_somebody_else(realm: Path) -> None:
     assert server.user == ""
 
 
+@pytest.mark.nightly
 def test_a_service_that_the_realm_does_not_know(realm: Path) -> None:
     with pytest.raises(SaslFailed, match="not found in Kerberos database"):
         KerberosClient("localhost", service="other").step(b"")
 
 
+@pytest.mark.nightly
 def test_a_keytab_without_the_key(realm: Path) -> None:
     with pytest.raises(ConfigError, match=f"bob: no key for {SERVER}: "):
         KerberosAcceptor(KerberosSettings(principal=SERVER, keytab=realm / "bob"))

@@ -89,14 +89,14 @@ SEEDS ?= 1000
 sim: $(VENV)/.ready  ## ensembles and their clients in virtual time, with every kind of trouble: 1,000 seeds (7 minutes)
 	$(BIN)/python -m tests.robustness.simulation --seeds $(SEEDS)
 
-explore: $(VENV)/.ready  ## every order of events of three members, with one trouble (7 minutes)
+explore: $(VENV)/.ready  ## every order of events of three members, with one fault
 	$(BIN)/python -m tests.robustness.exploration
 
 explore-large: $(VENV)/.ready  ## scenarios of both explorers that are too large to finish, for ten minutes each
 	$(BIN)/python -m tests.robustness.exploration --large --seconds 600
 	$(BIN)/python -m tests.robustness.recipe_exploration --contenders 3 --changes 3 --troubles 2 --seconds 600
 
-explore-recipes: $(VENV)/.ready  ## every order of requests of contenders for locks and queues, with one trouble (7 minutes)
+explore-recipes: $(VENV)/.ready  ## a bounded search of the orders of requests for locks and queues, with one fault
 	$(BIN)/python -m tests.robustness.recipe_exploration
 
 sim-mutants: $(VENV)/.ready  ## break the agreement on purpose, in one place after another: a seed, the explorer or a test must see it (5 minutes)

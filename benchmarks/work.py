@@ -121,7 +121,10 @@ def measure(members: int, only: str = "") -> dict[str, Measured]:
         ExitStack() as stack,
     ):
         sessions = _sessions(ensemble, stack)
+        deadline = time.monotonic() + 120
         while not all(member.has_settled_in for member in ensemble.members):
+            if time.monotonic() > deadline:
+                raise TimeoutError("the servers did not finish starting within 120 s; is coord installed?")
             time.sleep(0.01)
         for load in LOADS:
             if only not in load.name:

@@ -4,7 +4,7 @@ The parent's packages may come from a zipapp, pex, shiv, the user's site directo
 `sys.path`. The child therefore gets the parent's `sys.path` as `PYTHONPATH`. It imports other modules than
 the parent, so two rules keep the application's own files (a `queue.py`, say) from shadowing them:
 
-- The standard library comes first.
+- The standard library comes first, after only the parent's own `PYTHONPATH`.
 - The current directory and the script's directory are left out, unless `PYTHONPATH` names them or coord or
   one of its dependencies is imported from there.
 
@@ -75,13 +75,14 @@ def _import_path() -> list[str]:
     entries = list(_absolute(sys.path))
     required = list(_package_roots())
     named = "" if sys.flags.ignore_environment else os.environ.get("PYTHONPATH", "")
-    wanted = {*required, *_absolute([entry for entry in named.split(os.pathsep) if entry])}
+    pythonpath = set(_absolute([entry for entry in named.split(os.pathsep) if entry]))
+    wanted = {*required, *pythonpath}
     script = getattr(sys.modules.get("__main__"), "__file__", None) or ""
     implicit = {os.path.realpath(path) for path in _absolute([""])}
     if os.path.isabs(script):
         implicit.add(os.path.dirname(os.path.realpath(script)))
     path = [
-        *(entry for entry in entries if _is_standard_library(entry)),
+        *(entry for entry in entries if entry in pythonpath or _is_standard_library(entry)),
         *(root for root in required if root not in entries),  # an import hook, or `sys.path` has changed
         *(entry for entry in entries if entry in wanted or os.path.realpath(entry) not in implicit),
     ]

@@ -21,6 +21,7 @@ from tests.interop.curator.driver import Jvm, check_shared_lock, needs_curator
 from tests.interop.test_c_client import CLI, MISSING_CLI
 from tests.support.certificates import Authority
 from tests.support.servers import Flavour, ServerProcess, free_port, java_command
+from tests.support.tools import require
 from tests.support.waiting import WAIT_SECONDS
 
 PASSWORD = "changeit"
@@ -144,10 +145,10 @@ async def test_curator_shares_a_lock(secure: Secure, tmp_path: Path, monkeypatch
 
 
 @pytest.mark.needs(MISSING_CLI)
+@pytest.mark.nightly
 def test_the_c_client(secure: Secure) -> None:
     if "--ssl" not in subprocess.run([CLI], capture_output=True, text=True).stderr:
-        # No package has such a build, so this is not a missing tool.
-        pytest.skip(f"{CLI} is built without OpenSSL, as Debian's is; build it with cmake -DWITH_OPENSSL=ON")
+        require(f"{CLI} is built without OpenSSL, as Debian's is; build one with .ci/build-c-client")
     # Without a password it would leave out the certificate, even if the key needs none.
     files = f"{secure.authority.file},{secure.client},{secure.client},any"
     ran = subprocess.run(

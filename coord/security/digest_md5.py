@@ -33,7 +33,7 @@ REALM: Final = "zk-sasl-md5"
 _FIRST_USE: Final = b"00000001"
 _DIRECTIVE = re.compile(
     rb"""[\s,]*+ (?P<key> [^\s,="]++ ) \s*+ = \s*+
-         (?: "(?P<quoted> (?: [^"\\] | \\. )*+ )" | (?P<plain> [^\s,"]*+ ) )
+         (?: "(?P<quoted> (?> (?: [^"\\] | \\. )* ) )" | (?P<plain> [^\s,"]*+ ) )
          \s*+ (?= , | \Z )""",
     re.VERBOSE | re.DOTALL,
 )

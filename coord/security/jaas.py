@@ -137,7 +137,7 @@ def _expand(value: str, properties: Mapping[str, str], place: str) -> str:
 
 _TOKEN = re.compile(
     r"""(?P<blank> [\x00-\x20]++ | //[^\r\n]*+ | /\*.*?\*/ )
-      | "(?P<quoted> (?:[^"\\\r\n] | \\[^\r\n])*+ )"
+      | "(?P<quoted> (?> (?:[^"\\\r\n] | \\[^\r\n])* ) )"
       | (?P<word> [A-Za-z_*$\xa0-\U0010ffff] [A-Za-z0-9_.*$\xa0-\U0010ffff-]*+ )
       | (?P<mark> [{};=] )""",
     re.VERBOSE | re.DOTALL,

@@ -300,6 +300,11 @@ def test_every_module_says_what_it_is_for() -> None:
     assert offenders == []
 
 
+def test_no_regular_expression_repeats_a_group_possessively() -> None:
+    """That matches wrongly before Python 3.11.5, as on Debian 12. Use an atomic group: ``(?>(?:x)*)``."""
+    assert [module.name for module in MODULES if re.search(r"(?<!\\)\)[*+?]\+", module.text)] == []
+
+
 def test_no_module_is_a_grab_bag() -> None:
     assert [name for name in NAMES if re.search(r"\b(utils?|helpers?|common|misc)\b", name)] == []
 

@@ -114,9 +114,11 @@ from pathlib import Path
 
 async def main():
     async with trio.open_nursery() as nursery:
-        config = Config(client_port=0, client_port_address="127.0.0.1", data_dir=Path("volume"))
+        config = Config(
+            client_port=0, client_port_address="127.0.0.1", data_dir=Path("volume"), tick_time_ms=10_000
+        )
         server = await nursery.start(equipped(config).run)
-        async with coord.connect(f"127.0.0.1:{{server.port}}") as zk:
+        async with coord.connect(f"127.0.0.1:{{server.port}}", timeout={WAIT_SECONDS}) as zk:
             await zk.create("/a")
             for _ in range({2 * VOLUME_MB} // 5):
                 async with trio.open_nursery() as burst:
@@ -141,5 +143,9 @@ def test_a_burst_of_twice_the_volume(tmp_path: Path) -> None:
     (tmp_path / "volume").mkdir()
     mount = f'ip link set lo up; mount -t tmpfs -o size={VOLUME_MB}m none volume && exec "$@"'
     command = ["unshare", "-rnm", "sh", "-c", mount, "sh", sys.executable, "-c", BURST]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_SECONDS)
+    # The writes wait for snapshots, which have the lowest priority. In a session of its own, the server has
+    # its own scheduling group, so the other tests do not starve them.
+    done = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_SECONDS, start_new_session=True
+    )
     assert done.returncode == 0, done.stderr

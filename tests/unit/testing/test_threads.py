@@ -289,7 +289,9 @@ def test_no_threads_are_left() -> None:
                 one.members[0].partition()
                 one.partition(1)
                 one.kill_leader()
-    assert set(threading.enumerate()) <= threads  # older ones, which wait for more work, may have ended
+    # trio keeps an idle worker thread for ten seconds. Any other thread must have ended already.
+    assert all(thread.name.startswith("Trio thread") for thread in set(threading.enumerate()) - threads)
+    wait_until(lambda: set(threading.enumerate()) <= threads, "trio's idle worker threads end")
     assert open_files() == files
 
 

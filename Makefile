@@ -50,7 +50,7 @@ demo: $(VENV)/.runs  ## a broker cluster on three servers: registration, electio
 
 # There are more workers than cores, because many tests mostly wait.
 WORKERS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
-PYTEST := $(BIN)/python -m pytest --numprocesses $(WORKERS) --maxprocesses 8 --dist worksteal
+PYTEST := $(BIN)/python -m pytest --numprocesses $(WORKERS) --maxprocesses 8 --dist worksteal $(PYTEST_OPTIONS)
 
 quick: lint  ## after each change: lint, types, and the unit tests with few examples
 	COORD_TEST_EXTENT=quick $(PYTEST) --quiet tests/unit tests/repository/test_tidy.py

@@ -16,6 +16,7 @@ from __future__ import annotations
 import atexit
 import os
 import random
+import re
 import signal
 import socket
 import subprocess
@@ -105,6 +106,13 @@ def free_port() -> int:
                 continue
         return port
     raise AssertionError("all ports of this process are in use")
+
+
+def errors_in(stderr: str) -> list[str]:
+    """Return a client's error output without its warning that a `local:` server is slow to start, which is
+    normal on a busy machine."""
+    slow_start = re.compile(r"no connection to local:.*: no answer in time; still trying")
+    return [line for line in stderr.splitlines() if not slow_start.fullmatch(line)]
 
 
 def free_ports(count: int) -> list[int]:

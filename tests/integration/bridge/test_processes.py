@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -51,7 +52,9 @@ sys.unraisablehook = report
 @pytest.fixture(scope="module")
 def server() -> Iterator[EmbeddedServer]:
     """A server in real time, for other processes. None of its threads stays for later tests."""
-    with Portal() as portal, as_default(portal), hold(portal, embedded_server) as server:
+    # The tests list the children of a released lock, so the server must not delete the empty container.
+    start = partial(embedded_server, container_check_interval_ms=24 * 3600 * 1000)
+    with Portal() as portal, as_default(portal), hold(portal, start) as server:
         yield server
 
 

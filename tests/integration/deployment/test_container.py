@@ -76,9 +76,10 @@ def test_the_image_starts_is_healthy_and_stops(
         subprocess.run(check[1:], check=True)
         assert container.stop() == 0
     assert not is_healthy()
-    # The next container may run as another user of the same group.
+    # The next container may run as another user of the same group. Only `newest` is private: it names an
+    # interpreter to run, and a server writes it if it has run for long enough.
     for path in (tmp_path / "data" / "coord").rglob("*"):
-        assert path.stat().st_mode & 0o067 == 0o060
+        assert path.stat().st_mode & 0o067 == (0 if path.name == "newest" else 0o060), path
 
 
 @pytest.mark.trio

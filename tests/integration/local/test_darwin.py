@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from coord.local_folder import CannotServe, connect_in, listen_in, peer_of
+from tests.support.servers import errors_in
 from tests.support.waiting import WAIT_SECONDS
 
 FULL_BACKLOG = """
@@ -88,4 +89,4 @@ def test_a_full_backlog_does_not_start_a_second_server(directory: Path) -> None:
     done = subprocess.run(
         command, cwd=directory / "coord", capture_output=True, text=True, timeout=WAIT_SECONDS
     )
-    assert (done.stdout, done.stderr) == ("True 3\n", "")
+    assert (done.stdout, errors_in(done.stderr)) == ("True 3\n", [])

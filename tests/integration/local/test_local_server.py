@@ -21,6 +21,7 @@ from recipes import Lock
 from tests.integration.local import kills
 from tests.integration.local.conftest import PROGRAM, ask_until_answered, kill_servers, refused, servers_of
 from tests.support.extent import NIGHTLY
+from tests.support.servers import errors_in
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS, until, wait_until
 
@@ -229,7 +230,7 @@ def test_unusual_programs_start_a_server(directory: Path, host: str) -> None:
         require_module("gevent")
     command = [sys.executable, "-c", PRELUDES[host] + PROGRAM, f"local:{directory}"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
-    assert (done.returncode, done.stdout, done.stderr) == (0, "reporting\n", "")
+    assert (done.returncode, done.stdout, errors_in(done.stderr)) == (0, "reporting\n", [])
 
 
 @pytest.mark.trio

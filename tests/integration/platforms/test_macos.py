@@ -21,7 +21,7 @@ import pytest
 from benchmarks.wire import serves
 from tests.support.certificates import Authority
 from tests.support.rawclient import RawClient, four_letters
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.servers import HOST, Flavour, ServerProcess, errors_in, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 ROOT = Path(__file__).parents[3]
@@ -85,7 +85,7 @@ def python(*arguments: object, **options) -> str:
     """Run Python, and return its output. It must succeed and print no error."""
     command = [sys.executable, *map(str, arguments)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, **options)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, errors_in(done.stderr)) == (0, [])
     return done.stdout
 
 

@@ -520,6 +520,7 @@ async def test_the_due_time_is_in_the_zone_of_the_job(zk: Client) -> None:
 async def test_a_worker_with_a_wrong_clock_starts_nothing_and_says_so(
     zk: Client, caplog: pytest.LogCaptureFixture, seconds: float, says: str
 ) -> None:
+    await trio.sleep(90 - time_of_day().second)  # ten minutes from a full minute would have eleven due times
     log = Log()
     mine = timetable(zk, log.work("me"), clock=lambda: time_of_day() + timedelta(seconds=seconds))
     async with working(mine):

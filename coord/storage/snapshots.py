@@ -27,7 +27,7 @@ import fcntl
 import os
 import re
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from struct import Struct
@@ -107,7 +107,7 @@ def _parts(zxid: int, digest: int, chunks: Iterable[bytes]) -> Iterator[bytes]:
     yield trailer + _CRC.pack(crc32(trailer, crc))
 
 
-def load(path: Path) -> tuple[int, int, Iterator[bytes]]:
+def load(path: Path) -> tuple[int, int, Generator[bytes]]:
     """(zxid, digest, chunks). The chunks are read and verified lazily.
 
     Raises `StorageDamaged`, at once or from the iterator, and `StorageFailed`. The snapshot is complete and
@@ -160,7 +160,7 @@ def _read_header(file: BinaryIO, path: Path) -> tuple[int, int]:
     return zxid, crc
 
 
-def _chunks(file: BinaryIO, path: Path, crc: int, end: int) -> Iterator[bytes]:
+def _chunks(file: BinaryIO, path: Path, crc: int, end: int) -> Generator[bytes]:
     """Yield b"", then the chunks of the file, and close it. The trailer begins at `end`."""
     count, offset = 0, _HEADER.size + _CRC.size
     with reading(path), file:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from math import ceil
@@ -298,7 +298,7 @@ def newest_state(directory: Path) -> Machine:
     for path in snapshots.later(directory, -1):
         try:
             zxid, digest, chunks = snapshots.load(path)
-            with naming_version(directory.parent):
+            with closing(chunks), naming_version(directory.parent):
                 machine = Machine.restore(chunks)  # verifies the file as it reads it
         except (StorageDamaged, FileGone):
             continue

@@ -12,7 +12,7 @@ import re
 import ssl
 from typing import Final
 
-from coord.security.tls_records import NOT_TLS, record_fault
+from coord.security.tls_records import NOT_TLS, reason_of, record_fault
 
 _ALERT: Final = re.compile(r"(?:SSLV3|TLSV1|TLSV13)_ALERT_(\w+)")
 """what the other side has reported"""
@@ -26,7 +26,7 @@ def tls_fault(error: BaseException, *, established: bool) -> str:
         return f"its certificate is not accepted: {cause.verify_message.rstrip('.')}"
     if not isinstance(cause, ssl.SSLError) or isinstance(cause, ssl.SSLEOFError):
         return ""
-    reason = cause.reason or ""
+    reason = reason_of(cause)
     if fault := record_fault(reason, established=established):
         return fault if fault == NOT_TLS else f"TLS failed: {fault}"
     alert = _ALERT.search(reason)

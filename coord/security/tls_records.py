@@ -6,11 +6,13 @@ RECORD_LAYER_FAILURE. After a successful handshake, however, the peer is known t
 
 Synopsis::
 
-    why = record_fault(error.reason, established=True)  # "" for other errors
+    why = record_fault(reason_of(error), established=True)  # "" for other errors
 """
 
 from __future__ import annotations
 
+import re
+import ssl
 from typing import Final
 
 NOT_TLS: Final = "it does not speak TLS on this port"
@@ -19,6 +21,13 @@ _DAMAGED: Final = "a damaged record was received"
 _BAD_HEADER: Final = ("WRONG_VERSION_NUMBER", "PACKET_LENGTH_TOO_LONG")
 _BAD_CONTENT: Final = ("DECRYPTION_FAILED_OR_BAD_RECORD_MAC", "ENCRYPTED_LENGTH_TOO_LONG", "BAD_RECORD_TYPE")
 _ALERTS: Final = ("SSLV3_ALERT_BAD_RECORD_MAC", "TLSV1_ALERT_RECORD_OVERFLOW")
+
+
+def reason_of(error: ssl.SSLError) -> str:
+    """Return OpenSSL's name for the error, or "". Python has no name for errors that a newer OpenSSL has
+    added, so the name is then derived from the message, such as "[SSL] record layer failure (_ssl.c:1)"."""
+    described = re.match(r"\[SSL\] ([\w ]+) \(", str(error))
+    return error.reason or (described[1].upper().replace(" ", "_") if described else "")
 
 
 def record_fault(reason: str | None, *, established: bool) -> str:

@@ -13,7 +13,7 @@ import ssl
 from collections.abc import Mapping
 from typing import Any, Final
 
-from coord.security.tls_records import record_fault
+from coord.security.tls_records import reason_of, record_fault
 
 RECORD_BYTES: Final = 16 * 1024
 """the most that TLS encrypts in one piece"""
@@ -109,7 +109,7 @@ class TlsLayer:
         """Return the log message for an error that this object has raised."""
         if isinstance(error, ssl.SSLCertVerificationError):
             return f"TLS failed: its certificate is not accepted: {error.verify_message}"
-        reason = error.reason or ""
+        reason = reason_of(error)
         known = _REASONS.get(reason) or record_fault(reason, established=self.established)
         return f"TLS failed: {known or reason.lower().replace('_', ' ') or 'the connection broke'}"
 

@@ -110,6 +110,11 @@ class _File(RotatingFileHandler):
     def _open(self) -> TextIOWrapper:
         return open(self.baseFilename, "a", encoding=self.encoding, opener=_open_for_owner)
 
+    def shouldRollover(self, record: logging.LogRecord) -> bool:  # noqa: N802  # the name is Python's
+        if self.stream is not None and not self.stream.seekable():
+            return False  # Some versions of Python fail to ask a pipe for its position.
+        return bool(super().shouldRollover(record))
+
     def emit(self, record: logging.LogRecord) -> None:
         before, self._error = self._error, None
         super().emit(record)

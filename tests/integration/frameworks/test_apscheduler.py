@@ -60,7 +60,7 @@ def make_scheduler(coord_server: ServerHandle, job: Job) -> Iterator[Callable[..
     with ExitStack() as stack:
 
         def make(kind: type = BackgroundScheduler, **options: Any) -> Any:
-            executor = OnceExecutor("/jobs", coord_server.connect_string, timeout=1)
+            executor = OnceExecutor("/jobs", coord_server.connect_string)
             scheduler = kind(timezone=UTC, executors={"default": executor}, **options)
             scheduler.start()
             stack.callback(lambda: scheduler.running and scheduler.shutdown())

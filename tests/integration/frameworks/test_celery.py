@@ -48,7 +48,6 @@ def make_app(coord_server: ServerHandle, request: pytest.FixtureRequest) -> Make
         app = Celery("shop", broker="memory://", set_as_current=False)
         app.conf.update(
             coord_server=coord_server.connect_string,
-            coord_options={"timeout": 1},
             task_default_queue=request.node.name,
             beat_max_loop_interval=0.1,
             result_expires=None,  # else there is an entry that deletes old results
@@ -168,7 +167,7 @@ def test_a_leader_that_was_stopped_sends_nothing(make_app: MakeApp, coord_server
 def test_a_beat_waits_for_the_server_and_for_the_leader(
     make_app: MakeApp, coord_server: ServerHandle
 ) -> None:
-    app = make_app(beat_schedule=daily(Clock("2026-12-19T01:00Z")))
+    app = make_app(beat_schedule=daily(Clock("2026-12-19T01:00Z")), coord_options={"timeout": 1})
     with beat(app) as first, beat(app) as second:
         coord_server.kill()
         assert first.tick() == 0

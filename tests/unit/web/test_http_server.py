@@ -197,15 +197,16 @@ async def test_a_client_that_is_being_answered_stays(monkeypatch: pytest.MonkeyP
 async def test_nothing_is_left_of_a_connection_that_its_client_closes() -> None:
     """Not even for the garbage collector, which a server does not let look at what is old."""
     gc.collect()
+    before = parts_of_connections()  # the traceback of an earlier test may hold some
     gc.disable()
     try:
         async with served() as connect:
             stream = await connect()
             await stream.send_all(get("/a").replace(b"close", b"keep-alive"))
             assert (await stream.receive_some()).startswith(b"HTTP/1.1 200")
-            assert parts_of_connections() > 0
+            assert parts_of_connections() > before
             await stream.aclose()
-            await until(lambda: not parts_of_connections(), interval=0.001)
+            await until(lambda: parts_of_connections() <= before, interval=0.001)
     finally:
         gc.enable()
 

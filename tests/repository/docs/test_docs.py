@@ -47,7 +47,7 @@ def name_of(page: Path) -> str:
     return page.relative_to(DOCS).with_suffix("").as_posix().replace("/", "-")
 
 
-ELSEWHERE = ("howto-secure",)
+ELSEWHERE = ("howto-recovery", "howto-secure")
 """Pages that a test of their own runs."""
 RUNNING = [
     page

@@ -58,16 +58,17 @@ def admin_app(
     *,
     only_local: bool,
     names: Collection[str] = (),
+    why_no_server: Callable[[], str] = str,
 ) -> Starlette:
     """`server` is for the command `snapshot`. `console`: None for none. `only_local`: the port is open to
-    this machine only. `names` are this machine's."""
+    this machine only. `names` are this machine's. `why_no_server`: see `run_admin_ports`."""
     url = settings.command_url.rstrip("/")
     commands = _Commands(url, view)
     snapshot = SnapshotCommand(settings, server)
     routes: list[Route | Mount] = [
         Route("/metrics", partial(_metrics, view)),
         Route("/live", _live),
-        Route("/ready", partial(_ready, view)),
+        Route("/ready", partial(_ready, view, why_no_server)),
         *(Route(path, commands.listed) for path in {url or "/", f"{url}/"}),
         *(Route(f"{url}/{name}", snapshot.answered) for name in ("snapshot", "snap")),
         *(Route(f"{url}/{name}", _restore, methods=["POST"]) for name in ("restore", "rest")),
@@ -187,8 +188,8 @@ async def _live(request: Request) -> Response:
     return PlainTextResponse("ok\n")
 
 
-async def _ready(view: GetView, request: Request) -> Response:
-    reason = why_not_ready(view())
+async def _ready(view: GetView, why_no_server: Callable[[], str], request: Request) -> Response:
+    reason = why_no_server() or why_not_ready(view())
     return PlainTextResponse(f"{reason or 'ok'}\n", 503 if reason else 200)
 
 

@@ -49,17 +49,21 @@ class _Port(NamedTuple):
 
 
 async def run_admin_ports(
-    config: Config, view: Callable[[], Inspection | None], server: Callable[[], Server | None] = lambda: None
+    config: Config,
+    view: Callable[[], Inspection | None],
+    server: Callable[[], Server | None] = lambda: None,
+    why_no_server: Callable[[], str] = str,
 ) -> None:
     """Serve until cancelled; return if there is nothing to serve. `view` returns what monitoring sees,
-    `server` the server itself, for its snapshots. Both return None while there is none."""
+    `server` the server itself, for its snapshots. Both return None while there is none. `why_no_server`
+    returns the reason for `/ready` if there is none on purpose, and otherwise an empty string."""
     if not config.admin_enable_server and config.metrics is None:
         return
     try:
         with suppress(RuntimeError):  # no thread can be started now
             await trio.to_thread.run_sync(_load)
         _load()
-        ports = list(_ports(config, view, server))
+        ports = list(_ports(config, view, server, why_no_server))
     except ImportError as error:
         log.warning(f"no HTTP port: {how_to_install('admin')}", extra=fields(missing=error.name))
         return
@@ -75,7 +79,10 @@ def _load() -> None:
 
 
 def _ports(
-    config: Config, view: Callable[[], Inspection | None], server: Callable[[], Server | None]
+    config: Config,
+    view: Callable[[], Inspection | None],
+    server: Callable[[], Server | None],
+    why_no_server: Callable[[], str],
 ) -> Iterator[_Port]:
     from coord.operating.admin.app import admin_app, metrics_app
     from coord.operating.admin.console import VisitedConsole, kept_by, own_address
@@ -85,7 +92,15 @@ def _ports(
     def pages(only_local: bool, nursery: trio.Nursery) -> Application:
         hosts = own_address(config)
         console = VisitedConsole(nursery, hosts, names, kept_by(config)) if hosts else None
-        return admin_app(config.admin, view, server, console, only_local=only_local, names=names)
+        return admin_app(
+            config.admin,
+            view,
+            server,
+            console,
+            only_local=only_local,
+            names=names,
+            why_no_server=why_no_server,
+        )
 
     if config.admin_enable_server:
         admin = config.admin

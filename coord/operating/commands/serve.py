@@ -195,16 +195,21 @@ def ending_signals() -> list[signal.Signals]:
 def _tell_others(nursery: trio.Nursery, returning: DiskFailure | JoinedMember) -> None:
     """Tell operators and systemd how the server is, as far as they want to know."""
     config = returning.config
+    why_no_server = str if isinstance(returning, DiskFailure) else returning.why_no_server
     if config.admin_enable_server or config.metrics is not None:
         from coord.operating.admin.ports import run_admin_ports
 
         nursery.start_soon(
-            run_admin_ports, config, lambda: view_of(returning.server), lambda: returning.server
+            run_admin_ports,
+            config,
+            lambda: view_of(returning.server),
+            lambda: returning.server,
+            why_no_server,
         )
     if os.environ.get("NOTIFY_SOCKET"):
         from coord.operating.commands.systemd import tell_systemd
 
-        nursery.start_soon(tell_systemd, lambda: view_of(returning.server))
+        nursery.start_soon(tell_systemd, lambda: view_of(returning.server), why_no_server)
 
 
 async def _retire(readers: Readers, returning: DiskFailure | JoinedMember, scope: trio.CancelScope) -> None:

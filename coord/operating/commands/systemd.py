@@ -24,13 +24,13 @@ from coord.operating.monitoring.inspection import Inspection
 POLL_SECONDS: Final = 0.25
 
 
-async def tell_systemd(view: Callable[[], Inspection | None]) -> None:
+async def tell_systemd(view: Callable[[], Inspection | None], why_no_server: Callable[[], str] = str) -> None:
     """Send each change of the server's state to the socket in NOTIFY_SOCKET. Return at once if there is none.
-    `view`: see `run_admin_ports`."""
+    For the arguments, see `run_admin_ports`."""
     address = os.environ.get("NOTIFY_SOCKET")
     told = None
     while address:
-        reason = why_not_ready(view())
+        reason = why_no_server() or why_not_ready(view())
         if reason != told:
             notify(address, f"STATUS={reason}" if reason else "READY=1\nSTATUS=serving clients")
             told = reason

@@ -26,6 +26,7 @@ from coord.operating.joining.disk_records import DiskRecords
 from coord.operating.joining.own_disk import MEMBERS, OwnDisk
 from coord.operating.joining.own_place import OwnPlace
 from coord.operating.joining.pace import Pace
+from coord.operating.joining.probe import Conflict, conflict_at_start
 from coord.operating.joining.waiting import CannotFound, Waiting
 from coord.storage.disk_starts import met_in
 
@@ -48,6 +49,15 @@ class Beginning:
         self._pace = pace
         self._about = partial(newcomer, disk.owner.disk)
         self._waiting: Waiting | None = None
+        self.conflict: Conflict | None = None
+        """Why this member must not start its server, if `settings` has found a reason."""
+
+    @property
+    def status(self) -> str:
+        """What the server waits for while `settings` runs."""
+        return (
+            self._waiting.status if self._waiting else "the server probes the other members before it starts"
+        )
 
     async def found(self) -> str:
         """Found an ensemble, unless there may be one. Return what the operator should know. Raises
@@ -82,9 +92,10 @@ class Beginning:
     async def _begin_again(self, me: int) -> Config:
         kept = self._disk.listed()
         config = self._of(me, await self._place.find(kept.members.get(me)))
+        answers = await self._others.ask(self._about, kept.members.values())
+        self.conflict = conflict_at_start(self._disk.owner, kept, answers)
         if kept.voters <= {me}:
             # This disk may be a copy from a time before others joined. They know.
-            answers = await self._others.ask(self._about)
             newest = max(answers.members, key=lambda one: one.about.listed, default=None)
             own = self._disk.owner.ensemble
             if newest is not None and own not in ("", newest.about.ensemble):

@@ -19,13 +19,16 @@ import trio
 
 from coord.config import Config, Member
 from coord.errors import CoordError
-from coord.operating.joining.asking import TRY_AGAIN, Others
+from coord.logs import fields
+from coord.operating.joining.asking import TRY_AGAIN, Others, newcomer
 from coord.operating.joining.beginning import Beginning, members_by
 from coord.operating.joining.folder_commands import serve_commands
-from coord.operating.joining.own_disk import own_disk
+from coord.operating.joining.own_disk import OwnDisk, own_disk
 from coord.operating.joining.own_place import OwnPlace
 from coord.operating.joining.pace import USUAL, Pace
+from coord.operating.joining.probe import Conflict, Probe
 from coord.operating.joining.staying import Staying
+from coord.operating.joining.waiting import REMINDER_SECONDS, answering_probes
 from coord.server.disk.failure import DiskFailure
 from coord.server.environment import Environment
 from coord.server.instruments import Instruments
@@ -64,12 +67,20 @@ class JoinedMember:
         self._beginning: Beginning | None = None
         self._member: DiskFailure | None = None
         self._staying: Staying | None = None
+        self._stopped = ""
+        self.probe = Probe(others, lambda: self.server, pace)
         self._has_folder = trio.Event()
         self._removed = trio.Event()
 
     @property
     def server(self) -> Server | None:
         return self._member.server if self._member is not None else None
+
+    def why_no_server(self) -> str:
+        """Return why no server runs on purpose. "" means that one runs, starts, or waits for its disk."""
+        if self._member is None and self._beginning is not None and not self._stopped:
+            return self._beginning.status
+        return self._stopped
 
     async def retire(self) -> None:
         if self._member is not None:
@@ -83,6 +94,10 @@ class JoinedMember:
             place = OwnPlace(self.config, self._others, number, self._told, self._pace)
             self._beginning = Beginning(self.config, self._others, place, disk, self._pace)
             self.config = await self._beginning.settings()
+        conflict = self._beginning.conflict or await self._serve_until_conflict(disk)
+        await self._stay_stopped(conflict, disk)
+
+    async def _serve_until_conflict(self, disk: OwnDisk) -> Conflict:
         self._member = self._run_server(self.config)
         async with trio.open_nursery() as nursery:
             self._staying = Staying(
@@ -90,7 +105,24 @@ class JoinedMember:
                 is_named=self._told is not None,
             )
             nursery.start_soon(self._stay, self._staying)
-            await self._member.run()
+            nursery.start_soon(self._member.run)
+            conflict = await self.probe.run()
+            nursery.cancel_scope.cancel()
+        return conflict
+
+    async def _stay_stopped(self, conflict: Conflict, disk: OwnDisk) -> None:
+        """Serve no clients, but keep answering probes, so that the other side reports the conflict, too. The
+        process stays alive because a supervisor would restart it at once."""
+        remedy = (
+            f"to join as a new member, stop this server, run `{disk.command_to_set_aside()}`, and start it "
+            "again; if this server has the right data, stop the other side and restart this server"
+        )
+        self._stopped = f"this member has stopped serving: {conflict}; {remedy}"
+        about = partial(newcomer, disk.owner.disk, self.probe.ensemble or disk.owner.ensemble)
+        async with answering_probes(self.config, self.config.own_line.election_port, about):
+            while True:
+                log.error("this member has stopped serving", extra=fields(reason=conflict, remedy=remedy))
+                await trio.sleep(REMINDER_SECONDS)
 
     async def _stay(self, staying: Staying) -> None:
         await staying.run()

@@ -9,6 +9,7 @@ Synopsis::
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -23,7 +24,7 @@ from coord.server.disk.folder_owner import lock_directories, note_owner, own
 from coord.server.disk.kept_members import members_in
 from coord.storage import epochs
 from coord.storage.disk_owner import Owner
-from coord.storage.files import StorageDamaged, has_data, naming
+from coord.storage.files import StorageDamaged, delete_files, has_data, naming
 
 MEMBERS: Final = "members"
 """The list of members, in dataDir/coord. (Elsewhere it is kept outside of the disk, since an empty one has
@@ -57,6 +58,11 @@ class OwnDisk:
         with naming(marker):
             marker.touch()
 
+    def command_to_set_aside(self) -> str:
+        """Return a shell command that moves the data away, so that the next start has an empty disk."""
+        folders = dict.fromkeys((self.home, self._log_home))
+        return " && ".join(shlex.join(["mv", str(one), f"{one}.{self.owner.disk}"]) for one in folders)
+
     def listed(self) -> Membership:
         """The members, as they were kept; nobody if there is no such list."""
         try:
@@ -74,6 +80,11 @@ def own_disk(config: Config) -> Iterator[OwnDisk]:
     with lock_directories(home, log_home):
         owner = own(home, log_home, None)
         there = (has_data(home) or has_data(log_home)) and not _is_blank(home)
+        if not there and owner.member is None:
+            # A machine image may have copied the disk's number. Nobody knows it yet, so it can be replaced.
+            for folder in dict.fromkeys(one.resolve() for one in (home, log_home)):
+                delete_files([folder / "owner"])
+            owner = own(home, log_home, None)
         if not there:
             with naming(home):
                 (home / MEMBERS).unlink(missing_ok=True)  # the ensemble will tell a newer one

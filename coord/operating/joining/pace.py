@@ -18,6 +18,8 @@ class Pace(NamedTuple):
     """A member that the leader lacks for so long may be replaced. If it lives, it comes back by itself."""
     leaving: float = 60.0
     """How long `coord leave` tries: four members that leave at once do so one after the other."""
+    probe: float = 3.0
+    """The pause between two probes of a running member."""
 
 
 USUAL: Final = Pace()

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from math import inf
 from typing import Final
@@ -24,7 +24,7 @@ from coord.listening import listen
 from coord.logs import fields
 from coord.operating.joining.asking import Answer, Answers, Others, newcomer
 from coord.operating.joining.pace import Pace
-from coord.replica.members.introduction import About, Stranger
+from coord.replica.members.introduction import About, AboutMyself, Stranger
 from coord.server.network.handshake import NOBODY, Identity, Purpose, meet
 from coord.server.network.member_tls import MemberTls
 
@@ -40,6 +40,29 @@ class CannotFound(CoordError):
     """There is an ensemble, or there may be one."""
 
 
+@asynccontextmanager
+async def answering_probes(config: Config, port: int, about: AboutMyself) -> AsyncIterator[None]:
+    """Answer handshakes without being a member, during the block. Raises `OSError` if the port is taken."""
+    me, tls = Identity(NOBODY, config.member_secret), MemberTls(config, trio.current_time)
+
+    async def answer(stream: trio.SocketStream) -> None:
+        try:
+            secured = await tls.accept(stream)
+            await meet(
+                secured, me, Purpose.ELECTION, (), about, refusal=tls.refusal(secured), or_clients=True
+            )
+        except (Stranger, OSError) as error:
+            log.debug("turned away", extra=fields(reason=error))
+        finally:
+            await trio.aclose_forcefully(stream)
+
+    listener = trio.SocketListener(trio.socket.from_stdlib_socket(listen("0.0.0.0", port)))
+    async with listener, trio.open_nursery() as nursery:
+        nursery.start_soon(partial(trio.serve_listeners, answer, [listener]))
+        yield
+        nursery.cancel_scope.cancel()
+
+
 class Waiting:
     def __init__(
         self, config: Config, others: Others, disk: str, port: int, pace: Pace, *, has_data: bool
@@ -51,38 +74,17 @@ class Waiting:
         self._port = port
         self._pace = pace
         self._has_data = has_data
-        self._me = Identity(NOBODY, config.member_secret)
-        self._tls = MemberTls(config, trio.current_time)
+        self._config = config
         self._ask_as = partial(newcomer, disk)  # who founds asks as others do, and is not refused
+        self.status = "the server waits for an ensemble"
         self._is_founding = False
         self._is_founded = trio.Event()
 
     def about(self) -> About:
         return newcomer(self._disk, FOUNDING if self._is_founding else HAS_DATA if self._has_data else "")
 
-    @asynccontextmanager
-    async def listening(self) -> AsyncIterator[None]:
-        """Answer who asks, for the length of the block. Raises `OSError` if the port is taken."""
-        sock = listen("0.0.0.0", self._port)
-        listener = trio.SocketListener(trio.socket.from_stdlib_socket(sock))
-        async with listener, trio.open_nursery() as nursery:
-            nursery.start_soon(partial(trio.serve_listeners, self._answer, [listener]))
-            yield
-            nursery.cancel_scope.cancel()
-
-    async def _answer(self, stream: trio.SocketStream) -> None:
-        try:
-            secured = await self._tls.accept(stream)
-            refusal = self._tls.refusal(secured)
-            await meet(
-                *(secured, self._me, Purpose.ELECTION, (), self.about),
-                refusal=refusal,
-                or_clients=True,
-            )
-        except (Stranger, OSError) as error:
-            log.debug("turned away", extra=fields(reason=error))
-        finally:
-            await trio.aclose_forcefully(stream)
+    def listening(self) -> AbstractAsyncContextManager[None]:
+        return answering_probes(self._config, self._port, self.about)
 
     async def ensemble(self) -> list[Answer] | None:
         """Return the members of the ensemble behind the name, as soon as there is one; None if it is founded
@@ -105,6 +107,8 @@ class Waiting:
                 said, say_at = why, now + REMINDER_SECONDS
                 is_free = not (found or answers.refused) and answers.all
                 ways = {"to_found_one": "coord init, once"} if is_free else {}
+                hint = "; run `coord init` once to bootstrap one" if is_free else ""
+                self.status = f"the server waits for an ensemble behind {self._others}{hint}"
                 log.warning("waiting for an ensemble", extra=fields(behind=self._others, reason=why, **ways))
             with trio.move_on_after(self._pace.again):
                 await self._is_founded.wait()

@@ -7,10 +7,11 @@ authenticate. Its bytes go through a pair of sockets, whether they come by TLS o
 from __future__ import annotations
 
 import socket
+from contextlib import suppress
 
 import trio
 
-from coord.limits import RECEIVE_BYTES_MAX
+from coord.limits import HANDSHAKE_SECONDS, RECEIVE_BYTES_MAX
 from coord.replica.replica import Replica
 from coord.server.network.client_sockets import ClientSocket
 from coord.server.network.selector import SocketSelector
@@ -21,7 +22,11 @@ async def serve_as_super(
     replica: Replica, sockets: SocketSelector, stream: trio.abc.Stream, host: str
 ) -> None:
     """Serve the client at the other end of `stream`, on `host`, until one side ends it."""
-    connection = replica.clients.admit(host, 0)
+    first = b""
+    with trio.move_on_after(HANDSHAKE_SECONDS), suppress(trio.BrokenResourceError):
+        first = bytes(await stream.receive_some(RECEIVE_BYTES_MAX))
+    # A probe closes the connection after the handshake. It must not count as a client.
+    connection = replica.clients.admit(host, 0) if first else None
     if connection is None:
         return
     ours, theirs = socket.socketpair()
@@ -30,13 +35,15 @@ async def serve_as_super(
     connection.carried_by(ClientSocket(sockets, theirs, connection))
     async with trio.SocketStream(trio.socket.from_stdlib_socket(ours)) as inside, trio.open_nursery() as both:
 
-        async def carry(source: trio.abc.Stream, sink: trio.abc.Stream) -> None:
+        async def carry(source: trio.abc.Stream, sink: trio.abc.Stream, received: bytes = b"") -> None:
             try:
+                if received:
+                    await sink.send_all(received)
                 while data := await source.receive_some(RECEIVE_BYTES_MAX):
                     await sink.send_all(data)
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 pass
             both.cancel_scope.cancel()
 
-        both.start_soon(carry, stream, inside)
+        both.start_soon(carry, stream, inside, first)
         both.start_soon(carry, inside, stream)

@@ -28,7 +28,7 @@ from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 pytestmark = pytest.mark.trio
 
-HURRY = Pace(again=0.1, founding=0.2, look=0.05, leaderless=0.3, missing=0.5)
+HURRY = Pace(again=0.1, founding=0.2, look=0.05, leaderless=0.3, missing=0.5, probe=0.3)
 SECRET = b"only members know it"
 
 

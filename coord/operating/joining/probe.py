@@ -1,0 +1,181 @@
+"""The periodic probe of a running member: who answers behind the name, and may this member keep serving?
+
+A probe is only a handshake. It opens no session, and it does not name the prober's ensemble, so that members
+of another ensemble answer instead of refusing it. docs/design/joining.md explains the rules.
+
+Synopsis::
+
+    probe = Probe(others, lambda: server, pace)
+    conflict = await probe.run()  # returns when this member must stop serving
+    probe.answers  # of the last round
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import trio
+
+from coord.config import Member
+from coord.config.membership import Membership
+from coord.errors import ConfigError, CoordError
+from coord.logs import fields
+from coord.operating.joining.asking import Answer, Answers, Others
+from coord.operating.joining.pace import Pace
+from coord.operating.joining.waiting import FOUNDING, HAS_DATA
+from coord.replica.members.introduction import About
+from coord.replica.repeated_lines import RepeatedLines
+
+if TYPE_CHECKING:
+    from coord.server.server import Server
+    from coord.storage.disk_owner import Owner
+
+log = logging.getLogger("coord.server")
+
+
+class Conflict(CoordError):
+    """This member must not serve, because another ensemble or a clone of its disk takes precedence."""
+
+
+class Probe:
+    def __init__(self, others: Others, server: Callable[[], Server | None], pace: Pace) -> None:
+        self._others = others
+        self._server = server
+        self._pace = pace
+        self._lines = RepeatedLines()
+        self._finished = trio.lowlevel.ParkingLot()
+        self.ensemble = ""
+        """This member's ensemble id in the last round."""
+        self.answers = Answers()
+        """The result of the last round. It includes this server's own answers and other ensembles."""
+
+    async def next_answers(self) -> Answers:
+        """Wait until the next round has finished, and return its result."""
+        await self._finished.park()
+        return self.answers
+
+    async def run(self) -> Conflict:
+        """Probe until this member must stop serving, and return the reason."""
+        while True:
+            server = self._server()
+            if server is None or not server.has_recovered:
+                await trio.sleep(self._pace.look)
+            elif conflict := await self._round(server):
+                return conflict
+            else:
+                await trio.sleep(self._pace.probe)
+
+    async def _round(self, server: Server) -> Conflict | None:
+        members, me = server.replica.members, server.config.my_id
+        before = members.about()
+        # The leader of another ensemble may not be behind the name, but its followers list it.
+        foreign = _foreign(before, self.answers.members)
+        listed = [line for answer in foreign for line in _membership(answer.about).members.values()]
+        answers = await self._others.ask(
+            lambda: replace(members.about(), ensemble=""), [*members.present.members.values(), *listed]
+        )
+        if server is not self._server():
+            return None  # the next server has another run id, so its answers would look like a clone's
+        mine = members.about()
+        self.ensemble = mine.ensemble
+        own_runs = {before.start, mine.start}  # the run id is renewed every hour
+        same = [answer for answer in answers.members if answer.about.ensemble == mine.ensemble]
+        itself = [answer for answer in same if answer.about.start in own_runs]
+        others = [answer for answer in same if answer.about.start not in own_runs]
+        self._report(me, mine, answers, others)
+        if conflict := _larger_ensemble(mine, answers) or _preferred_clone(me, mine, itself, others):
+            return conflict
+        for answer in others:
+            server.heard_of(answer.member, answer.about)
+        self.answers = answers
+        self._finished.unpark_all()
+        return None
+
+    def _report(self, me: int, mine: About, answers: Answers, others: Sequence[Answer]) -> None:
+        """Log other ensembles and clones, each once a minute."""
+        now_ms = int(trio.current_time() * 1000)
+        for answer in _foreign(mine, answers.all):
+            if self._lines.more_attempts(answer.about.ensemble, now_ms) is not None:
+                log.error(
+                    "another ensemble answers behind the name",
+                    extra=fields(own=mine.ensemble, other=answer.about.ensemble, at=answer.address),
+                )
+        for answer in others:
+            if answer.member == me and self._lines.more_attempts(answer.about.start, now_ms) is not None:
+                log.error("another server has this member's id", extra=fields(member=me, at=answer.address))
+
+
+def conflict_at_start(owner: Owner, kept: Membership, answers: Answers) -> Conflict | None:
+    """Check a disk before its server starts. A clone that already runs always takes precedence."""
+    for answer in answers.members:
+        is_related = answer.about.ensemble == owner.ensemble or (
+            not owner.ensemble and answer.about.disk == owner.disk
+        )
+        if answer.member == owner.member and is_related:
+            return _cloned(answer)
+    mine = About(ensemble=owner.ensemble, members="\n".join(kept.lines()))
+    return _larger_ensemble(mine, answers) if kept.members else None
+
+
+def _larger_ensemble(mine: About, answers: Answers) -> Conflict | None:
+    """Return a conflict if another ensemble has a leader and more voters. The ensemble id breaks a tie."""
+    own_voters = len(_membership(mine).voters)
+    for answer in _foreign(mine, answers.members):
+        voters = _membership(answer.about).voters
+        has_quorum = 2 * len(voters & {int(member) for member in answer.about.followed_by.split()}) > len(
+            voters
+        )
+        if has_quorum and (len(voters), answer.about.ensemble) > (own_voters, mine.ensemble):
+            return Conflict(
+                f"ensemble {answer.about.ensemble} (voters: {len(voters)}) answers at {answer.address} and "
+                f"takes precedence over this member's ensemble {mine.ensemble} (voters: {own_voters})"
+            )
+    return None
+
+
+def _cloned(other: Answer) -> Conflict:
+    return Conflict(
+        f"the server at {other.address} is also member {other.member}, so one disk is a copy of the other"
+    )
+
+
+def _preferred_clone(
+    me: int, mine: About, itself: Sequence[Answer], others: Sequence[Answer]
+) -> Conflict | None:
+    """Return a conflict if another server has this member's id and takes precedence. Both servers compute the
+    same order: the one at the listed address wins, and otherwise the one with the earlier run id."""
+    clones = [answer for answer in others if answer.member == me]
+    if not clones:
+        return None
+    newest = max(
+        [mine, *(answer.about for answer in others)], key=lambda about: (about.listed, about.members)
+    )
+    line = _membership(newest).members.get(me)
+
+    def rank(about: About) -> tuple[bool, bool, int]:
+        answers = [answer for answer in (*itself, *clones) if answer.about.start == about.start]
+        is_there = line is not None and any(_is_at(answer, line) for answer in answers)
+        return is_there, about.place == str(line), -int(about.start or "0", 16)
+
+    return next((_cloned(answer) for answer in clones if rank(answer.about) > rank(mine)), None)
+
+
+def _is_at(answer: Answer, line: Member) -> bool:
+    host, ip = answer.address
+    return line.host in (host.name, ip) and line.election_port == host.port
+
+
+def _foreign(mine: About, answers: Sequence[Answer]) -> list[Answer]:
+    """Return the answers of other ensembles. There are none until this member knows its own."""
+    harmless = ("", FOUNDING, HAS_DATA, mine.ensemble)
+    return [answer for answer in answers if mine.ensemble and answer.about.ensemble not in harmless]
+
+
+def _membership(about: About) -> Membership:
+    with suppress(ConfigError):
+        return Membership.from_text(about.members)
+    return Membership()

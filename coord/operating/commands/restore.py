@@ -19,7 +19,8 @@ from typing import Final, NamedTuple
 from coord.errors import CoordError
 from coord.operating.backups import kept_files
 from coord.operating.backups.new_ensemble import clear, folders_of, need_empty, renew, write_disk
-from coord.operating.commands.stopped_server import config_in
+from coord.operating.commands.stopped_server import INIT_HINT, config_in
+from coord.operating.joining.disk_records import drop_records
 from coord.readable import local_time
 from coord.server.disk.folder_owner import lock_directories
 from coord.server.disk.kept_members import KeptMembers
@@ -36,8 +37,13 @@ SOURCE is a file of `coord backup`, an archive (archiveDir in zoo.cfg), or a dat
   coord restore /backup/coord zoo.cfg --until '2026-12-20 10:00'
   coord restore /var/lib/coord new.cfg --before 0x500000123
 
-For an ensemble, run it on each member's machine, or on a majority of them: the others may start with empty
-folders. The first run prints a token, which the other runs need. Start the servers when all are done.
+Without a zoo.cfg, the data is restored to the directory coord-data.
+
+For an ensemble with server lines, run it on each member's machine, or on a majority of them: the others may
+start with empty directories. The first run prints a token, which the other runs need. Start the servers when
+all are done.
+
+For an ensemble that uses --join, run it on one machine. Start all servers, and run `coord init` there.
 
 Clients open new sessions. The old ones end by themselves, with their ephemeral znodes, after their timeout.
 """
@@ -117,7 +123,7 @@ def load(source: Path, until: Moment | None) -> tuple[Machine, int]:
 
 def main(argv: Sequence[str]) -> int:
     """Return 0 if it is done, 1 if it cannot be done, 2 for wrong arguments."""
-    options = _parser().parse_args(argv)
+    options = _parser().parse_intermixed_args(argv)  # options may precede the optional zoo.cfg
     config = config_in(options.config)
     if config is None:
         return 2
@@ -130,6 +136,7 @@ def main(argv: Sequence[str]) -> int:
             machine, time_ms = load(options.source, options.until)
             zxid = machine.zxid
             renew(machine, token, config)
+            was_joined = not config.is_ensemble and drop_records(machine)
             with lock_directories(*folders_of(config)):
                 need_empty(config)
                 clear(config)
@@ -139,6 +146,10 @@ def main(argv: Sequence[str]) -> int:
         return 1
     when = f" ({local_time(time_ms)})" if time_ms else ""
     print(f"restored: {len(machine.tree.nodes)} znodes, as they were at zxid 0x{zxid:x}{when}")
+    if options.config is None:
+        print(f"data directory: {config.data_dir}")
+    if was_joined or options.config is None:
+        print(INIT_HINT)
     if config.is_ensemble:
         print(f"voters of the new ensemble: {', '.join(map(str, sorted(voters)))}")
     if config.is_ensemble and options.token is None:
@@ -159,7 +170,9 @@ def _parser() -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("source", type=Path, metavar="SOURCE", help="a backup, an archive or a data folder")
-    parser.add_argument("config", type=Path, metavar="zoo.cfg", help="the new server's configuration file")
+    parser.add_argument(
+        "config", type=Path, nargs="?", metavar="zoo.cfg", help="the new server's configuration file, if any"
+    )
     end = parser.add_mutually_exclusive_group()
     end.add_argument(
         "--until",

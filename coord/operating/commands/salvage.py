@@ -15,7 +15,7 @@ import argparse
 import secrets
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
@@ -23,9 +23,12 @@ from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import CoordError
 from coord.operating.backups.new_ensemble import folders_of, write_disk
-from coord.operating.commands.stopped_server import config_in
+from coord.operating.commands.stopped_server import INIT_HINT, config_in
+from coord.operating.joining.disk_records import drop_records
+from coord.operating.joining.own_disk import MEMBERS, listed_in
 from coord.replica.members.membership_changes import in_file
-from coord.server.disk.folder_owner import lock_directories
+from coord.server.disk.folder_owner import lock_directories, note_owner, own
+from coord.server.disk.kept_members import KeptMembers
 from coord.server.disk.recovery import newest_state
 from coord.server.disk.restored_backup import doubt
 from coord.state.machine import SECRET_BYTES, Machine
@@ -45,7 +48,8 @@ When a majority of an ensemble is lost for good:
   1. stop the members that are left
   2. run this on each member: take the one that keeps the highest zxid
   3. run it there with --write, and start that server: it is an ensemble of one
-  4. start the others with empty folders, and add them: coord reconfig --add …
+  4. start the others with empty data directories. With --join they join by
+     themselves; otherwise add them: coord reconfig --add …
 """
 
 
@@ -78,6 +82,32 @@ def look(config: Config) -> Found:
     return found
 
 
+def _is_joined(config: Config) -> bool:
+    """Whether the server was started with --join. Only such a server keeps its member list on the disk."""
+    return not config.members and (folders_of(config)[0] / MEMBERS).exists()
+
+
+def _with_own_line(config: Config, machine: Machine) -> Config:
+    """Add a joined member's id and address, which are on its disk, to its settings. A member that had left
+    the ensemble has no address there, so its settings remain those of a standalone server."""
+    home, log_home = folders_of(config)
+    me = own(home, log_home, None).member
+    listed = {**Membership.from_text(machine.members).members, **listed_in(home).members}
+    if me is None or me not in listed:
+        return config
+    return replace(
+        config, members={me: listed[me]}, my_id=me, standalone_enabled=False, members_file=home / MEMBERS
+    )
+
+
+def _forget_membership(home: Path, log_home: Path) -> None:
+    """Make a joined member's disk that of a standalone server, which `coord init` can bootstrap from."""
+    note_owner(home, log_home, own(home, log_home, None)._replace(member=None))
+    with naming(home):
+        (home / MEMBERS).unlink()
+        fsync_directory(home)
+
+
 def write(config: Config, found: Found) -> Path:
     """Make the new beginning durable, and return the folder of the old files. Raises `StorageFailed`."""
     home, log_home = folders_of(config)
@@ -90,14 +120,20 @@ def write(config: Config, found: Found) -> Path:
     machine.secret = secrets.token_bytes(SECRET_BYTES)
     zxid = next(zxids)
     if config.is_ensemble:
-        own = in_file(config).members[config.my_id]
-        me = Membership({config.my_id: own._replace(role="participant")}, version=zxid)
+        line = in_file(config).members[config.my_id]
+        me = Membership({config.my_id: line._replace(role="participant")}, version=zxid)
         machine.apply(zxid, 0, 0, Op.SET_MEMBERS, (), str(me).encode())
     else:
         # The disk must not list the others any more: by it, this would be a member without its ensemble.
         machine.apply(zxid, 0, 0, Op.SET_MEMBERS if machine.members else Op.NOTHING, (), b"")
+    drop_records(machine)
     aside = _set_aside(home, log_home)
     write_disk(config, machine)
+    if config.is_ensemble:
+        # The old list may have a higher version than the new one. The member would then wait for its voters.
+        KeptMembers(config, is_new=False).save(machine.members)
+    elif _is_joined(config):
+        _forget_membership(home, log_home)
     return aside
 
 
@@ -123,13 +159,22 @@ def main(argv: Sequence[str]) -> int:
         epilog=_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("config", type=Path, metavar="zoo.cfg", help="the server's configuration file")
+    parser.add_argument(
+        "config", type=Path, nargs="?", metavar="zoo.cfg", help="the server's configuration file, if any"
+    )
     parser.add_argument(
         "--write", action="store_true", help="do it; the old files are moved to a folder next to the new ones"
     )
     options = parser.parse_args(argv)
     config = config_in(options.config)
     if config is None:
+        return 2
+    if options.config is None and not (home := folders_of(config)[0]).is_dir():
+        print(
+            f"coord salvage: expected a server's data in {home}, but there is no such directory: run the "
+            "command where the server was started, or name its zoo.cfg",
+            file=sys.stderr,
+        )
         return 2
     try:
         return _salvage(config, write_it=options.write)
@@ -145,12 +190,17 @@ def _salvage(config: Config, *, write_it: bool) -> int:
         print(f"kept: {len(machine.tree.nodes)} znodes, as they were at zxid 0x{machine.zxid:x}")
         for lost in found.lost:
             print(f"lost: {lost}")
-        if config.is_ensemble:
+        is_joined = _is_joined(config)
+        if config.is_ensemble or is_joined:
             print("lost: what other members had acknowledged, and this one had not heard of")
         print(f"ended: {len(machine.sessions)} sessions, with their ephemeral znodes")
         if not write_it:
             print("Nothing was changed; --write makes it so.")
             return 1 if found.lost else 0
+        if is_joined:
+            config = _with_own_line(config, machine)
         aside = write(config, found)
+        if is_joined and not config.is_ensemble:
+            print(INIT_HINT)
         print(f"The old files are in {aside}. Start the server.")
         return 0

@@ -4,14 +4,20 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
+from typing import Final
 
 from coord.config import Config
 from coord.errors import ConfigError
+from coord.local_folder import DEFAULT_DATA_DIR
+
+INIT_HINT: Final = "If the server uses --join, run `coord init` on its machine after you have started it."
 
 
-def config_in(file: Path) -> Config | None:
+def config_in(file: Path | None) -> Config | None:
     """Return the settings, without the notes that `coord serve` logs. If the file is wrong, print why, and
-    return None."""
+    return None. Without a file, the server uses the default data directory."""
+    if file is None:
+        return Config(data_dir=DEFAULT_DATA_DIR.absolute())
     try:
         return Config.from_file(file, log_notes=lambda note: None)
     except ConfigError as error:

@@ -21,10 +21,20 @@ from coord.wire.records import ACL, Id, Perms
 
 if TYPE_CHECKING:
     from coord.client.client import Client
+    from coord.state.machine import Machine
 
 PATH: Final = "/zookeeper/disks"
 _REPLACED: Final = " replaced"
 _READ_ONLY: Final = [ACL(Perms.READ, Id("world", "anyone"))]
+
+
+def drop_records(machine: Machine) -> bool:
+    """Delete the records from a state that becomes a new ensemble, and return whether there were any. The old
+    disks cannot join that ensemble, so their ids are free again."""
+    paths = [path for path in machine.tree.nodes if path.startswith(f"{PATH}/")]
+    for path in sorted(paths, reverse=True):
+        machine.tree.remove(path, machine.zxid)
+    return bool(paths)
 
 
 class DiskRecords:

@@ -65,10 +65,15 @@ class OwnDisk:
 
     def listed(self) -> Membership:
         """The members, as they were kept; nobody if there is no such list."""
-        try:
-            return members_in((self.home / MEMBERS).read_text(encoding="utf-8"))
-        except (OSError, ValueError, ConfigError):
-            return Membership()
+        return listed_in(self.home)
+
+
+def listed_in(home: Path) -> Membership:
+    """Return the member list that a joined member keeps in its data directory, or an empty one."""
+    try:
+        return members_in((home / MEMBERS).read_text(encoding="utf-8"))
+    except (OSError, ValueError, ConfigError):
+        return Membership()
 
 
 @contextmanager

@@ -73,6 +73,12 @@ def test_a_compressed_backup_is_to_be_unpacked(tmp_path: Path, capsys: pytest.Ca
     assert "state.gz: is compressed with gzip: unpack it first" in capsys.readouterr().err
 
 
+def test_an_option_may_stand_between_source_and_zoo_cfg(tmp_path: Path, capsys) -> None:
+    (tmp_path / "state").touch()
+    assert main(["restore", str(tmp_path / "state"), "--until", "0x1", zoo_cfg(tmp_path)]) == 1
+    assert "has one state only" in capsys.readouterr().err
+
+
 def test_a_time_may_be_written_with_a_dot() -> None:
     assert read_moment("2026-12-20 10.30") == read_moment("2026-12-20 10:30")
     assert read_moment("2026-12-20 10.30.05") == read_moment("2026-12-20 10:30:05")

@@ -16,6 +16,16 @@ from coord.zab.peer import Epochs
 from tests.unit.server.test_recovery import Log, Task, Work, write
 from tests.unit.storage.test_scenarios import proposal, zxids
 
+SERVERS = "".join(f"server.{member}=127.0.0.1:{1000 + member}:{2000 + member}\n" for member in (1, 2, 3))
+
+
+def second_of_three(directory: Path) -> Path:
+    (directory / "data").mkdir()
+    (directory / "data" / "myid").write_text("2")
+    file = directory / "zoo.cfg"
+    file.write_text(f"dataDir={directory}/data\nclientPort=2181\n{SERVERS}")
+    return file
+
 
 def alone(folder: Path) -> Path:
     file = folder / "zoo.cfg"
@@ -66,11 +76,7 @@ def test_a_server_that_refuses_to_start_is_salvaged(
 def test_a_member_becomes_an_ensemble_of_one_with_another_id(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    file = alone(tmp_path)
-    lines = "".join(f"server.{one}=127.0.0.1:{1000 + one}:{2000 + one}\n" for one in (1, 2, 3))
-    file.write_text(file.read_text().replace("clientPort=0", "clientPort=2181") + lines)
-    (tmp_path / "data").mkdir()
-    (tmp_path / "data" / "myid").write_text("2")
+    file = second_of_three(tmp_path)
     write_segments(tmp_path, zxids(1, 1, 3))
     config = Config.from_file(file)
     assert main(["salvage", str(file), "--write"]) == 0
@@ -87,3 +93,23 @@ def test_a_healthy_disk_is_not_changed(tmp_path: Path, capsys: pytest.CaptureFix
     assert main(["salvage", str(file)]) == 0
     assert "lost" not in capsys.readouterr().out
     assert main(["salvage", str(tmp_path / "nothing.cfg")]) == 2
+
+
+def test_the_default_directory_is_not_created(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An operator in the wrong directory must not be told that an empty ensemble was salvaged."""
+    monkeypatch.chdir(tmp_path)
+    assert main(["salvage", "--write"]) == 2
+    assert "name its zoo.cfg" in capsys.readouterr().err
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_stale_disk_votes_although_the_kept_list_is_newer(tmp_path: Path) -> None:
+    file = second_of_three(tmp_path)
+    (tmp_path / "zoo.cfg.members").write_text(f"{SERVERS}version=900000001\n")
+    write_segments(tmp_path, zxids(1, 1, 3))
+    assert main(["salvage", str(file), "--write"]) == 0
+    with recover(Config.from_file(file)) as recovered:
+        assert recovered.peer.quorum.voters == {2}
+        assert recovered.peer.may_lead

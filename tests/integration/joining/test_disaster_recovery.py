@@ -1,0 +1,98 @@
+"""`coord salvage` and `coord restore` leave a data directory that a joined member starts from."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.__main__ import main
+from coord.config.membership import MEMBER_ID_MAX
+from coord.local_folder import DEFAULT_DATA_DIR
+from coord.operating.joining.asking import newcomer
+from coord.operating.joining.disk_records import DiskRecords
+from tests.integration.joining.test_joining import World
+from tests.support.extent import by_night
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.trio
+
+
+async def fill(world: World) -> None:
+    """Write some data, and use up all member ids, as years of replaced disks would."""
+    async with world.client(0) as zk:
+        await zk.create("/precious", b"1")
+    others, about = world.machines[0].others, lambda: newcomer("0" * 16)
+    async with others.client((await others.ask(about)).members, about) as zk, trio.open_nursery() as nursery:
+        records = await DiskRecords.read(zk)
+        for member in range(len(world.machines) + 1, MEMBER_ID_MAX + 1):
+            nursery.start_soon(records.note, member, f"{member:016x}")
+
+
+@asynccontextmanager
+async def lost_quorum(*, after_leaving: bool = False) -> AsyncIterator[World]:
+    """Only machine 0 is left, and it is stopped. It is not member 1, and uses the default data directory."""
+    async with trio.open_nursery() as nursery:
+        world = World(Path.cwd(), nursery, 2)
+        survivor, lost = world.machines
+        survivor.folder = DEFAULT_DATA_DIR.absolute()
+        await world.form(1, 0)
+        await fill(world)
+        if after_leaving:
+            await survivor.member.leave()
+            await until(survivor.member._removed.is_set, "the member sees its removal")
+        await survivor.stop()
+        await lost.stop()
+        shutil.rmtree(lost.folder)
+        yield world
+        nursery.cancel_scope.cancel()
+
+
+async def check_that_the_others_join(world: World) -> None:
+    await world.until_voting(0)
+    world.start(1)
+    await world.until_voting(0, 1)
+    async with world.client(1) as zk:
+        assert (await zk.get("/precious"))[0] == b"1"
+
+
+async def bootstrap_as_told(world: World, printed: str) -> None:
+    assert "coord init" in printed
+    world.start(0)
+    await world.found(0)
+    await check_that_the_others_join(world)
+
+
+@pytest.fixture(autouse=True)
+def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize("arguments", [pytest.param([], id="default"), by_night(["zoo.cfg"], id="zoo.cfg")])
+async def test_a_salvaged_member_serves_at_once(arguments: list[str], capsys) -> None:
+    Path("zoo.cfg").write_text(f"dataDir={DEFAULT_DATA_DIR}\nclientPort=2181\n")
+    async with lost_quorum() as world:
+        assert main(["salvage", *arguments, "--write"]) == 0
+        printed = capsys.readouterr().out
+        assert "lost: what other members had acknowledged" in printed
+        assert "coord init" not in printed
+        world.start(0)
+        await check_that_the_others_join(world)
+
+
+async def test_a_member_that_had_left_is_salvaged_and_bootstrapped(capsys) -> None:
+    """This is the case after a scale-down to zero, if the volume of the only voter is lost."""
+    async with lost_quorum(after_leaving=True) as world:
+        assert main(["salvage", "--write"]) == 0
+        await bootstrap_as_told(world, capsys.readouterr().out)
+
+
+async def test_members_join_a_restored_ensemble(capsys) -> None:
+    async with lost_quorum() as world:
+        DEFAULT_DATA_DIR.rename("old")
+        assert main(["restore", "old"]) == 0
+        await bootstrap_as_told(world, capsys.readouterr().out)

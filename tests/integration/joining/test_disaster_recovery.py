@@ -70,11 +70,11 @@ async def bootstrap_as_told(world: World, printed: str) -> None:
 @pytest.fixture(autouse=True)
 def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
+    Path("zoo.cfg").write_text(f"dataDir={DEFAULT_DATA_DIR}\nclientPort=2181\n")
 
 
 @pytest.mark.parametrize("arguments", [pytest.param([], id="default"), by_night(["zoo.cfg"], id="zoo.cfg")])
 async def test_a_salvaged_member_serves_at_once(arguments: list[str], capsys) -> None:
-    Path("zoo.cfg").write_text(f"dataDir={DEFAULT_DATA_DIR}\nclientPort=2181\n")
     async with lost_quorum() as world:
         assert main(["salvage", *arguments, "--write"]) == 0
         printed = capsys.readouterr().out

@@ -19,11 +19,13 @@ from __future__ import annotations
 import logging
 import shlex
 from collections.abc import Mapping
+from typing import Final
 
 from coord.config.membership import Membership
 from coord.limits import BATCH_REQUESTS_MAX
 from coord.logs import fields
 from coord.replica.members.membership_changes import in_file, is_outdated, narrower_line, own_change
+from coord.replica.repeated_lines import AGAIN_MS
 from coord.replica.replica import Replica
 from coord.zab.following import Following
 from coord.zab.leading import Leading
@@ -31,6 +33,9 @@ from coord.zab.learner import LearnerPhase
 from coord.zab.peer import Peer, Role
 
 log = logging.getLogger("coord.peers")
+
+LEADERLESS_MS: Final = 30_000
+"""After this time without a leader, a member warns and names the way to recover."""
 
 
 class RoleLog:
@@ -43,6 +48,7 @@ class RoleLog:
         self._established = False
         self._blank = self._peer.epochs.blank
         self._members = replica.config.membership
+        self._warn_at_ms: int | None = None
 
     def update(self) -> None:
         """Log what has changed since the last turn."""
@@ -53,6 +59,10 @@ class RoleLog:
         if not self._established and isinstance(role, Leading | Following) and role.established:
             self._established = True
             self._log_established(role)
+        if self._established:
+            self._warn_at_ms = None
+        else:
+            self._warn_if_leaderless()
         if self._blank and not self._peer.epochs.blank:
             self._blank = False
             if self._peer.is_voter:
@@ -62,6 +72,23 @@ class RoleLog:
             before, self._members = self._members, present
             if present != before:
                 self._members_changed(before)
+
+    def _warn_if_leaderless(self) -> None:
+        """Name the recovery from a lost quorum once a minute, if this member has data to salvage."""
+        now_ms, last_zxid = self._replica.turn_ms, self._peer.history.durable
+        if self._warn_at_ms is None:
+            self._warn_at_ms = now_ms + LEADERLESS_MS
+        elif now_ms >= self._warn_at_ms and last_zxid and not self._replica.config.reader_of:
+            self._warn_at_ms = now_ms + AGAIN_MS
+            log.warning(
+                "this member still has no leader",
+                extra=fields(
+                    voters=",".join(map(str, sorted(self._peer.quorum.voters))),
+                    zxid=f"0x{last_zxid:x}",
+                    to_recover="start the other voters, or repair the network. Only if half of the voters or "
+                    "more have lost their data for good, stop all members and run `coord salvage` on each",
+                ),
+            )
 
     def _members_changed(self, before: Membership) -> None:
         """Also warn if zoo.cfg lists others: changes there have no effect once the ensemble is founded. Who

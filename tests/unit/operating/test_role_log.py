@@ -103,6 +103,25 @@ def test_a_member_looks_joins_follows_and_loses_its_leader(caplog: pytest.LogCap
     assert watched.said() == [("lost the leader, looking for one", {**lost, "round": 2, **vote})]
 
 
+def test_a_member_with_data_and_without_a_leader_names_salvage(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+
+    def warnings_at(seconds: int) -> list[str]:
+        watched.member.replica.service.begin_turn(seconds * 1000, 0)
+        return [what["to_recover"] for _, what in watched.said() if "to_recover" in what]
+
+    assert warnings_at(0) == warnings_at(100) == []  # it has no data
+    watched.follow()
+    watched.receive(Append(Proposal(1 << 32 | 1, 1 << 32 | 1, Member().log[0])), Commit(1 << 32 | 1))
+    assert warnings_at(200) == warnings_at(300) == []  # it has a leader
+    watched.peer.unlinked(watched.link)
+    assert warnings_at(300) == warnings_at(329) == []
+    [advice] = warnings_at(330)
+    assert "coord salvage" in advice
+    assert warnings_at(389) == []
+    assert warnings_at(390) == [advice]
+
+
 def test_the_reason_is_that_of_the_link(caplog: pytest.LogCaptureFixture) -> None:
     watched = Watched(caplog)
     watched.follow()

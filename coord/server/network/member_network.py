@@ -118,6 +118,8 @@ class MemberNetwork:
         self.parted: dict[int, str] = {}
         """by id, why the last link with the member ended"""
         self._receiving: dict[int, trio.CancelScope] = {}
+        self._callers: dict[int, tuple[About, str]] = {}
+        """by id, the handshake and the host of the member's last connection to this one"""
         self._vote_connections: dict[int, tuple[VoteConnection, trio.CancelScope]] = {}
         self._connected_to: frozenset[int] | None = None
         """the members that `_votes_to` has connections for"""
@@ -328,6 +330,7 @@ class MemberNetwork:
                 if member != NOBODY:
                     self.abouts[member] = about  # it counts from now on
                     self._addresses.came_from[member] = address
+                    self._callers[member] = about, address
                 tune(stream)
         except (Stranger, OSError) as error:
             member = None
@@ -348,9 +351,11 @@ class MemberNetwork:
     async def _check(self, stream: trio.abc.Stream, address: str, member: int, about: About) -> None:
         """Refuse a second server with the number of one that is connected, and a host that is not the
         member's. Raises `Stranger`."""
-        known = self.abouts.get(member, About())
-        if member in self._receiving and known.disk and about.disk and known.disk != about.disk:
-            where = self._addresses.came_from.get(member, "another address")
+        known, where = self._callers.get(member, (About(), ""))
+        has_another_disk = known.disk and about.disk and known.disk != about.disk
+        # A clone has the same disk number. A restarted server also has a new start, but it has not moved.
+        is_clone = known.start != about.start and (known.place, where) != (about.place, address)
+        if member in self._receiving and (has_another_disk or is_clone):
             raise Stranger(f"two servers are member {member}: stop one of them; the other one is at {where}")
         hosts = {one.host for one in self._addresses.listed(member)}
         await self._tls.check_host(stream, address, hosts, claimed=host_in(about.place))

@@ -11,7 +11,7 @@ import socket
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -316,6 +316,29 @@ async def test_of_two_servers_with_one_number_the_second_waits() -> None:
         await again.aclose()
         await ensemble.until(lambda: 3 not in ensemble.members[1].network._receiving)
         await (await greet("new")).aclose()
+
+
+@pytest.mark.trio
+async def test_a_clone_is_refused_while_the_original_is_connected() -> None:
+    async with an_ensemble(configs_of(3)) as ensemble:
+        ensemble.members[3].stop()
+        line, network = ensemble.members[1].config.members[1], ensemble.members[1].network
+        await ensemble.until(lambda: 3 not in network.connected())
+
+        async def handshake(start: str, host: str) -> None:
+            stream = await streams.enter_async_context(
+                await trio.open_tcp_stream(line.host, line.election_port)
+            )
+            about = About(disk="same", start=start, place=f"{host}:2888:3888")
+            await introduce(stream, Identity(3, None), Purpose.ELECTION, 1, lambda: about)
+            await ensemble.until(lambda: 3 in network.connected() and network.abouts[3] == about)
+
+        async with AsyncExitStack() as streams:
+            await handshake("1", "127.0.0.3")
+            await handshake("2", "127.0.0.3")  # it has restarted, and its old connection is still open
+            await handshake("2", "127.0.0.4")  # its address has changed while it runs
+            with pytest.raises(Stranger, match="two servers are member 3"):
+                await handshake("3", "127.0.0.5")
 
 
 async def is_cut_off(stream: trio.SocketStream) -> bool:

@@ -4,6 +4,9 @@ Any answer counts: a member that waits for a leader must not be restarted. Port,
 the server's own configuration. A port with TLS answers as soon as its handshake begins, so no certificate is
 needed.
 
+A server that was started with --join has no client port until it is a member. It is healthy while it waits
+for `coord init`, and the output says so. A server that waits for its disk is not healthy.
+
 Synopsis::
 
     python -m coord.operating.commands.healthcheck && echo healthy
@@ -20,6 +23,8 @@ from collections.abc import Mapping
 from coord.config import Config
 from coord.errors import ConfigError
 from coord.listening import is_everywhere
+from coord.local_folder import COMMANDS, DEFAULT_DATA_DIR
+from coord.operating.admin.readiness import why_not_ready
 from coord.operating.commands.container import configuration_file
 
 SECONDS = 4.0
@@ -28,17 +33,46 @@ SECONDS = 4.0
 def main(environment: Mapping[str, str]) -> int:
     """Return 0 if the server answers. Otherwise print why not, and return 1."""
     try:
-        config = Config.from_file(configuration_file(environment), lambda note: None, environment)
-        has_tls = config.client_port < 0
-        address = config.secure_client_port_address if has_tls else config.client_port_address
-        port = config.secure_client_port if has_tls else config.client_port
-        host = "localhost" if is_everywhere(address) else address
-        with socket.create_connection((host, port), SECONDS) as sock:
-            answers = _shakes_hands(sock) if has_tls else _answers(sock)
+        config = _config_of(environment)
     except (ConfigError, OSError) as error:
         print(error, file=sys.stderr)
         return 1
+    has_tls = config.client_port < 0
+    address = config.secure_client_port_address if has_tls else config.client_port_address
+    port = config.secure_client_port if has_tls else config.client_port
+    host = "localhost" if is_everywhere(address) else address
+    try:
+        with socket.create_connection((host, port), SECONDS) as sock:
+            answers = _shakes_hands(sock) if has_tls else _answers(sock)
+    except OSError as error:
+        return _ask_joined_server(config, error)
     return 0 if answers else 1
+
+
+def _config_of(environment: Mapping[str, str]) -> Config:
+    file = configuration_file(environment)
+    if not file.exists() and (DEFAULT_DATA_DIR / "coord" / COMMANDS).exists():
+        return Config(data_dir=DEFAULT_DATA_DIR)  # `coord serve --join` needs no zoo.cfg
+    return Config.from_file(file, lambda note: None, environment)
+
+
+def _ask_joined_server(config: Config, failure: OSError) -> int:
+    """Print why the client port does not answer, and return the exit status."""
+    # It imports trio, which would slow down the usual check.
+    from coord.operating.joining.folder_commands import STATUS, Refused, UnknownRequest, tell_server
+
+    assert config.data_dir is not None
+    try:
+        if waits_for := tell_server(config.data_dir / "coord", STATUS, SECONDS):
+            print(waits_for)
+            return 0
+        reason = f"{why_not_ready(None)} ({failure})"
+    except (OSError, UnknownRequest):
+        reason = str(failure)
+    except Refused as refusal:
+        reason = str(refusal)
+    print(reason, file=sys.stderr)
+    return 1
 
 
 def _answers(sock: socket.socket) -> bool:

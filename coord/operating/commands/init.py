@@ -1,23 +1,99 @@
-"""The command ``coord init``: founds an ensemble of servers that wait for one (`coord serve --join`)."""
+"""The command ``coord init``: bootstraps an ensemble of servers that wait for one (`coord serve --join`)."""
 
 from __future__ import annotations
 
 import argparse
+import sys
+import time
 from collections.abc import Sequence
+from functools import partial
+from math import ceil
+from pathlib import Path
+from typing import Final
 
-from coord.operating.joining.folder_commands import add_folder, told
+from coord.config.membership import MEMBER_ID_MAX
+from coord.operating.joining.folder_commands import (
+    EXISTS,
+    INIT_SECONDS,
+    UnknownRequest,
+    add_folder,
+    number_up_to,
+    tell_server,
+    told,
+)
+
+_TIMEOUT_MAX: Final = 86_400
+_POLL_SECONDS: Final = 0.05
+_QUIET_SECONDS: Final = 5.0
+"""After this time without a server, the command says what it waits for: the directory may be wrong."""
+_GRACE_SECONDS: Final = 10.0
+"""The server enforces the timeout, because it knows the reason. This margin is for a server that hangs."""
 
 
 def main(argv: Sequence[str]) -> int:
-    """Return 0 if it is founded, 1 if there may be one already, 2 for wrong arguments."""
-    parser = argparse.ArgumentParser(
-        prog="coord init",
-        description="Found an ensemble: once, on one of the servers that were started with `coord serve "
-        "--join`. The others join it by themselves.",
-    )
-    add_folder(parser)
-    remark = told(parser.parse_args(argv), "init")
+    """Return 0 if the ensemble has committed a write, 1 if it has not, and 2 for wrong arguments."""
+    options = _parser().parse_args(argv)
+    remark = told(options, "init", partial(_tell_when_started, options))
     if remark is None:
         return 1
-    print("founded", *([remark] if remark else []), sep="\n")
+    print(remark if remark == EXISTS else f"founded\n{remark}".strip())
     return 0
+
+
+def _tell_when_started(options: argparse.Namespace, home: Path) -> str:
+    """Send the request as soon as the server listens. Raises as `tell_server` does."""
+    began, is_quiet = time.monotonic(), True
+    while True:
+        waited = time.monotonic() - began
+        try:
+            return _tell(options, home, max(1, ceil(options.timeout - waited)))
+        except (FileNotFoundError, ConnectionError, BlockingIOError):
+            if waited >= options.timeout:
+                raise
+        if is_quiet and waited >= _QUIET_SECONDS:
+            is_quiet = False
+            print(f"coord init: waiting for a server to start in {home.parent.absolute()}", file=sys.stderr)
+        time.sleep(_POLL_SECONDS)
+
+
+def _tell(options: argparse.Namespace, home: Path, seconds: int) -> str:
+    try:
+        return tell_server(
+            home, f"init {options.expect} {seconds} {options.force:d}", seconds + _GRACE_SECONDS
+        )
+    except UnknownRequest:
+        if options.expect > 1:
+            raise
+    print("coord init: the running server is an older version, which makes fewer checks", file=sys.stderr)
+    return tell_server(home, "init", seconds + _GRACE_SECONDS)
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="coord init",
+        description="Bootstrap an ensemble, on one of the servers that were started with `coord serve "
+        "--join`. The others join it by themselves. The command succeeds when the ensemble has committed a "
+        "write, and it is safe to repeat.",
+    )
+    add_folder(parser)
+    parser.add_argument(
+        "--expect",
+        type=number_up_to(MEMBER_ID_MAX),
+        default=1,
+        metavar="N",
+        help="first wait until N servers, including this one, have answered that they have no data",
+    )
+    parser.add_argument(
+        "--timeout",
+        type=number_up_to(_TIMEOUT_MAX),
+        default=INIT_SECONDS,
+        metavar="SECONDS",
+        help=f"fail after this time (default: {INIT_SECONDS})",
+    )
+    parser.add_argument(
+        "--force",
+        action="store_true",
+        help="bootstrap even if the name does not resolve or an address does not answer. If an ensemble "
+        "exists there, this creates a second one",
+    )
+    return parser

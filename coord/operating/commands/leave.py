@@ -1,4 +1,4 @@
-"""The command ``coord leave``: removes a server from its ensemble, and ends it."""
+"""The command ``coord leave``: removes the local server, or another member, from the ensemble."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import argparse
 import sys
 from collections.abc import Sequence
 
-from coord.operating.joining.folder_commands import add_folder, home_of, told
+from coord.config.membership import MEMBER_ID_MAX
+from coord.operating.joining.folder_commands import add_folder, home_of, number_up_to, tell_server, told
 from coord.operating.joining.stateful_set import NotKnown, is_scaled_down
 from coord.operating.started_by_programs import wait_until_free
 
@@ -19,21 +20,38 @@ def main(argv: Sequence[str]) -> int:
         "that is only stopped keeps its place.",
     )
     add_folder(parser)
+    which = parser.add_mutually_exclusive_group()
+    which.add_argument(
+        "--member",
+        type=number_up_to(MEMBER_ID_MAX),
+        metavar="ID",
+        help="remove this other member instead, for example a dead one. `coord config` lists the ids",
+    )
     parser.add_argument(
+        "--forget",
+        action="store_true",
+        help="with --member: also delete the record of its disk, so that its id can be reused. Use this only "
+        "if the disk is destroyed",
+    )
+    which.add_argument(
         "--if-scaled-down",
         action="store_true",
         help="in a pod: only if its number is at or above the replicas of its StatefulSet",
     )
     options = parser.parse_args(argv)
+    if options.forget and options.member is None:
+        parser.error("--forget needs --member")
     try:
         if options.if_scaled_down and not is_scaled_down():
             return 0
     except NotKnown as error:
         print(f"coord leave: it keeps its place: {error}", file=sys.stderr)
         return 1
-    members = told(options, "leave")
+    request = "leave" if options.member is None else f"remove {options.member} {options.forget:d}"
+    members = told(options, "leave", lambda home: tell_server(home, request))
     if members is None:
         return 1
-    wait_until_free(home_of(options))
+    if options.member is None:
+        wait_until_free(home_of(options))
     print(members)
     return 0

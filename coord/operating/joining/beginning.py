@@ -23,11 +23,12 @@ from coord.errors import CoordError, ReconfigInProgress
 from coord.logs import fields
 from coord.operating.joining.asking import TRY_AGAIN, Answer, Others, newcomer
 from coord.operating.joining.disk_records import DiskRecords
+from coord.operating.joining.folder_commands import EXISTS
 from coord.operating.joining.own_disk import MEMBERS, OwnDisk
 from coord.operating.joining.own_place import OwnPlace
 from coord.operating.joining.pace import Pace
-from coord.operating.joining.probe import Conflict, conflict_at_start
-from coord.operating.joining.waiting import CannotFound, Waiting
+from coord.operating.joining.probe import Conflict, running_clone
+from coord.operating.joining.waiting import Waiting
 from coord.storage.disk_starts import met_in
 
 if TYPE_CHECKING:
@@ -59,13 +60,16 @@ class Beginning:
             self._waiting.status if self._waiting else "the server probes the other members before it starts"
         )
 
-    async def found(self) -> str:
-        """Found an ensemble, unless there may be one. Return what the operator should know. Raises
-        `CannotFound`."""
+    @property
+    def obstacle(self) -> str:
+        """Why `found` has not returned yet."""
+        return self._waiting.obstacle if self._waiting else ""
+
+    async def found(self, expect: int, *, force: bool) -> str:
+        """See `Waiting.found`. Also raises `PlaceUnknown`."""
         if self._waiting is None:
-            raise CannotFound("this server has the data of one")
-        await self._place.look()
-        return await self._waiting.found()
+            return EXISTS
+        return await self._waiting.found(expect, self._place.look, force=force)
 
     async def settings(self) -> Config:
         """Return the settings of a member that knows its id and the others, as soon as there is an
@@ -93,7 +97,7 @@ class Beginning:
         kept = self._disk.listed()
         config = self._of(me, await self._place.find(kept.members.get(me)))
         answers = await self._others.ask(self._about, kept.members.values())
-        self.conflict = conflict_at_start(self._disk.owner, kept, answers)
+        self.conflict = running_clone(self._disk.owner, answers)
         if kept.voters <= {me}:
             # This disk may be a copy from a time before others joined. They know.
             newest = max(answers.members, key=lambda one: one.about.listed, default=None)
@@ -121,8 +125,7 @@ class Beginning:
             else:
                 remembered = {one for answer in members for one in met_in(answer.about.met)}
                 limit = READER_STEP - 1 if self._config.readers else MEMBER_ID_MAX
-                taken = {*present.members, *remembered}
-                me = await records.register(self._disk.owner.disk, taken, limit)
+                me = await records.register(self._disk.owner.disk, present.members, limit, avoided=remembered)
         self._disk.belongs_to(me)
         log.info("joining", extra=fields(member=me, at=here, ensemble=members[0].about.ensemble))
         return replace(self._of(me, here), kept_members=present)

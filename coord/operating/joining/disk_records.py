@@ -1,7 +1,8 @@
 """Which disk has which id, in the ensemble's own data: ``/zookeeper/disks/3`` has the number of 3's disk.
 
-A record is never deleted. So a disk that comes back after years finds its id free, and no other disk has it.
+Only an operator deletes a record. So a disk that comes back after years finds that no other disk has its id.
 A member that others have replaced is marked: it may come again by itself. Who was told to leave is not.
+The parent znode lists the ids of the ensembles that this data has belonged to (see `About.generation`).
 
 Synopsis::
 
@@ -13,17 +14,19 @@ Synopsis::
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Self
 
-from coord.errors import NodeExists
+from coord.errors import CoordError, NodeExists, NoNode
 from coord.operating.joining.rules import free_id
+from coord.replica.members.introduction import DISK_RECORDS
 from coord.wire.records import ACL, Id, Perms
 
 if TYPE_CHECKING:
     from coord.client.client import Client
     from coord.state.machine import Machine
 
-PATH: Final = "/zookeeper/disks"
+PATH: Final = DISK_RECORDS
 _REPLACED: Final = " replaced"
 _READ_ONLY: Final = [ACL(Perms.READ, Id("world", "anyone"))]
 
@@ -49,8 +52,14 @@ class DiskRecords:
             await zk.create(PATH, acl=_READ_ONLY)
         except NodeExists:
             pass
-        names = [int(name) for name in await zk.children(PATH) if name.isdecimal()]
-        return cls(zk, {one: (await zk.get(f"{PATH}/{one}"))[0].decode() for one in names})
+        known = dict[int, str]()
+        for name in filter(str.isdecimal, await zk.children(PATH)):
+            with suppress(NoNode):  # an operator has just deleted it
+                known[int(name)] = (await zk.get(f"{PATH}/{name}"))[0].decode()
+        return cls(zk, known)
+
+    def __contains__(self, member: int) -> bool:
+        return member in self._known
 
     def id_of(self, disk: str) -> int | None:
         return next((one for one, text in self._known.items() if text.removesuffix(_REPLACED) == disk), None)
@@ -62,11 +71,17 @@ class DiskRecords:
     def was_replaced(self, member: int) -> bool:
         return self._known.get(member, "").endswith(_REPLACED)
 
-    async def register(self, disk: str, taken: Collection[int], limit: int) -> int:
-        """Return the id of this disk, a new one if it has none. `taken` belong to others. Raises `CoordError`
-        if there is none left."""
+    async def register(
+        self, disk: str, taken: Collection[int], limit: int, avoided: Collection[int] = ()
+    ) -> int:
+        """Return the id of this disk, a new one if it has none. `taken` belong to others. `avoided` were once
+        in use, and are chosen last. Raises `CoordError` if there is none left."""
         while (found := self.id_of(disk)) is None:
-            one = free_id({*taken, *self._known}, limit)
+            used = {*taken, *self._known}
+            try:
+                one = free_id({*used, *avoided}, limit)
+            except CoordError:
+                one = free_id(used, limit)
             try:
                 await self._zk.create(f"{PATH}/{one}", disk.encode(), acl=_READ_ONLY)
                 self._known[one] = disk
@@ -78,6 +93,18 @@ class DiskRecords:
         """The member is in the list, with this disk."""
         if self._known.get(member) != disk:
             await self._write(member, disk)
+
+    async def note_ensemble(self, ensemble: str, *, always_write: bool = False) -> None:
+        """Add the id to the list of ensembles that this data has belonged to."""
+        known = (await self._zk.get(PATH))[0].decode().split()
+        if always_write or ensemble not in known:
+            await self._zk.set(PATH, " ".join(dict.fromkeys([*known, ensemble])).encode())
+
+    async def forget(self, member: int) -> None:
+        """Delete the record, so that another disk can get the id."""
+        with suppress(NoNode):
+            await self._zk.delete(f"{PATH}/{member}")
+        self._known.pop(member, None)
 
     async def mark_replaced(self, member: int) -> None:
         await self._write(member, self._known.get(member, "").removesuffix(_REPLACED) + _REPLACED)

@@ -1,24 +1,27 @@
-"""How `coord init` and `coord leave` speak to the server of a folder: a word, and a text as the answer.
+"""How `coord init`, `coord leave` and the health check talk to the server of a data directory.
 
-The socket is in the folder, so only the folder's owner can use it.
+A request is a word, followed by the command's arguments as decimal numbers. The answer is a text. The socket
+is in the data directory, so only the directory's owner can use it.
 
 Synopsis::
 
     nursery.start_soon(serve_commands, home, {"init": member.found, "leave": member.leave})
 
     add_folder(parser)
-    answer = told(parser.parse_args(argv), "init")
+    answer = told(parser.parse_args(argv), "leave", lambda home: tell_server(home, "leave"))
 """
 
 from __future__ import annotations
 
 import argparse
+import inspect
 import logging
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 import trio
 
@@ -29,25 +32,39 @@ from coord.logs import fields
 
 log = logging.getLogger("coord.server")
 
-WORD_BYTES_MAX: Final = 20
+REQUEST_BYTES_MAX: Final = 20
+"""Older servers read no more than this, so a longer request would not get their refusal."""
+INIT_SECONDS: Final = 60
+STATUS: Final = "status"
+EXISTS: Final = "the ensemble exists already, and has committed a write"
+"""The answer to `init` if it had nothing to bootstrap."""
 _DONE, _REFUSED = b"done\n", b"refused\n"
+
+Commands: TypeAlias = Mapping[str, Callable[..., Awaitable[str]]]
 
 
 class Refused(CoordError):
     """The server has not done it."""
 
 
-async def serve_commands(home: Path, commands: Mapping[str, Callable[[], Awaitable[str]]]) -> None:
+class UnknownRequest(Refused):
+    """The server runs a version that does not know the request."""
+
+
+async def serve_commands(home: Path, commands: Commands) -> None:
     """Obey whoever connects, until cancelled. A command returns its answer, or raises `CoordError`."""
 
     async def obey(stream: trio.SocketStream) -> None:
-        word = bytes(await stream.receive_some(WORD_BYTES_MAX)).decode("ascii", "replace").strip()
-        log.info("told by a command", extra=fields(command=word))
+        request = ""
+        with suppress(trio.BrokenResourceError):
+            request = bytes(await stream.receive_some(REQUEST_BYTES_MAX)).decode("ascii", "replace").strip()
+        if request != STATUS:
+            log.info("told by a command", extra=fields(command=request))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(give_up_with, stream, nursery.cancel_scope)
             try:
-                answer = _DONE + (await commands[word]()).encode()
-            except (CoordError, KeyError, trio.TooSlowError) as error:
+                answer = _DONE + (await _parse(request, commands)()).encode()
+            except (CoordError, trio.TooSlowError) as error:
                 answer = _REFUSED + str(error).encode()
             with suppress(trio.BrokenResourceError):
                 await stream.send_all(answer)
@@ -65,17 +82,33 @@ async def serve_commands(home: Path, commands: Mapping[str, Callable[[], Awaitab
         await trio.serve_listeners(obey, [listener])
 
 
-def tell_server(home: Path, word: str) -> str:
-    """Tell the server of this folder, and return its answer. Blocks. Raises `Refused`, and `OSError` if there
-    is no such server."""
+def _parse(request: str, commands: Commands) -> Callable[[], Awaitable[str]]:
+    """Raises `UnknownRequest`, with the text that all versions use for it."""
+    try:
+        word, *words = request.split()
+        numbers = [abs(int(number)) for number in words]
+        inspect.signature(commands[word]).bind(*numbers)
+    except (KeyError, TypeError, ValueError):
+        raise UnknownRequest(repr(request)) from None
+    return partial(commands[word], *numbers)
+
+
+def tell_server(home: Path, request: str, timeout: float | None = None) -> str:
+    """Send the request to the server of this directory, and return its answer. Blocks. Raises `Refused`, and
+    `OSError` if there is no such server."""
     with connect_in(home, COMMANDS) as sock:
-        sock.setblocking(True)
-        sock.sendall(word.encode())
-        answer = b"".join(iter(lambda: sock.recv(4096), b""))
+        sock.settimeout(timeout)
+        try:
+            sock.sendall(request.encode())
+            answer = b"".join(iter(lambda: sock.recv(4096), b""))
+        except TimeoutError:
+            raise Refused(f"the server has not answered within {timeout:g} seconds") from None
     what, _, text = answer.decode().partition("\n")
-    if f"{what}\n".encode() != _DONE:
-        raise Refused(text or "the server has ended without an answer")
-    return text
+    if f"{what}\n".encode() == _DONE:
+        return text
+    if text == repr(request):
+        raise UnknownRequest("the running server is too old for these options: restart it with this version")
+    raise Refused(text or "the server has ended without an answer")
 
 
 # -- for the commands ---------------------------------------------------------------------------------
@@ -97,15 +130,26 @@ def home_of(options: argparse.Namespace) -> Path:
     return folder / "coord"
 
 
-def told(options: argparse.Namespace, word: str) -> str | None:
-    """Tell the server, and return its answer. None if it refuses, which is printed."""
+def told(options: argparse.Namespace, command: str, tell: Callable[[Path], str]) -> str | None:
+    """Call `tell` with the server's directory, and return the answer. Print a failure, and return None."""
     try:
         home = home_of(options)
-        return tell_server(home, word)
+        return tell(home)
     except (Refused, ConfigError) as error:
-        print(f"coord {word}: {error}", file=sys.stderr)
+        print(f"coord {command}: {error}", file=sys.stderr)
     except OSError as error:
         where = f"{home.parent.absolute()} ({error.strerror})"
-        print(f"coord {word}: no server that was started with --join runs in {where}", file=sys.stderr)
+        print(f"coord {command}: no server that was started with --join runs in {where}", file=sys.stderr)
         print("Go to the folder where it was started, or name its zoo.cfg.", file=sys.stderr)
     return None
+
+
+def number_up_to(highest: int) -> Callable[[str], int]:
+    """Return an argparse type for the whole numbers from 1 to `highest`."""
+
+    def parse(text: str) -> int:
+        if not (text.isdecimal() and 1 <= int(text) <= highest):
+            raise argparse.ArgumentTypeError(f"expected a whole number from 1 to {highest}, got {text!r}")
+        return int(text)
+
+    return parse

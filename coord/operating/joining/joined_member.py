@@ -12,26 +12,30 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
 
 from coord.config import Config, Member
+from coord.config.membership import Membership
 from coord.errors import CoordError
 from coord.logs import fields
 from coord.operating.joining.asking import TRY_AGAIN, Others, newcomer
 from coord.operating.joining.beginning import Beginning, members_by
-from coord.operating.joining.folder_commands import serve_commands
+from coord.operating.joining.disk_records import DiskRecords
+from coord.operating.joining.folder_commands import INIT_SECONDS, STATUS, Commands, serve_commands
 from coord.operating.joining.own_disk import OwnDisk, own_disk
 from coord.operating.joining.own_place import OwnPlace
 from coord.operating.joining.pace import USUAL, Pace
 from coord.operating.joining.probe import Conflict, Probe
 from coord.operating.joining.staying import Staying
-from coord.operating.joining.waiting import REMINDER_SECONDS, answering_probes
+from coord.operating.joining.waiting import REMINDER_SECONDS, CannotFound, answering_probes
 from coord.server.disk.failure import DiskFailure
 from coord.server.environment import Environment
 from coord.server.instruments import Instruments
+from coord.storage.files import StorageFailed
 
 if TYPE_CHECKING:
     from coord.client.client import Client
@@ -67,7 +71,7 @@ class JoinedMember:
         self._beginning: Beginning | None = None
         self._member: DiskFailure | None = None
         self._staying: Staying | None = None
-        self._stopped = ""
+        self._fenced = ""
         self.probe = Probe(others, lambda: self.server, pace)
         self._has_folder = trio.Event()
         self._removed = trio.Event()
@@ -78,9 +82,9 @@ class JoinedMember:
 
     def why_no_server(self) -> str:
         """Return why no server runs on purpose. "" means that one runs, starts, or waits for its disk."""
-        if self._member is None and self._beginning is not None and not self._stopped:
+        if self._member is None and self._beginning is not None and not self._fenced:
             return self._beginning.status
-        return self._stopped
+        return self._fenced
 
     async def retire(self) -> None:
         if self._member is not None:
@@ -93,9 +97,14 @@ class JoinedMember:
             number = disk.owner.disk
             place = OwnPlace(self.config, self._others, number, self._told, self._pace)
             self._beginning = Beginning(self.config, self._others, place, disk, self._pace)
-            self.config = await self._beginning.settings()
-        conflict = self._beginning.conflict or await self._serve_until_conflict(disk)
-        await self._stay_stopped(conflict, disk)
+            self._fenced = disk.why_fenced()
+            if not self._fenced:
+                self.config = await self._beginning.settings()
+        if not self._fenced:
+            self._fenced = str(self._beginning.conflict or await self._serve_until_conflict(disk))
+            with suppress(StorageFailed):  # after a restart, the probe finds the conflict again
+                disk.fence(self._fenced)
+        await self._stay_stopped(disk, place.ports.election_port)
 
     async def _serve_until_conflict(self, disk: OwnDisk) -> Conflict:
         self._member = self._run_server(self.config)
@@ -110,18 +119,15 @@ class JoinedMember:
             nursery.cancel_scope.cancel()
         return conflict
 
-    async def _stay_stopped(self, conflict: Conflict, disk: OwnDisk) -> None:
+    async def _stay_stopped(self, disk: OwnDisk, port: int) -> None:
         """Serve no clients, but keep answering probes, so that the other side reports the conflict, too. The
-        process stays alive because a supervisor would restart it at once."""
-        remedy = (
-            f"to join as a new member, stop this server, run `{disk.command_to_set_aside()}`, and start it "
-            "again; if this server has the right data, stop the other side and restart this server"
-        )
-        self._stopped = f"this member has stopped serving: {conflict}; {remedy}"
+        process stays alive, so that `/ready` can give the reason."""
+        reason, remedy = self._fenced, disk.how_to_recover()
+        self._fenced = f"this member has stopped serving: {reason}; {remedy}"
         about = partial(newcomer, disk.owner.disk, self.probe.ensemble or disk.owner.ensemble)
-        async with answering_probes(self.config, self.config.own_line.election_port, about):
+        async with answering_probes(self.config, port, about):
             while True:
-                log.error("this member has stopped serving", extra=fields(reason=conflict, remedy=remedy))
+                log.error("this member has stopped serving", extra=fields(reason=reason, remedy=remedy))
                 await trio.sleep(REMINDER_SECONDS)
 
     async def _stay(self, staying: Staying) -> None:
@@ -145,7 +151,13 @@ class JoinedMember:
     async def _obey(self) -> None:
         await self._has_folder.wait()  # another server may run there
         assert self.config.data_dir is not None
-        await serve_commands(self.config.data_dir / "coord", {"init": self.found, "leave": self.leave})
+        commands: Commands = {
+            "init": self.found,
+            "leave": self.leave,
+            "remove": self.remove,
+            STATUS: self.status,
+        }
+        await serve_commands(self.config.data_dir / "coord", commands)
 
     async def _until_removed(self) -> None:
         await self._removed.wait()
@@ -153,38 +165,98 @@ class JoinedMember:
 
     # -- commands (see `folder_commands`) -------------------------------------------------------------
 
-    async def found(self) -> str:
-        """`coord init`. Return what the operator should know. Raises `CannotFound`."""
+    async def found(self, expect: int = 1, seconds: float = INIT_SECONDS, force: int = False) -> str:
+        """`coord init`: return a remark for the operator when the ensemble has committed a write. Raises
+        `CoordError`."""
         assert self._beginning is not None
-        return await self._beginning.found()
+        remark = None
+        with trio.move_on_after(seconds):
+            remark = await self._beginning.found(expect, force=bool(force))
+            while True:
+                if await self._commit_a_write():
+                    return remark
+                await trio.sleep(self._pace.look)
+        if remark is None:
+            reason = self._beginning.obstacle or "the other servers were still being probed"
+            raise CannotFound(f"no ensemble was bootstrapped within {seconds:g} seconds: {reason}")
+        raise CannotFound(
+            f"this server belongs to an ensemble, but no write was committed within {seconds:g} seconds: see "
+            "the server's log, and repeat the command"
+        )
+
+    async def _commit_a_write(self) -> bool:
+        if self._fenced:
+            raise CannotFound(self._fenced)
+        server = self.server
+        if server is not None and server.has_recovered and server.replica.serving:
+            with suppress(*TRY_AGAIN):
+                async with await self._client(server) as zk:
+                    records = await DiskRecords.read(zk)
+                    await records.note_ensemble(server.replica.machine.ensemble, always_write=True)
+                    return True
+        return False
+
+    async def _client(self, server: Server) -> AbstractAsyncContextManager[Client]:
+        """Return a super user's client of this member's ensemble. Raises `ConnectionLost`."""
+        members = server.replica.members
+        answers = await self._others.ask(members.about, members.present.members.values())
+        return self._others.client(answers.members, members.about)
+
+    async def status(self) -> str:
+        """For the health check: return what the server waits for. Raises `Conflict` if it is fenced."""
+        if self._fenced:
+            raise Conflict(self._fenced)
+        return self.why_no_server()
 
     async def leave(self) -> str:
-        """`coord leave`: remove this member from the list. Return who is left. Raises `CoordError`."""
+        """`coord leave`: remove this member. Return the new configuration. Raises `CoordError`."""
+        return await self._remove(self.config.my_id, forget=False)
+
+    async def remove(self, member: int, forget: int = False) -> str:
+        """`coord leave --member`: remove another member, and with `forget` also the record of its disk.
+        Return the new configuration. Raises `CoordError`."""
+        if member == self.config.my_id:
+            raise CannotLeave(
+                f"expected the id of another member, got this server's own ({member}): to remove this "
+                "server, run `coord leave` without --member"
+            )
+        return await self._remove(member, forget=bool(forget))
+
+    async def _remove(self, member: int, *, forget: bool) -> str:
         server = self.server
         if server is None or not server.has_recovered:
-            raise CannotLeave("this server belongs to no ensemble yet")
-        about, reason = server.replica.members.about, ""
+            raise CannotLeave(self._fenced or "this server belongs to no ensemble yet")
+        reason, is_known = "no member answers", member == self.config.my_id
         with trio.move_on_after(self._pace.leaving):
             while True:
-                answers = await self._others.ask(about, server.replica.members.present.members.values())
                 try:
-                    async with self._others.client(answers.members, about) as zk:
-                        return await self._leave_by(zk)
+                    async with await self._client(server) as zk:
+                        present, records = await members_by(zk), await DiskRecords.read(zk)
+                        is_known = is_known or member in present.members or member in records
+                        if not is_known:
+                            ids = ", ".join(map(str, sorted(present.members)))
+                            raise CannotLeave(f"expected the id of a member ({ids}), got {member}")
+                        await self._reconfigure_without(member, present, zk)
+                        if forget:
+                            await records.forget(member)
+                        return str(await members_by(zk))
                 except TRY_AGAIN as error:
-                    reason = str(error)
+                    reason = str(error) or "the ensemble does not answer"
                 await trio.sleep(self._pace.again)
-        raise CannotLeave(f"the others cannot go on without it now: {reason}")
+        raise CannotLeave(
+            f"member {member} cannot be removed now: {reason}. A majority of the voters must run, before and "
+            "after the change. If the majority is lost for good, use `coord salvage`"
+        )
 
-    async def _leave_by(self, zk: Client) -> str:
-        me, present = self.config.my_id, await members_by(zk)
-        if me in present.members:
-            if present.voters <= {me}:
-                raise CannotLeave("this is the only voter: to end the ensemble, stop the server")
+    async def _reconfigure_without(self, member: int, present: Membership, zk: Client) -> None:
+        if member not in present.members:
+            return
+        if present.voters <= {member}:
+            raise CannotLeave(f"member {member} is the only voter: to end the ensemble, stop its server")
+        if member == self.config.my_id:
             assert self._staying is not None
             self._staying.expect_removal()
-            await zk.reconfig(leaving=str(me))
-            present = await members_by(zk)
-        return str(present)
+        await zk.reconfig(leaving=str(member))
 
 
 async def _cancel_after(end: End, scope: trio.CancelScope) -> None:

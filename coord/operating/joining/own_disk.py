@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -24,11 +24,13 @@ from coord.server.disk.folder_owner import lock_directories, note_owner, own
 from coord.server.disk.kept_members import members_in
 from coord.storage import epochs
 from coord.storage.disk_owner import Owner
-from coord.storage.files import StorageDamaged, delete_files, has_data, naming
+from coord.storage.files import StorageDamaged, delete_files, has_data, naming, replace_durably
 
 MEMBERS: Final = "members"
 """The list of members, in dataDir/coord. (Elsewhere it is kept outside of the disk, since an empty one has
 nobody to ask.)"""
+FENCE: Final = "stopped"
+"""While this file is in dataDir/coord, the member does not serve. It contains the reason."""
 
 
 @dataclass
@@ -58,10 +60,25 @@ class OwnDisk:
         with naming(marker):
             marker.touch()
 
-    def command_to_set_aside(self) -> str:
-        """Return a shell command that moves the data away, so that the next start has an empty disk."""
-        folders = dict.fromkeys((self.home, self._log_home))
-        return " && ".join(shlex.join(["mv", str(one), f"{one}.{self.owner.disk}"]) for one in folders)
+    def fence(self, reason: str) -> None:
+        """Keep this member from serving, also after a restart. Raises `StorageFailed`."""
+        replace_durably(self.home / FENCE, [f"{reason}\n".encode()])
+
+    def why_fenced(self) -> str:
+        """Return the reason that `fence` has stored, or "" if there is none. Raises `StorageFailed`."""
+        with naming(self.home / FENCE), suppress(FileNotFoundError):
+            return (self.home / FENCE).read_text(encoding="utf-8", errors="replace").strip() or "unknown"
+        return ""
+
+    def how_to_recover(self) -> str:
+        """Return the operator's two ways to end the fence."""
+        homes = dict.fromkeys((self.home, self._log_home))
+        move = " && ".join(shlex.join(["mv", str(path), f"{path}.{self.owner.disk}"]) for path in homes)
+        return (
+            f"to join the other side as a new member, run `{move}` and restart this server. If this server "
+            f"has the right data, stop the other side, run `rm {shlex.quote(str(self.home / FENCE))}` and "
+            "restart this server"
+        )
 
     def listed(self) -> Membership:
         """The members, as they were kept; nobody if there is no such list."""

@@ -16,6 +16,7 @@ import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 import trio
@@ -87,7 +88,10 @@ class Probe:
         itself = [answer for answer in same if answer.about.start in own_runs]
         others = [answer for answer in same if answer.about.start not in own_runs]
         self._report(me, mine, answers, others)
-        if conflict := _larger_ensemble(mine, answers) or _preferred_clone(me, mine, itself, others):
+        # This member may lag behind its ensemble, so the newest configuration counts.
+        newest = max([mine, *(answer.about for answer in others)], key=attrgetter("listed", "members"))
+        mine = replace(mine, members=newest.members)
+        if conflict := _preferred_ensemble(mine, answers) or _preferred_clone(me, mine, itself, others):
             return conflict
         for answer in others:
             server.heard_of(answer.member, answer.about)
@@ -109,30 +113,42 @@ class Probe:
                 log.error("another server has this member's id", extra=fields(member=me, at=answer.address))
 
 
-def conflict_at_start(owner: Owner, kept: Membership, answers: Answers) -> Conflict | None:
+def running_clone(owner: Owner, answers: Answers) -> Conflict | None:
     """Check a disk before its server starts. A clone that already runs always takes precedence."""
     for answer in answers.members:
-        is_related = answer.about.ensemble == owner.ensemble or (
-            not owner.ensemble and answer.about.disk == owner.disk
-        )
+        about = answer.about
+        is_related = about.ensemble == owner.ensemble if owner.ensemble else about.disk == owner.disk
         if answer.member == owner.member and is_related:
             return _cloned(answer)
-    mine = About(ensemble=owner.ensemble, members="\n".join(kept.lines()))
-    return _larger_ensemble(mine, answers) if kept.members else None
+    return None
 
 
-def _larger_ensemble(mine: About, answers: Answers) -> Conflict | None:
-    """Return a conflict if another ensemble has a leader and more voters. The ensemble id breaks a tie."""
-    own_voters = len(_membership(mine).voters)
-    for answer in _foreign(mine, answers.members):
-        voters = _membership(answer.about).voters
-        has_quorum = 2 * len(voters & {int(member) for member in answer.about.followed_by.split()}) > len(
-            voters
+def why_preferred(theirs: About, mine: About) -> str:
+    """Return why the other ensemble takes precedence, or "" if it does not. The other side computes the
+    opposite result. A member that does not know its own ensemble's age yet decides nothing."""
+    if not mine.created:
+        return ""
+    if theirs.created == mine.created and theirs.generation != mine.generation:
+        return (
+            "it is a later salvage or restore of the same data" if theirs.generation > mine.generation else ""
         )
-        if has_quorum and (len(voters), answer.about.ensemble) > (own_voters, mine.ensemble):
+    their_voters, own_voters = len(_membership(theirs).voters), len(_membership(mine).voters)
+    if their_voters != own_voters:
+        return f"it has {their_voters} voters, this one {own_voters}" if their_voters > own_voters else ""
+    is_older = theirs.created and (theirs.created, theirs.ensemble) < (mine.created, mine.ensemble)
+    return "it has as many voters, and is not younger" if is_older else ""
+
+
+def _preferred_ensemble(mine: About, answers: Answers) -> Conflict | None:
+    """Return a conflict if another ensemble has a leader and takes precedence."""
+    for answer in _foreign(mine, answers.members):
+        theirs = answer.about
+        voters = _membership(theirs).voters
+        has_quorum = 2 * len(voters & {int(member) for member in theirs.followed_by.split()}) > len(voters)
+        if has_quorum and (reason := why_preferred(theirs, mine)):
             return Conflict(
-                f"ensemble {answer.about.ensemble} (voters: {len(voters)}) answers at {answer.address} and "
-                f"takes precedence over this member's ensemble {mine.ensemble} (voters: {own_voters})"
+                f"ensemble {theirs.ensemble} answers at {answer.address} and takes precedence over this "
+                f"member's ensemble {mine.ensemble}, because {reason}"
             )
     return None
 
@@ -151,10 +167,7 @@ def _preferred_clone(
     clones = [answer for answer in others if answer.member == me]
     if not clones:
         return None
-    newest = max(
-        [mine, *(answer.about for answer in others)], key=lambda about: (about.listed, about.members)
-    )
-    line = _membership(newest).members.get(me)
+    line = _membership(mine).members.get(me)
 
     def rank(about: About) -> tuple[bool, bool, int]:
         answers = [answer for answer in (*itself, *clones) if answer.about.start == about.start]

@@ -35,8 +35,8 @@ def free_id(taken: Collection[int], limit: int) -> int:
     found = next((one for one in range(1, limit + 1) if one not in taken), None)
     if found is None:
         raise CoordError(
-            f"all ids from 1 to {limit} belong to disks that were in the ensemble: delete the records "
-            "of those that are gone for good (coord ls /zookeeper/disks)"
+            f"all ids from 1 to {limit} belong to disks that were in the ensemble: list them with "
+            "`coord ls /zookeeper/disks`, and run `coord leave --member ID --forget` for a destroyed disk"
         )
     return found
 

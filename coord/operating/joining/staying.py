@@ -103,6 +103,7 @@ class Staying:
             present, records = await members_by(zk), await DiskRecords.read(zk)
             if self._me in present.members:
                 await records.note(self._me, self._disk.owner.disk)
+                await records.note_ensemble(replica.machine.ensemble)
                 await trio.to_thread.run_sync(self._disk.is_of, replica.machine.ensemble)
                 self._was_listed = self._is_noted = True
             elif self._was_listed and not records.was_replaced(self._me):

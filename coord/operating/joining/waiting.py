@@ -1,4 +1,4 @@
-"""A server that waits for an ensemble: it tells who asks that it has none, and founds one if it is told to.
+"""A server that waits for an ensemble. It answers probes, and bootstraps an ensemble on `coord init`.
 
 Synopsis::
 
@@ -9,9 +9,13 @@ Synopsis::
 
 from __future__ import annotations
 
+import errno
 import logging
-from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+import os
+import secrets
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from math import inf
 from typing import Final
@@ -23,6 +27,7 @@ from coord.errors import CoordError
 from coord.listening import listen
 from coord.logs import fields
 from coord.operating.joining.asking import Answer, Answers, Others, newcomer
+from coord.operating.joining.folder_commands import EXISTS
 from coord.operating.joining.pace import Pace
 from coord.replica.members.introduction import About, AboutMyself, Stranger
 from coord.server.network.handshake import NOBODY, Identity, Purpose, meet
@@ -34,6 +39,8 @@ FOUNDING: Final = "is being founded"
 HAS_DATA: Final = "is to be founded with data"
 """both in place of an ensemble's id"""
 REMINDER_SECONDS: Final = 60.0
+_NO_SERVER: Final = os.strerror(errno.ECONNREFUSED)
+"""The reason in `Answers.silent` if the machine itself says that no server runs there."""
 
 
 class CannotFound(CoordError):
@@ -79,19 +86,40 @@ class Waiting:
         self.status = "the server waits for an ensemble"
         self._is_founding = False
         self._is_founded = trio.Event()
+        self._is_over = False
+        self._run_id = secrets.token_hex(8)
+        self._bootstrapping = trio.Lock()
+        self._had_data: set[str] = set()
+        """The addresses whose last answer showed data or a bootstrap. Such a server may be restarting."""
+        self.obstacle = ""
+        """Why `found` has not returned yet."""
 
     def about(self) -> About:
-        return newcomer(self._disk, FOUNDING if self._is_founding else HAS_DATA if self._has_data else "")
+        state = FOUNDING if self._is_founding else HAS_DATA if self._has_data else ""
+        return replace(newcomer(self._disk, state), start=self._run_id)
 
-    def listening(self) -> AbstractAsyncContextManager[None]:
-        return answering_probes(self._config, self._port, self.about)
+    @asynccontextmanager
+    async def listening(self) -> AsyncIterator[None]:
+        """Answer probes until the block ends, which it does when the server becomes a member."""
+        async with answering_probes(self._config, self._port, self.about):
+            yield
+            self._is_over = True
+
+    async def _probe(self) -> Answers:
+        answers = await self._others.ask(self._ask_as)
+        for answer in answers.all:
+            if answer.about.ensemble or answer.member != NOBODY:
+                self._had_data.add(str(answer.address))
+            else:
+                self._had_data.discard(str(answer.address))
+        return answers
 
     async def ensemble(self) -> list[Answer] | None:
         """Return the members of the ensemble behind the name, as soon as there is one; None if it is founded
         here."""
         said, say_at = "", -inf
         while not self._is_founded.is_set():
-            answers = await self._others.ask(self._ask_as)
+            answers = await self._probe()
             found = answers.ensembles
             if len(found) == 1 and not self._has_data:
                 return answers.members
@@ -114,42 +142,93 @@ class Waiting:
                 await self._is_founded.wait()
         return None
 
-    async def found(self) -> str:
-        """Found an ensemble, unless there may be one. Return what the operator should know. Raises
-        `CannotFound`."""
-        self._is_founding = True  # first: of two that begin at the same time, one sees the other
-        try:
-            until = trio.current_time() + self._pace.founding
-            while True:
-                answers = await self._others.ask(self._ask_as)
-                self._look_for_others(answers)
-                if trio.current_time() >= until:
-                    break
-                await trio.sleep(self._pace.founding / 10)
-        except BaseException:
-            self._is_founding = False
-            raise
-        self._is_founded.set()
-        silent = "; ".join(f"{one}: {why}" for one, why in answers.silent.items())
-        return f"make sure that there are no data where nobody answers: {silent}" if silent else ""
+    async def found(self, expect: int, find_address: Callable[[], Awaitable[object]], *, force: bool) -> str:
+        """Bootstrap an ensemble as soon as the probes have shown for `Pace.founding` seconds that there is
+        none, or wait until this server has joined one. Return a remark for the operator. The caller sets the
+        timeout. Raises `CannotFound` if waiting cannot help."""
+        async with self._bootstrapping:
+            try:
+                return await self._bootstrap(expect, find_address, force=force)
+            finally:
+                self._is_founding = self._is_founded.is_set()
 
-    def _look_for_others(self, answers: Answers) -> None:
-        """Raises `CannotFound`."""
-        for one in answers.all:
-            if one.about.disk == self._disk:
-                continue
-            if one.about.ensemble == FOUNDING:
-                raise CannotFound(f"another one is being founded at {one.address}: try again if that fails")
-            if one.about.ensemble == HAS_DATA:
-                raise CannotFound(f"there are data at {one.address}: found it there, or empty that folder")
-            if one.member != NOBODY or one.about.ensemble:
-                what = "does not join, because of its own data" if self._has_data else "joins by itself"
-                raise CannotFound(f"there is one at {one.address}, which this server {what}")
-        for address, why in answers.refused.items():
-            raise CannotFound(f"there may be one at {address}, which says: {why}")
+    async def _bootstrap(
+        self, expect: int, find_address: Callable[[], Awaitable[object]], *, force: bool
+    ) -> str:
+        ready_at = inf
+        while not (self._is_over or self._is_founded.is_set()):
+            # Only a probe that began after the announcement counts. So of two servers that bootstrap at the
+            # same time, at least one sees the other.
+            was_announced = self._is_founding
+            answers = await self._probe()
+            others = [answer for answer in answers.all if answer.about.start != self._run_id]
+            rivals = [answer for answer in others if answer.about.ensemble == FOUNDING]
+            obstacle = self._existing_data(answers, others) or self._missing_evidence(
+                answers, expect, force=force
+            )
+            self._is_founding = not obstacle and all(self._run_id < rival.about.start for rival in rivals)
+            if rivals:
+                obstacle = obstacle or f"the server at {rivals[0].address} is bootstrapping an ensemble, too"
+            if obstacle and obstacle != self.obstacle:
+                log.info("coord init waits", extra=fields(reason=obstacle))
+            self.obstacle = obstacle
+            ready_at = inf if obstacle else min(ready_at, trio.current_time() + self._pace.founding)
+            if was_announced and trio.current_time() >= ready_at:
+                await find_address()
+                self._is_founded.set()
+                silent = _listed(answers.silent)
+                return f"make sure that there is no data where no server answered: {silent}" if silent else ""
+            await trio.sleep(self._pace.again if obstacle else self._pace.founding / 10)
+        return EXISTS
+
+    def _existing_data(self, answers: Answers, others: list[Answer]) -> str:
+        """Return which server has data, or may have some. Raises `CannotFound`."""
+        if len(answers.ensembles) > 1:
+            raise CannotFound(f"there are several ensembles already: {_listed(answers.ensembles)}")
+        for address, reason in answers.refused.items():
+            if "memberSecretFile" in reason:
+                raise CannotFound(f"the server at {address} may have data, and the handshake fails: {reason}")
+        if answers.members and not self._has_data:
+            return f"this server has not yet joined the ensemble at {answers.members[0].address}"
+        for answer in others:
+            if answer.about.ensemble == HAS_DATA:
+                raise CannotFound(
+                    f"the server at {answer.address} has data: run `coord init` there, or move its data away"
+                )
+            if answer.is_member:
+                raise CannotFound(
+                    f"there is an ensemble at {answer.address}, and this server has data of its own: move "
+                    "that data away to join the ensemble"
+                )
+            if answer.member != NOBODY or answer.about.ensemble not in ("", FOUNDING):
+                return f"the server at {answer.address} belongs to an ensemble, but does not serve"
+        return f"the handshake fails with {_listed(answers.refused)}" if answers.refused else ""
+
+    def _missing_evidence(self, answers: Answers, expect: int, *, force: bool) -> str:
+        """Return which answers are missing."""
+        unknown = {
+            address: reason
+            for address, reason in answers.silent.items()
+            if reason != _NO_SERVER or address in self._had_data or not answers.all
+        }
+        if unknown and not force:
+            return (
+                f"an ensemble may exist where no server answers ({_listed(unknown)}): correct the name or "
+                "start those servers. Use --force only if you are sure that they have no data"
+            )
+        count = len(
+            {(self._disk, self._run_id), *((answer.about.disk, answer.about.start) for answer in answers.all)}
+        )
+        if count < expect:
+            return f"expected {expect} servers behind {self._others}, but found {count}: start the others"
+        return ""
+
+
+def _listed(reasons: dict[str, str]) -> str:
+    return "; ".join(f"{where}: {reason}" for where, reason in sorted(reasons.items()))
 
 
 def _why_not(answers: Answers) -> str:
     there = {**answers.silent, **answers.refused}
     there |= {str(one.address): "waits, too" for one in answers.all}
-    return "; ".join(f"{address}: {why}" for address, why in sorted(there.items()))
+    return _listed(there)

@@ -7,10 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, fields
-from typing import Any, Self
+from typing import Any, Final, Self
 
 from coord.errors import CoordError
 from coord.limits import RULES_KNOWN
+
+DISK_RECORDS: Final = "/zookeeper/disks"
+"""The znode that joined members maintain. It is the source of `About.created` and `About.generation`."""
 
 
 class Stranger(CoordError):
@@ -26,6 +29,10 @@ class About:
 
     ensemble: str = ""
     """the ensemble's id (see `Machine.ensemble`); "" while there is none"""
+    created: int = 0
+    """when the data first belonged to joined members, in ms since 1970; 0 if that is unknown"""
+    generation: int = 0
+    """how many earlier ensembles of joined members this data was salvaged or restored from"""
     rules: int = 1
     """the version of the rules in force, as far as this member knows"""
     rules_known: int = 1

@@ -17,7 +17,7 @@ from coord.config.membership import Membership, votes_alike
 from coord.errors import ConfigError, ErrorCode
 from coord.replica.clients.session_tracker import is_local
 from coord.replica.interfaces import KnownStarts
-from coord.replica.members.introduction import About
+from coord.replica.members.introduction import DISK_RECORDS, About
 from coord.replica.members.membership_changes import LacksQuorum, decide, is_served_at, placed
 from coord.replica.members.replica_messages import Come, say
 from coord.replica.members.voters import changes_in, membership_in
@@ -91,8 +91,12 @@ class Members:
         # A member with an empty disk takes whoever shows the secret: its list of members may be outdated.
         listed = self.are_listed or (self._peer.is_new and config.rules_max > FIRST)
         rules = max(machine.rules, MEMBERS_LISTED if listed else FIRST)
+        records = machine.tree.nodes.get(DISK_RECORDS)
+        ensembles = (records.data or b"").split() if records else []
         return About(
             ensemble=machine.ensemble or self.ensemble,
+            created=records.ctime if records else 0,
+            generation=len(set(ensembles) - {machine.ensemble.encode()}),
             rules=rules,
             rules_known=max(rules, config.rules_max),
             members="\n".join(self.present.lines()),

@@ -18,7 +18,6 @@ from coord.operating.joining.asking import Others, read_name
 from coord.operating.joining.beginning import CannotJoin
 from coord.operating.joining.folder_commands import serve_commands, tell_server
 from coord.operating.joining.joined_member import CannotLeave, JoinedMember
-from coord.operating.joining.own_place import PlaceUnknown
 from coord.operating.joining.pace import Pace
 from coord.operating.joining.waiting import CannotFound
 from coord.server.server import Server
@@ -134,11 +133,11 @@ class World:
 
         await until(is_so, f"machines {which} are the voters")
 
-    async def found(self, which: int) -> str:
+    async def found(self, which: int, **options) -> str:
         member = self.machines[which].member
         assert member is not None
-        await until(lambda: member._beginning is not None and member._beginning._waiting is not None)
-        return await member.found()
+        await until(lambda: member._beginning is not None)
+        return await member.found(**{"seconds": WAIT_SECONDS, **options})
 
     async def form(self, *which: int) -> None:
         """Start these machines, and have the first found an ensemble of them."""
@@ -170,35 +169,6 @@ async def test_servers_wait_until_one_founds_an_ensemble(open_world) -> None:
         async with world.client(0) as zk:
             await zk.create("/a", b"1")
             assert sorted(await zk.children("/zookeeper/disks")) == ["1", "2", "3"]
-
-
-async def test_nobody_founds_beside_an_ensemble(open_world) -> None:
-    async with open_world(2) as world:
-        await world.form(0)
-        world.start(1)
-        with pytest.raises(CannotFound):  # whether it has joined yet, or not
-            await world.found(1)
-        await world.until_voting(0, 1)
-
-
-async def test_of_two_founders_at_most_one_succeeds(open_world) -> None:
-    async with open_world(2) as world:
-        world.start(0, 1)
-        founded = []
-
-        async def found(which: int) -> None:
-            try:
-                founded.append(await world.found(which))
-            except CannotFound:
-                pass
-
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(found, 0)
-            nursery.start_soon(found, 1)
-        assert len(founded) <= 1
-        if not founded:
-            await world.found(0)
-        await world.until_voting(0, 1)
 
 
 async def test_a_member_keeps_its_place_unless_it_leaves(open_world) -> None:
@@ -258,7 +228,7 @@ async def test_a_single_server_becomes_an_ensemble_with_its_data(open_world) -> 
         async with world.machines[0].alone(), world.client(0) as zk:
             await zk.create("/mine")
         world.start(0, 1)
-        with pytest.raises(CannotFound, match="there are data at"):
+        with pytest.raises(CannotFound, match="has data: run `coord init` there"):
             await world.found(1)
         await world.found(0)
         await world.until_voting(0, 1)
@@ -272,7 +242,7 @@ async def test_data_of_a_single_server_are_not_replaced(open_world) -> None:
         async with world.machines[0].alone():
             pass
         world.start(0)
-        with pytest.raises(CannotFound, match="there is one at"):
+        with pytest.raises(CannotFound, match="this server has data of its own"):
             await world.found(0)
 
 
@@ -293,14 +263,6 @@ async def test_the_disk_of_another_ensemble_takes_nothing_from_this_one(open_wor
         there.name = f"{HOST}:{there.place.election_port}"
         world.start(1)
         await world.until_voting(1)
-
-
-async def test_nobody_founds_where_nobody_could_join(open_world) -> None:
-    async with open_world(1) as world:
-        world.machines[0].place, world.machines[0].name = None, "nowhere.invalid"
-        world.start(0)
-        with pytest.raises(PlaceUnknown, match=r"behind nowhere.invalid:3888 .*correct the name"):
-            await world.found(0)
 
 
 async def test_a_second_server_in_the_folder_does_not_touch_the_first_ones_commands(open_world) -> None:

@@ -1,0 +1,139 @@
+"""What running members do when a second ensemble, or a clone of a disk, answers behind their name."""
+
+from __future__ import annotations
+
+import logging
+import re
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.operating.joining.probe import why_preferred
+from coord.operating.joining.waiting import CannotFound
+from coord.replica.members.introduction import About
+from tests.integration.joining.test_bootstrap import (
+    accept_commands,
+    behind_dns,
+    check_health,
+    running,
+)
+from tests.integration.joining.test_joining import Machine
+from tests.support.servers import HOST
+from tests.support.waiting import time_limit, until
+
+
+async def until_stopped(machine: Machine) -> str:
+    await until(lambda: "has stopped serving" in machine.member.why_no_server())
+    assert machine.member.server is None
+    return machine.member.why_no_server()
+
+
+async def run_remedy(reason: str, program: str) -> None:
+    await trio.run_process(["sh", "-c", re.search(rf"`({program} .*?)`", reason)[1]])
+
+
+@pytest.mark.trio
+async def test_the_younger_of_two_ensembles_stops_until_an_operator_acts(tmp_path: Path, caplog) -> None:
+    async with running(tmp_path, 2) as world:
+        real, accidental = world.machines
+        real.name = f"zk.test:{accidental.place.election_port},{HOST}:{real.place.election_port}"
+        resolver = behind_dns(accidental)
+        for index in (0, 1):
+            world.start(index)
+            await world.found(index, force=True)
+        resolver.is_down = False
+        assert "takes precedence" in await until_stopped(accidental)
+        await until(lambda: caplog.text.count("another ensemble answers behind the name") == 2)
+
+        resolver.is_down = True  # a restart without contact to the others must not end the fence
+        await accidental.stop()
+        world.start(1)
+        accept_commands(world, 1)
+        reason = await until_stopped(accidental)
+        assert await check_health(accidental) == 1
+        with pytest.raises(CannotFound, match="has stopped serving"):
+            await world.found(1)
+
+        await run_remedy(reason, "mv")
+        await accidental.stop()
+        resolver.is_down = False
+        world.start(1)
+        await world.until_voting(0, 1)
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("in_contact", [True, False], ids=["at_startup", "while_running"])
+async def test_one_of_two_clones_stops(tmp_path: Path, in_contact: bool) -> None:
+    async with running(tmp_path, 2) as world:
+        original, clone = world.machines
+        resolver = behind_dns(original)
+        clone.name, resolver.is_down = original.name, False
+        await world.form(0)
+        await original.stop()
+        shutil.copytree(original.folder, clone.folder)
+        # At startup, the original knows no address of the clone unless the name resolves.
+        first, second = (original, clone) if in_contact else (clone, original)
+        resolver.is_down = not in_contact
+        first.start(world.nursery)
+        await until(lambda: first.list.members)
+        second.start(world.nursery)
+        await until(lambda: second.member._fenced or second.list.members)
+        assert bool(second.member._beginning.conflict) == in_contact
+        resolver.is_down = False
+        loser = await until(
+            lambda: next((machine for machine in world.machines if machine.member._fenced), None)
+        )
+        assert loser is clone or not in_contact
+        reason = await until_stopped(loser)
+        assert "is also member 1" in reason
+        winner = original if loser is clone else clone
+        with time_limit("two more probes"):
+            for _ in range(2):
+                await winner.member.probe.next_answers()
+        assert winner.list.voters == {1}
+
+        await winner.stop()
+        await run_remedy(reason, "rm")
+        await loser.stop()
+        loser.start(world.nursery)
+        await world.until_voting(world.machines.index(loser))
+
+
+@pytest.mark.trio
+async def test_probes_of_a_healthy_ensemble_leave_no_trace(tmp_path: Path, caplog) -> None:
+    async with running(tmp_path, 1) as world:
+        await world.form(0)
+        member = world.machines[0].member
+        replica = member.server.replica
+        await until(lambda: member._staying._is_noted and not replica.machine.sessions)
+        caplog.set_level(logging.INFO)
+        caplog.clear()
+        zxid = replica.machine.zxid
+        with time_limit("three probes"):
+            for _ in range(3):
+                assert (await member.probe.next_answers()).members
+        assert (replica.machine.zxid, caplog.messages) == (zxid, [])
+
+
+def ensemble(name: str, voters: int, created: int, generation: int = 0) -> About:
+    members = "\n".join(f"server.{member}=zk{member}:2888:3888" for member in range(1, voters + 1))
+    return About(ensemble=name, members=members, created=created, generation=generation)
+
+
+@pytest.mark.parametrize(
+    ("winner", "loser"),
+    [
+        pytest.param(ensemble("b", 1, 5, generation=1), ensemble("a", 3, 5), id="salvaged_beats_abandoned"),
+        pytest.param(ensemble("b", 3, 9), ensemble("a", 1, 5, generation=1), id="more_voters"),
+        pytest.param(ensemble("b", 3, 5), ensemble("a", 3, 9), id="older"),
+        pytest.param(ensemble("a", 3, 5), ensemble("b", 3, 5), id="ensemble_id"),
+        pytest.param(ensemble("b", 3, 0), ensemble("a", 1, 5), id="older_version_with_more_voters"),
+    ],
+)
+def test_both_sides_agree_on_which_ensemble_stops(winner: About, loser: About) -> None:
+    assert why_preferred(winner, loser)
+    assert not why_preferred(loser, winner)
+    assert not why_preferred(winner, replace(loser, created=0))

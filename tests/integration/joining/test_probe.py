@@ -113,8 +113,12 @@ async def test_probes_of_a_healthy_ensemble_leave_no_trace(tmp_path: Path, caplo
         caplog.clear()
         zxid = replica.machine.zxid
         with time_limit("three probes"):
-            for _ in range(3):
-                assert (await member.probe.next_answers()).members
+            itself = (await member.probe.next_answers()).members[0]
+            unfinished_probe, _ = await member._others._open(itself.address, replica.members.about)
+            async with unfinished_probe:
+                for _ in range(2):
+                    await member.probe.next_answers()
+                assert not replica.clients.connections
         assert (replica.machine.zxid, caplog.messages) == (zxid, [])
 
 

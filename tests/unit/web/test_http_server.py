@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
+from weakref import WeakSet
 
 import pytest
 import trio
@@ -195,24 +196,26 @@ async def test_a_client_that_is_being_answered_stays(monkeypatch: pytest.MonkeyP
 
 @pytest.mark.trio
 async def test_nothing_is_left_of_a_connection_that_its_client_closes() -> None:
-    """Not even for the garbage collector, which a server does not let look at what is old."""
-    gc.collect()
-    before = parts_of_connections()  # the traceback of an earlier test may hold some
-    gc.disable()
-    try:
-        async with served() as connect:
-            stream = await connect()
-            await stream.send_all(get("/a").replace(b"close", b"keep-alive"))
-            assert (await stream.receive_some()).startswith(b"HTTP/1.1 200")
-            assert parts_of_connections() > before
+    """A server's garbage collector ignores old objects, so the parts of a connection must not form a cycle.
+    It does collect the cycles that arise at the end: Python 3.12 makes one of each translated socket error."""
+    async with served() as connect:
+        stream = await connect()
+        await stream.send_all(get("/a").replace(b"close", b"keep-alive"))
+        assert (await stream.receive_some()).startswith(b"HTTP/1.1 200")
+        gc.collect()
+        parts = WeakSet(one for one in gc.get_objects() if isinstance(one, (H11Protocol, TCPServer)))
+        assert parts
+
+        def are_freed() -> bool:
+            gc.collect()
+            return not parts
+
+        gc.freeze()
+        try:
             await stream.aclose()
-            await until(lambda: parts_of_connections() <= before, interval=0.001)
-    finally:
-        gc.enable()
-
-
-def parts_of_connections() -> int:
-    return sum(isinstance(one, (H11Protocol, TCPServer)) for one in gc.get_objects())
+            await until(are_freed, interval=0.001)
+        finally:
+            gc.unfreeze()
 
 
 @pytest.mark.trio

@@ -327,6 +327,9 @@ class Replica:
             return None
         if work.truncate is not None:
             self.synchronised_by = "trunc"
+            if self._unapplied and (last := self._unapplied[-1].last_zxid) > work.truncate:
+                tail = fields(after=f"{work.truncate:#x}", upto=f"{last:#x}")
+                log.info("truncating log entries that are not known to be committed", extra=tail)
             while self._unapplied and self._unapplied[-1].last_zxid > work.truncate:
                 self._unapplied.pop()
             self.segment_ends.truncated(work.truncate)

@@ -28,6 +28,7 @@ import trio
 from coord.config import Config
 from coord.logs import fields
 from coord.replica import turn
+from coord.replica.members.divergence import DivergenceWatch
 from coord.replica.members.introduction import About
 from coord.replica.replica import Replica
 from coord.server.clock import keep_ages, run_clock, run_zab_clock
@@ -38,6 +39,7 @@ from coord.server.disk.newer_list import heed
 from coord.server.disk.recovery import Recovered, recover
 from coord.server.disk.room import for_its_disk
 from coord.server.disk.snapshotting import run_snapshots
+from coord.server.disk.watermark import keep_watermark
 from coord.server.disk.writer import MemoryDisk
 from coord.server.environment import Environment
 from coord.server.instruments import Instruments
@@ -68,6 +70,8 @@ UNREADABLE_PAUSE_SECONDS = 2.0
 CLOCK_MS = 10
 """How often the machine's time of day is read. In between, the monotonic clock moves it on."""
 FIRST_CLIENTS_SECONDS = 1.0
+
+TAG_RANDOM_BITS = 20
 
 BATCHES_PER_TURN = 4
 """How many batches may be written in place, one after the other, before other tasks get their turn."""
@@ -130,6 +134,9 @@ class Server:
         self.replica.members.begin(
             recovered.ensemble, recovered.disk_number, recovered.starts, recovered.zookeeper
         )
+        self._divergence = DivergenceWatch(config, recovered.peer, self.replica.members.about)
+        if config.is_ensemble:
+            recovered.peer.new_tag = self._new_tag
         self._recovered = True
         self._disk.nobody_reads = self.replica.clients.nobody_reads
         with (
@@ -178,6 +185,8 @@ class Server:
         self.upkeep = DamagedFiles(replica, disk, directory, keep, self._settled, purgeable)
         again = self.upkeep.want_snapshot
         nursery.start_soon(run_snapshots, self._due, disk, directory, keep, replica.totals, again, purgeable)
+        if config.is_ensemble:
+            nursery.start_soon(keep_watermark, replica.peer, directory.parent)
 
     async def _join_others(self, nursery: trio.Nursery, sockets: SocketSelector) -> None:
         """Start the network between members, which is a part of each turn from now on."""
@@ -208,8 +217,20 @@ class Server:
         and as `KnownStarts.meet` does."""
         if self.config.members_file is not None and self.replica.peer.is_new:
             heed(self.config, member, about)
+        self._divergence.hear(member, about)
+        self._check_divergence()
         if self._starts is not None:
             await self._starts.meet(member, about)
+
+    def _check_divergence(self) -> None:
+        """Raises `PutBack` if this member's disk is stale."""
+        reason = self._divergence.check(self.replica.turn_ms)
+        if reason and self._starts is not None:
+            self._starts.give_up(reason)
+
+    def _new_tag(self) -> int:
+        """Return a tag for a new epoch: unique, and larger than those of earlier epochs."""
+        return self._environment.wall_ms() << TAG_RANDOM_BITS | secrets.randbits(TAG_RANDOM_BITS)
 
     async def retire(self, patience: float = RETIRE_SECONDS) -> None:
         """Prepare an orderly end: answer the clients and send them to other members, then hand over the lead.
@@ -240,6 +261,7 @@ class Server:
 
     def heard_of(self, member: int, about: About) -> None:
         """Another member has told this on another way, for example where it is now."""
+        self._divergence.hear(member, about)
         if self._network is not None and member != self.config.my_id and member > 0:
             self._network.heard_of(member, about)
 
@@ -286,6 +308,7 @@ class Server:
         peer = self.replica.peer
         peer.watch_disk(self._disk.answers)
         peer.tick()
+        self._check_divergence()
 
     def settle(self) -> None:
         """Do everything that is due since `begin_turn`: propose, write, apply, send. Never awaits. After

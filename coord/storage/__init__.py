@@ -11,6 +11,7 @@
 - `checked_line`: small files of one line with a checksum, used by the following
 - `epochs`: the epochs that a member has promised
 - `expected_end`: how far snapshot and log must reach
+- `lineage_files`: the epochs of the whole history, and the commit watermark
 - `disk_owner`: which server the disk belongs to
 - `disk_starts`: the starts of this member, and of others, to detect a restored backup
 """

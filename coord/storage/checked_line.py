@@ -33,5 +33,9 @@ def load_line(path: Path, form: re.Pattern[str], what: str) -> re.Match[str] | N
 
 def save_line(path: Path, text: str) -> None:
     """Save the line durably. A crash leaves the old line or the new one. Raises `StorageFailed`."""
+    replace_durably(path, [line_with_crc(text)])
+
+
+def line_with_crc(text: str) -> bytes:
     data = text.encode()
-    replace_durably(path, [data, f" crc={crc32(data):08x}\n".encode()])
+    return b"%s crc=%08x\n" % (data, crc32(data))

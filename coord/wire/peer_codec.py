@@ -46,6 +46,7 @@ from coord.wire.peer_messages import (
     HandOver,
     Hello,
     Install,
+    Lineage,
     LinkMessage,
     MemberRole,
     NewEpoch,
@@ -104,10 +105,14 @@ def _standing(value: object) -> MemberRole:
     return MemberRole(_number(value))
 
 
-def _rising(value: object) -> tuple[int, ...]:
+def _per_epoch(value: object) -> tuple[int, ...]:
     if type(value) is not list or len(value) > _EPOCHS_MAX:
-        raise ValueError("the ends of the epochs are not a list, or too many")
-    ends = tuple(_number(one) for one in value)
+        raise ValueError("the values of the epochs are not a list, or too many")
+    return tuple(_number(one) for one in value)
+
+
+def _rising(value: object) -> tuple[int, ...]:
+    ends = _per_epoch(value)
     if any(end <= before for before, end in pairwise(ends)):
         raise ValueError("the ends of the epochs do not rise")
     return ends
@@ -157,6 +162,7 @@ _FORMS: Final = (
     Form(19, Adopt, "F", (("member", _number), ("link", _number))),
     Form(20, Adopted, "L", (("member", _number), ("link", _number), ("number", _number), ("zxid", _number))),
     Form(21, Relayed, "FL", (("member", _number), ("number", _number), ("data", _data))),
+    Form(22, Lineage, "L", (("ends", _rising), ("tags", _per_epoch), ("committed", _number))),
 )
 _BY_TYPE: Final = {form.make: form for form in _FORMS}
 _BY_NUMBER: Final = {form.number: form for form in _FORMS}
@@ -313,6 +319,8 @@ class MessageReader:
             return Install(fields[0], tuple(chunks))
         if make is Append:
             return Append(_proposal(*fields))
+        if make is Lineage and not 0 < len(fields[0]) == len(fields[1]):
+            raise ProtocolError("a lineage needs at least one epoch, and one tag for each")
         message: Message = make(*fields)
         return message
 

@@ -13,7 +13,8 @@ breaks:
 `Hello`             F -> L     I follow you; this is the newest epoch I have accepted
 `NewEpoch`          L -> F     discovery: the epoch I propose to lead
 `AckEpoch`          F -> L     accepted, durably; and this is my history
-`Truncate`          L -> F     synchronisation: drop everything after this zxid
+`Lineage`           L -> F     synchronisation: my history; refuse me if it lacks a commit
+`Truncate`          L -> F     drop everything after this zxid
 `Install`           L -> F     replace everything with this snapshot
 `Append`            L -> F     a proposal, old or new
 `NewLeader`         L -> F     that was my history: make it durable, then the epoch current
@@ -105,6 +106,16 @@ class AckEpoch(LinkMessage, frozen=True):
     current: int
     ends: tuple[int, ...]
     counts: bool = True
+
+
+class Lineage(LinkMessage, frozen=True):
+    """The summary of a history (see `zab.lineage`). `ends` has the last zxid of each epoch, oldest first; an
+    epoch without entries ends with counter 0. `tags` has a tag for each of them, and `committed` is the
+    commit watermark. Sent only to members that know this message (`Peer.takes_lineage`)."""
+
+    ends: tuple[int, ...]
+    tags: tuple[int, ...]
+    committed: int = 0
 
 
 class Truncate(LinkMessage, frozen=True):

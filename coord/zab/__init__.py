@@ -53,6 +53,8 @@ The rules that make it safe:
   marked *blank*, on disk, until a leader admits it (see `learner` for when, and why that is safe). Only if
   all voters are that empty do they start a new ensemble (`election`). Data is lost only if a quorum's disks
   are wiped at the same time.
+- **A member never discards what it knows to be committed**, even if a stale disk has broken the rules above.
+  It refuses such a leader (`lineage`).
 
 The paper's text has three holes, which are closed here: proposals go to every follower that has been sent the
 history, not only to those that have acknowledged it; a proposal that the history contains already is ignored;

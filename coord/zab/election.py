@@ -23,6 +23,7 @@ quorum, and every quorum of votes has a member in common with that one.
   counts the votes of the members that its own log names. A member follows the candidate it voted for as soon
   as that one says that it leads, and any leader of a newer epoch than its own. A member without a vote
   follows any leader.
+- A member ignores votes for a leader that it has recently refused (`Peer.refuse`).
 
 A vote speaks only of what is *durable* (ZOOKEEPER-2845). A member whose disk was empty when it started does
 not vote (`Epochs.blank`): the disk may have been wiped, with promises on it that a quorum relies on
@@ -97,6 +98,8 @@ class Looking:
 
     def hear(self, sender: int, vote: Vote) -> None:
         self._callers.add(sender)
+        if not vote.names_nobody and self._peer.shuns(vote.leader):
+            return
         if vote.standing is not MemberRole.LOOKING:
             self._settled[sender] = vote
             self._join_a_working_leader()
@@ -177,9 +180,12 @@ class Looking:
 
     def _tell_all(self) -> None:
         """Send this member's vote to all others. Some may have been added after this log ends: whoever needs
-        this vote has called, and a leader is named by its followers."""
+        this vote has called, and a leader is named by its followers. A member without a vote asks everybody
+        it has met, because its log may name nobody else."""
         peer = self._peer
         named = {*self._callers, *(claim.leader for claim in self._settled.values())}
+        if not peer.may_vote:
+            named.update(peer.contacts())
         for other in sorted({*peer.others, *filter(peer.is_known, named)} - {peer.my_id}):
             peer.say(other, self._mine)
 

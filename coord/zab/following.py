@@ -3,8 +3,9 @@
 A follower has one link to its leader, and goes through three phases on it:
 
 1. discovery: make the leader's epoch durable, then report this member's history;
-2. synchronisation: drop what the leader does not have, append what is missing, make it durable, then make the
-   epoch current, and only then acknowledge;
+2. synchronisation: refuse a leader that lacks a committed write (`lineage`). Otherwise drop what the leader
+   does not have, append what is missing, make it durable, then make the epoch current, and only then
+   acknowledge;
 3. broadcast: log each proposal, make it durable, acknowledge it; apply what is committed.
 
 All acknowledgements are promises, which the `Peer` sends when everything before them is durable
@@ -29,6 +30,7 @@ from coord.wire.peer_messages import (
     HandOver,
     Hello,
     Install,
+    Lineage,
     LinkMessage,
     MemberRole,
     NewEpoch,
@@ -42,6 +44,7 @@ from coord.wire.peer_messages import (
     Vote,
 )
 from coord.zab.history import follows
+from coord.zab.lineage import UNKNOWN, covers, missing_commit, reused_zxid
 from coord.zab.links import Link
 from coord.zab.relaying import Relay
 
@@ -179,11 +182,31 @@ class Following:
 
     # -- synchronisation ------------------------------------------------------------------------------
 
+    def _on_lineage(self, theirs: Lineage) -> None:
+        """A quorum has accepted the leader's epoch by now. So if it lacks a commit, a disk is stale."""
+        peer = self._peer
+        ours = peer.lineage
+        if missing := missing_commit(theirs, ours) or reused_zxid(theirs, ours):
+            peer.refuse(self.leader, missing, theirs)
+            return
+        if not covers(theirs, ours.committed):
+            peer.unverified = ours.committed
+        peer.adopt(theirs)
+
     def _on_truncate(self, message: Truncate) -> None:
-        self._peer.truncate(message.zxid)
+        if self._may_go_back_to(message.zxid):
+            self._peer.truncate(message.zxid)
 
     def _on_install(self, message: Install) -> None:
-        self._peer.install(message)
+        if self._may_go_back_to(message.zxid):
+            self._peer.install(message)
+
+    def _may_go_back_to(self, zxid: int) -> bool:
+        """Refuse the leader if not. This is the only check if its version sends no `Lineage`."""
+        peer = self._peer
+        if zxid < peer.watermark:
+            peer.refuse(self.leader, peer.watermark, UNKNOWN)
+        return peer.role is self
 
     def _on_append(self, message: Append) -> None:
         peer, proposal = self._peer, message.proposal
@@ -288,6 +311,7 @@ class Following:
 
 _RECEIVE: Final[dict[type, Callable[[Following, Any], None]]] = {
     NewEpoch: Following._on_new_epoch,
+    Lineage: Following._on_lineage,
     Truncate: Following._on_truncate,
     Install: Following._on_install,
     Append: Following._on_append,

@@ -308,7 +308,10 @@ class Leading:
         theirs = (message.current, message.ends[-1] if message.ends else 0)
         may_lead = learner.votes and learner.member in peer.quorum.electable
         if not self._epoch_agreed and may_lead and theirs > (peer.epochs.current, peer.history.logged):
-            peer.step_down()  # it has a longer history: another member must lead
+            if peer.shuns(learner.member):
+                self._drop(learner.link)  # its history only seems longer, and its vote must not count
+            else:
+                peer.step_down()  # it has a longer history: another member must lead
             return
         learner.ends = message.ends
         learner.phase = LearnerPhase.WAITING
@@ -324,7 +327,7 @@ class Leading:
             return
         self._epoch_agreed = True
         self._last_zxid = self.epoch << 32
-        peer.set_epochs(peer.epochs._replace(current=self.epoch))
+        peer.begin_epoch(self.epoch)
         peer.promise_myself(AckNewLeader(self.epoch, peer.history.logged))
 
     # -- synchronisation ------------------------------------------------------------------------------

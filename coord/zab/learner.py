@@ -132,6 +132,8 @@ class Learner:
 
     def synchronise(self, peer: Peer, epoch: int) -> None:
         """Begin to make its history equal to the leader's."""
+        if peer.takes_lineage(self.member):
+            peer.say(self.link, peer.lineage)
         common = peer.history.common(self.ends)
         if common is None:
             self._fetch(peer, FROM_A_SNAPSHOT)

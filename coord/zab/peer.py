@@ -20,21 +20,33 @@ Rules:
 - The caller reports tickets with `persisted` in the order in which it took them; it may report only the last
   of several.
 - `committed` never moves past what a quorum has made durable.
+- Nothing up to `watermark` is ever truncated or replaced (`Following` refuses such a leader).
 """
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from coord.wire.peer_messages import HandOver, Install, LinkMessage, MemberRole, Payload, Proposal, Vote
+from coord.wire.peer_messages import (
+    HandOver,
+    Install,
+    Lineage,
+    LinkMessage,
+    MemberRole,
+    Payload,
+    Proposal,
+    Vote,
+)
 from coord.zab.election import Looking
 from coord.zab.following import Following
 from coord.zab.history import RECENT_BYTES_MAX, History, epoch_of
 from coord.zab.leading import Leading
 from coord.zab.learner import Fetch
+from coord.zab.lineage import UNKNOWN, LineageKeeper, Refusal
 from coord.zab.links import Link
 from coord.zab.quorum import Quorum
 from coord.zab.roster import Roster, Rosters
@@ -62,6 +74,8 @@ class Work:
     """
 
     ticket: int
+    lineage: Lineage | None = None
+    """of the history that this member is about to have"""
     truncate: int | None = None
     """drop everything after this zxid"""
     install: Install | None = None
@@ -74,7 +88,9 @@ class Work:
     """for the caller's use: the new list of members, if it has changed"""
 
     def __bool__(self) -> bool:
-        return bool(self.proposals or self.epochs or self.install or self.truncate is not None)
+        return bool(
+            self.proposals or self.epochs or self.install or self.lineage or self.truncate is not None
+        )
 
 
 Role = Looking | Following | Leading
@@ -91,12 +107,29 @@ class Peer:
     """whether the disk responds, as last reported to `watch_disk`"""
     ticks = 0
     """since the start"""
+    round = 0
+    """of the election"""
     founds_with: Callable[[int], bool] = staticmethod(lambda member: True)
     """Whether another member whose disk is empty, too, would found an ensemble with this one."""
     may_back: Callable[[int], bool] = staticmethod(lambda member: True)
     """Whether a prepared member may back that candidate, as far as the caller knows (see `prepared`)."""
     called = False
     """whether the leader wants to feed this observer itself, because it may get a vote"""
+    ballot: Vote | None = None
+    """the vote that ended the last election for this member"""
+    epoch_heard = 0
+    """the newest epoch that a follower reported after this leader had chosen an older one"""
+    new_tag: Callable[[], int] = staticmethod(lambda: 0)
+    """Returns the tag for an epoch that this member leads (see `lineage`); 0 for none."""
+    takes_lineage: Callable[[int], bool] = staticmethod(lambda member: False)
+    """Whether another member's version knows the message `Lineage`."""
+    contacts: Callable[[], Collection[int]] = staticmethod(tuple)
+    """Returns the members that the caller has met, whether or not this log names them."""
+    refusal: Refusal | None = None
+    """the last leader that this member has refused, until it has another one"""
+    unverified = 0
+    """the watermark when this member last followed a leader whose lineage did not go back that far"""
+    _rewriting = 0  # the last ticket that removes something from the disk; 0 when that is done
 
     def __init__(
         self,
@@ -110,13 +143,16 @@ class Peer:
         observers: Sequence[int] = (),
         changes: Sequence[tuple[int, Roster]] = (),
         roster_in: Callable[[Proposal | Install], Roster | None] | None = None,
+        lineage: Lineage = UNKNOWN,
+        forget_commits: bool = False,
         timing: Timing | None = None,
         recent_bytes: int = RECENT_BYTES_MAX,
         in_flight_bytes: int = IN_FLIGHT_BYTES_MAX,
     ) -> None:
-        """`ends`, `base`, `recent_bytes`: see `History`. `observers` follow without a vote. `changes` of the
-        members are in the log already (see `Rosters`); `roster_in` returns the members that a new proposal or
-        a snapshot names. A follower may have `in_flight_bytes` of unacknowledged proposals, plus one."""
+        """`ends`, `base`, `recent_bytes`: see `History`. `observers` follow without a vote. `changes` are in
+        the log already (see `Rosters`); `roster_in` returns the members that a new proposal or a snapshot
+        names. `lineage` is the saved one. With `forget_commits`, a leader may truncate the whole log. A
+        follower may have `in_flight_bytes` of unacknowledged proposals, plus one."""
         assert 0 <= epochs.current <= epochs.accepted, epochs
         assert epoch_of(last_zxid) <= epochs.current, (last_zxid, epochs)
         self.my_id = my_id
@@ -128,14 +164,11 @@ class Peer:
         self.may_relay: Callable[[int], bool] = lambda leader: False  # see `relaying`
         self.timing = timing or Timing()
         self.history = History(last_zxid, ends, base, recent_bytes)
+        committed = () if forget_commits else (lineage.committed, *self._committed_by_log(changes))
+        self._lineage = LineageKeeper(self.history, lineage, committed)
+        self._shunned: dict[int, int] = {}  # by refused leader, the tick from which it gets another chance
         self.in_flight_bytes = in_flight_bytes
         self.epochs = epochs
-        self.round = 0
-        self.ballot: Vote | None = None
-        """the vote that ended the last election for this member"""
-        self.epoch_heard = 0
-        """the newest epoch that a follower reported after this leader had chosen an older one"""
-        self._rewriting = 0  # the last ticket that removes something from the disk; 0 when that is done
         self._work = Work(ticket=1)
         self.durable_epochs = epochs
         """the epochs on disk"""
@@ -148,6 +181,14 @@ class Peer:
         """messages between replicas that arrived over this role's links; the caller takes them"""
         self.role: Role = Looking(self)
         self.role.begin()
+
+    def _committed_by_log(self, changes: Sequence[tuple[int, Roster]]) -> list[int]:
+        """Return zxids that the log alone proves to be committed. A leader proposes nothing before its
+        predecessors' entries and the last change are, and the disk of an only voter is a quorum."""
+        history = self.history
+        if self.quorum.voters == {self.my_id}:
+            return [history.logged]
+        return [*history.ends[-2:-1], *(zxid for zxid, _ in changes if zxid < history.logged)]
 
     # -- what the caller asks -------------------------------------------------------------------------
 
@@ -191,6 +232,31 @@ class Peer:
     def committed(self) -> int:
         """Everything up to this zxid is committed and may be applied."""
         return self.history.committed
+
+    @property
+    def watermark(self) -> int:
+        """Everything up to this zxid is known to be committed. Unlike `committed`, it survives a restart."""
+        return self._lineage.watermark
+
+    @property
+    def durable_watermark(self) -> int:
+        """The watermark to save; 0 while the disk may still have a tail that the history has lost."""
+        return 0 if self._rewriting else min(self.watermark, self.history.durable)
+
+    @property
+    def lineage(self) -> Lineage:
+        return self._lineage.lineage(self.epochs.current)
+
+    @property
+    def complete_before(self) -> float:
+        """Unless its disk is stale, this member has every committed write of the epochs before this one."""
+        if self.may_vote and self.quorum.voters == {self.my_id}:
+            return math.inf
+        return self.role.epoch if not isinstance(self.role, Looking) and self.role.established else 0
+
+    def shuns(self, member: int) -> bool:
+        """Whether this member has recently refused to follow that one."""
+        return self.ticks < self._shunned.get(member, 0)
 
     @property
     def all_committed(self) -> bool:
@@ -373,6 +439,23 @@ class Peer:
         self.role = role
         role.begin()
 
+    def refuse(self, leader: int, missing: int, theirs: Lineage) -> None:
+        """Leave a leader that lacks the zxid `missing`. It is ignored for a while: its epoch may be the
+        highest, and would win every election."""
+        self.refusal = Refusal(leader, missing, self.lineage, theirs)
+        self._shunned[leader] = self.ticks + self.timing.join
+        self.look()
+
+    def adopt(self, lineage: Lineage) -> None:
+        """The leader's history is about to become this member's."""
+        self._work.lineage = self._lineage.adopt(lineage)
+
+    def begin_epoch(self, epoch: int) -> None:
+        """Make current the epoch that a quorum has accepted for this member."""
+        if tag := self.new_tag():
+            self._work.lineage = self._lineage.begin_epoch(epoch, tag)
+        self.set_epochs(self.epochs._replace(current=epoch))
+
     def log(self, proposal: Proposal) -> None:
         self.history.append(proposal)
         self._work.proposals.append(proposal)
@@ -399,6 +482,8 @@ class Peer:
     def set_epochs(self, epochs: Epochs) -> None:
         assert epochs.accepted >= self.epochs.accepted
         assert epochs.current >= self.epochs.current
+        if epochs.current > self.epochs.current:
+            self.refusal = None
         self.epochs = epochs
         self._work.epochs = epochs
 

@@ -18,6 +18,8 @@ def why_not_ready(view: Inspection | None) -> str:
         return "the server reads its data, or waits for its disk"
     if view.is_ending:
         return "the server is ending"
+    if view.refused_leader is not None:
+        return f"this member's history has diverged from that of leader {view.refused_leader}; see its log"
     if view.is_read_only:
         return "there is no majority; only clients that accept old data are served"
     if view.is_serving:

@@ -18,7 +18,7 @@ from coord.server.disk.folder_owner import note_owner, own
 from coord.state.machine import SECRET_BYTES, Machine
 from coord.state.tree import CONFIG
 from coord.storage import epochs as epoch_file
-from coord.storage import expected_end, snapshots, written_by
+from coord.storage import expected_end, lineage_files, snapshots, written_by
 from coord.storage.files import has_data, make_directory, naming
 from coord.wire.records import Op
 from coord.zab.history import epoch_of
@@ -92,6 +92,7 @@ def write_disk(config: Config, machine: Machine) -> None:
     Raises `StorageFailed`."""
     home, log_home = folders_of(config)
     epoch = epoch_of(machine.zxid)
+    lineage_files.delete(home)
     snapshots.save(home / "snapshots", machine.zxid, machine.digest, machine.snapshot())
     make_directory(log_home / "log")
     expected_end.save(home, machine.zxid, epoch)

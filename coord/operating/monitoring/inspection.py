@@ -97,6 +97,12 @@ class Inspection:
         return config.joins and config.my_id not in self._replica.members.present.voters
 
     @property
+    def refused_leader(self) -> int | None:
+        """the leader whose history has diverged from this member's, until this member has another one"""
+        refusal = self._replica.peer.refusal
+        return refusal and refusal.leader
+
+    @property
     def is_ending(self) -> bool:
         """whether clients are being sent to other members, because this one ends"""
         return self._replica.service.draining

@@ -16,6 +16,8 @@ from coord.zab.peer import Peer
 
 def why_waiting(peer: Peer, unreachable: Mapping[int, str]) -> str:
     """`unreachable`: by id, why this member cannot connect to another one."""
+    if peer.refusal is not None:
+        return f"its history has diverged from that of leader {peer.refusal.leader}"
     if isinstance(peer.role, Following):
         return f"it is joining {peer.role.leader}, which is to lead"
     voters = peer.quorum.voters

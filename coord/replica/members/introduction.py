@@ -61,6 +61,9 @@ class About:
     followed_by: str = ""
     """if it leads, the members that have joined it, itself included: ``1 2 3``"""
 
+    lineage: str = ""
+    """the summary of its history (see `divergence.text_of`)"""
+
     def encode(self) -> dict[str, object]:
         return asdict(self)
 

@@ -17,6 +17,7 @@ from coord.config.membership import Membership, votes_alike
 from coord.errors import ConfigError, ErrorCode
 from coord.replica.clients.session_tracker import is_local
 from coord.replica.interfaces import KnownStarts
+from coord.replica.members.divergence import text_of
 from coord.replica.members.introduction import DISK_RECORDS, About
 from coord.replica.members.membership_changes import LacksQuorum, decide, is_served_at, placed
 from coord.replica.members.replica_messages import Come, say
@@ -33,11 +34,12 @@ from coord.zab.peer import Peer
 
 TAKE_OVER: Final[Request] = (0, 0, int(Op.SET_MEMBERS), (), b"")
 """The leader's own change, to the members that zoo.cfg lists."""
-SPEAKS: Final = 4
+SPEAKS: Final = 5
 """The version of the members' messages that this version of coord knows."""
 _KNOWS_SILENCE: Final = 2  # `Heard` and `Counted`
 _KNOWS_EARLY_COMMITS: Final = 3
 _KNOWS_RELAYS: Final = 4
+_KNOWS_LINEAGE: Final = 5
 
 
 class Members:
@@ -61,6 +63,8 @@ class Members:
         peer.takes_early_commits = self.takes_early_commits
         peer.may_relay = self.may_relay
         peer.founds_with = self.founds_with
+        peer.takes_lineage = self.takes_lineage
+        peer.contacts = self.contacts
 
     def begin(self, ensemble: str, disk: str, starts: KnownStarts | None, zookeeper: ZooKeepersZxids) -> None:
         """Take over what the disk says."""
@@ -109,6 +113,7 @@ class Members:
             zookeeper=f"{self.zookeeper.taken:x}" if self.zookeeper.taken else "",
             guards=self._guards,
             followed_by=" ".join(map(str, self._followed_by())),
+            lineage=text_of(self._peer.lineage),
         )
 
     def lacking_guards(self) -> dict[int, list[str]]:
@@ -133,6 +138,12 @@ class Members:
     def takes_early_commits(self, member: int) -> bool:
         """Whether this leader may send the member `EarlyCommit`."""
         return self._config.early_commits and self.abouts.get(member, About()).speaks >= _KNOWS_EARLY_COMMITS
+
+    def takes_lineage(self, member: int) -> bool:
+        return self.abouts.get(member, About()).speaks >= _KNOWS_LINEAGE
+
+    def contacts(self) -> Collection[int]:
+        return self.abouts.keys()
 
     def founds_with(self, member: int) -> bool:
         """Whether that member, whose disk is empty, too, lists this one as a voter."""

@@ -38,14 +38,16 @@ from coord.server.disk.restored_backup import KnownStarts
 from coord.server.disk.writer import Disk, MemoryDisk, ThreadedDisk
 from coord.state.machine import Machine
 from coord.storage import epochs as epoch_file
-from coord.storage import expected_end, snapshots
+from coord.storage import expected_end, lineage_files, snapshots
 from coord.storage.disk_owner import Owner
 from coord.storage.files import FileGone, StorageDamaged, UnknownFormat, fsync_directory, naming
 from coord.storage.log import Log
 from coord.storage.memory_log import MemoryLog
 from coord.storage.written_by import naming_version
 from coord.wire.log_entry import Batch
+from coord.wire.peer_messages import Lineage
 from coord.zab.history import RECENT_BYTES_MAX, epoch_of
+from coord.zab.lineage import UNKNOWN
 from coord.zab.peer import Epochs, Peer
 from coord.zab.quorum import Majority
 from coord.zab.timing import Timing
@@ -115,12 +117,12 @@ def recover(
             config = kept.config
             begun = beside_zookeeper.judge(config, home, machine.zxid, journal.last_zxid, saved)
             _save_again(home, saved, max(machine.zxid, journal.last_zxid), prepared=begun.epochs.prepared)
-            is_new = saved.blank or has_marker(home)
+            overruled = has_marker(home)
             met = restored_backup.begin(
-                home, log_home, config.my_id, is_new=is_new, has_history=saved.accepted > 0
+                home, log_home, config.my_id, is_new=saved.blank or overruled, has_history=saved.accepted > 0
             )
             epochs = obey_marker(config, home, begun.epochs, waits=begun.waits)
-            peer = _peer(config, machine, history, epochs, kept)
+            peer = _peer(config, machine, history, epochs, kept, _lineage(home), forget_commits=overruled)
             _say(machine.zxid, journal.last_zxid, peer.epochs.accepted)
             disk = ThreadedDisk(
                 journal, home, clock, alone=not config.is_ensemble, stats=stats, keep_members=kept.save
@@ -238,6 +240,10 @@ def _remember(config: Config, memory: MemoryDisk) -> Recovered:
     return Recovered(peer, Machine(), memory, history)
 
 
+def _lineage(home: Path) -> Lineage:
+    return Lineage(*lineage_files.load(home))
+
+
 def _listed(machine: Machine, history: list[Batch]) -> Membership | None:
     """The members by the disk; None if it does not list them."""
     changes = changes_in(history)
@@ -247,7 +253,14 @@ def _listed(machine: Machine, history: list[Batch]) -> Membership | None:
 
 
 def _peer(
-    config: Config, machine: Machine, history: list[Batch], saved: Epochs, kept: KeptMembers | None = None
+    config: Config,
+    machine: Machine,
+    history: list[Batch],
+    saved: Epochs,
+    kept: KeptMembers | None = None,
+    lineage: Lineage = UNKNOWN,
+    *,
+    forget_commits: bool = False,
 ) -> Peer:
     base = machine.zxid
     ends = epoch_ends([base, *(batch.last_zxid for batch in history)])
@@ -272,6 +285,8 @@ def _peer(
         observers=sorted(roster.observers),
         changes=[(zxid, roster_of(membership)) for zxid, membership in changes],
         roster_in=roster_in,
+        lineage=lineage,
+        forget_commits=forget_commits,
         timing=_timing(config, listens=kept is not None and kept.must_listen),
         recent_bytes=0 if config.reader_of else RECENT_BYTES_MAX,  # nobody follows a reader
     )

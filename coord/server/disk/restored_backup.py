@@ -153,12 +153,21 @@ class KnownStarts:
                 extra=fields(told_by=member),
             )
             return
+        self._mark_restored(max(unknown))
+        raise PutBack(f"member {member} has met a later state of {self._home}: it was restored from a backup")
+
+    def give_up(self, reason: str) -> None:
+        """This disk is stale for another reason than its starts. Raises `PutBack`, `StorageFailed`."""
+        if not self._ends:
+            self._mark_restored()
+            raise PutBack(f"{self._home} is stale: {reason}")
+
+    def _mark_restored(self, *unknown: int) -> None:
         self._ends = True
         # In the loop, so that nothing else happens before this is noted: the member that has told it may
         # forget it now.
         with self._writing:
-            _save(self._home, self._log_home, Starts((*numbers, max(unknown)), put_back=True))
-        raise PutBack(f"member {member} has met a later state of {self._home}: it was restored from a backup")
+            _save(self._home, self._log_home, Starts((*self._starts.numbers, *unknown), put_back=True))
 
 
 def _load(folder: Path) -> Starts | None:

@@ -11,7 +11,7 @@ from typing import Final
 
 from coord.state.machine import Machine
 from coord.storage import epochs as epoch_file
-from coord.storage import expected_end, snapshots
+from coord.storage import expected_end, lineage_files, snapshots
 from coord.storage.log import Log
 from coord.storage.memory_log import MemoryLog
 from coord.zab.peer import Work
@@ -31,7 +31,11 @@ class Task:
         for proposal in work.proposals:
             self.size += len(proposal.payload)
         self.only_appends = (
-            work.truncate is None and work.install is None and work.epochs is None and not work.members
+            work.truncate is None
+            and work.install is None
+            and work.epochs is None
+            and work.lineage is None
+            and not work.members
         )
 
 
@@ -44,6 +48,8 @@ def write(
     """Return when all of it is durable. The state that a snapshot contains is restored to `Work.restored`.
     `keep_members` writes the list of members outside of the disk."""
     work = task.work
+    if work.lineage is not None and directory is not None:
+        lineage_files.save(directory, work.lineage.ends, work.lineage.tags)
     if work.truncate is not None:
         if directory is not None:
             expected_end.lower(directory, work.truncate)

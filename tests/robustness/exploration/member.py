@@ -87,6 +87,7 @@ class Member:
             observers=sorted(first.observers),
             changes=changes,
             roster_in=self.roster_in,
+            lineage=disk.lineage,
         )
         peer.is_known = everybody
         peer.takes_early_commits = everybody if self.early_commits else nobody

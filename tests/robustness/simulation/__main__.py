@@ -1,6 +1,7 @@
 """Run many seeds on all cores, or replay one with its trace.
 
-Each seed is played twice: by bare peers (`cluster`), and by whole members with clients (`whole.ensemble`).
+Each seed is played three times: by bare peers (`cluster`), by whole members with clients (`whole.ensemble`),
+and with disks that are rolled back (`stale_disks`).
 
 Synopsis::
 

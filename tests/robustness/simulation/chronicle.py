@@ -13,7 +13,8 @@ raises `Violation` at the moment it happens:
 - an epoch is accepted for one leader;
 - what a member acknowledges (`AckEpoch`, `AckNewLeader`, `Ack`), and what it says of itself in a vote, is on
   its disk when it says so;
-- a leader that a quorum has answered knows everything that was committed when it asked.
+- a leader that a quorum has answered knows everything that was committed when it asked;
+- no member refuses a leader, or takes another member's history for a divergent one: no disk is stale here.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ from coord.wire.peer_messages import (
 from coord.zab.following import Following
 from coord.zab.history import epoch_of, follows
 from coord.zab.leading import Leading
+from coord.zab.lineage import have_diverged
 from coord.zab.links import Link
 from coord.zab.peer import Addressee, Role
 from coord.zab.quorum import Quorum
@@ -126,6 +128,7 @@ class Chronicle:
     def progress(self, member: Member) -> None:
         """Called after everything that a member did."""
         peer = member.peer
+        demand(peer.refusal is None, "%d refuses a legitimate leader: %s", member.id, peer.refusal)
         if peer.committed > self._committed_zxid:
             self._commit(peer.committed, peer.epochs.current)
         if peer.leading:
@@ -139,6 +142,13 @@ class Chronicle:
         member.applied = place
         if self._questions:
             self._check_answers()
+
+    def compare_lineages(self, member: Member) -> None:
+        """The member meets all others, as in a handshake."""
+        peer = member.peer
+        for other in self._members:
+            if other.up and have_diverged(peer.lineage, other.peer.lineage, peer.complete_before):
+                demand(False, "%d finds that %d has diverged", member.id, other.id)
 
     def installed(self, member: Member) -> None:
         known = min(len(member.view), len(self.committed))

@@ -71,7 +71,7 @@ class Cluster:
         )
         ids = [*sorted(self.quorum.voters), *self.observers, *self.guests]
         self.older = Random(f"older {seed}").choice([*ids, *[None] * len(ids)])
-        """a member whose version does not know `EarlyCommit`"""
+        """a member whose version knows neither `EarlyCommit` nor `Lineage`"""
         self.members = {member_id: self._make_member(member_id) for member_id in ids}
         if random.random() < 0.5:  # else everybody is trusted from the start
             for member in self.members.values():

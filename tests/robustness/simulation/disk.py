@@ -17,8 +17,9 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from coord.wire.peer_messages import Install, Proposal
+from coord.wire.peer_messages import Install, Lineage, Proposal
 from coord.zab.history import epoch_of
+from coord.zab.lineage import UNKNOWN
 from coord.zab.peer import Epochs, Work
 
 _HEAD = struct.Struct(">QQ")
@@ -32,6 +33,8 @@ class Disk:
         self.purged = 0
         """the log begins after this zxid"""
         self.saved = Epochs(0, 0)
+        self.lineage = UNKNOWN
+        """with the watermark"""
         self._durable: dict[str, Any] | None = None
         """after a failed write: what a power failure would leave; None if that is what is seen here"""
 
@@ -70,6 +73,8 @@ class Disk:
     def parts(self, work: Work) -> list[Callable[[], None]]:
         """Each is atomic and durable when it returns."""
         parts: list[Callable[[], None]] = []
+        if work.lineage is not None:
+            parts.append(partial(self._save_lineage, work.lineage))
         if work.truncate is not None:
             parts.append(partial(self._truncate, work.truncate))
         if work.install is not None:
@@ -126,10 +131,12 @@ class Disk:
         self.history = []
         self.snapshot = self.purged = 0
         self.saved = Epochs(0, 0, blank=True)
+        self.lineage = UNKNOWN
 
     def prepare(self, copy: Proposal) -> None:
         """It has the beginning of a history, and whoever has the rest may count on it."""
         self.history = [copy]
+        self.lineage = UNKNOWN
         self.snapshot = self.purged = copy.last_zxid
         epoch = epoch_of(copy.last_zxid)
         self.saved = Epochs(epoch, epoch, blank=True, prepared=True)
@@ -169,6 +176,12 @@ class Disk:
 
     def _save(self, epochs: Epochs) -> None:
         self.saved = epochs
+
+    def _save_lineage(self, lineage: Lineage) -> None:
+        self.lineage = lineage.replaced(committed=self.lineage.committed)
+
+    def save_watermark(self, zxid: int) -> None:
+        self.lineage = self.lineage.replaced(committed=zxid or self.lineage.committed)
 
     # -- reading --------------------------------------------------------------------------------------
 

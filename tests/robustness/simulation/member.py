@@ -108,6 +108,7 @@ class Member(Process):
             observers=sorted(first.observers),
             changes=changes,
             roster_in=self._roster_in,
+            lineage=disk.lineage,
             timing=cluster.timing,
             recent_bytes=cluster.recent_bytes,
             in_flight_bytes=cluster.in_flight_bytes,
@@ -115,6 +116,9 @@ class Member(Process):
         self.peer.is_known = cluster.members.__contains__
         self.peer.may_relay = lambda leader: cluster.relays and leader != cluster.older and self.peer.is_voter
         self.peer.takes_early_commits = lambda member: cluster.early_commits and member != cluster.older
+        self.peer.contacts = cluster.members.keys
+        self.peer.takes_lineage = lambda member: cluster.older not in (self.id, member)
+        self.peer.new_tag = lambda: 0 if self.id == cluster.older else int(1000 * cluster.now) << 8 | self.id
 
     def crash(self, *, host_too: bool, disk_failed: bool = False) -> None:
         """The process ends; with its host, and nobody is told."""
@@ -143,6 +147,10 @@ class Member(Process):
         self._later(self.clock_rate, self._tick)
         self.peer.watch_disk(self._disk_answers)
         self.peer.tick()
+        if self.peer.ticks % 2 and self.id != self._cluster.older:
+            self.disk.save_watermark(self.peer.durable_watermark)
+        if self.peer.ticks % 25 == 0:
+            self._cluster.chronicle.compare_lineages(self)
         self._settle()
 
     def hear(self, sender: int, vote: Vote) -> None:

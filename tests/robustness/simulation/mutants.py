@@ -57,6 +57,8 @@ class Mutant(NamedTuple):
     """if that is to see it"""
     reason: str = ""
     """why it takes a test"""
+    part: str = ""
+    """of the simulator, if it is not the usual one for the module"""
 
     @property
     def file(self) -> Path:
@@ -65,9 +67,9 @@ class Mutant(NamedTuple):
         return Path("coord", "" if "/" in self.module else "zab", self.module + ".py")
 
     @property
-    def part(self) -> str:
-        """Which half of the simulator is to see it."""
-        return "members" if "/" in self.module else "peers"
+    def simulated_by(self) -> str:
+        """Which part of the simulator is to see it."""
+        return self.part or ("members" if "/" in self.module else "peers")
 
 
 def mutants(file: Path = OWN) -> list[Mutant]:
@@ -95,7 +97,7 @@ def verdict(mutant: Mutant, seeds: int) -> str:
         if mutant.test:
             failed = seen_by_tests(copy, [mutant.test])
             return failed and f"{failed.rpartition('::')[2]}, since {mutant.reason}"
-        return seen_by_seeds(copy, mutant.part, seeds)
+        return seen_by_seeds(copy, mutant.simulated_by, seeds)
 
 
 def make_copy(mutant: Mutant, copy: Path) -> None:

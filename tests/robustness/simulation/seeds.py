@@ -11,11 +11,13 @@ from concurrent.futures import ProcessPoolExecutor
 from typing import Final, NamedTuple
 
 from tests.robustness.simulation.cluster import Cluster
+from tests.robustness.simulation.stale_disks import StaleDisks
 from tests.robustness.simulation.whole.ensemble import Ensemble
 
 PARTS: Final[dict[str, Callable[[int, Callable[[str], None] | None], Cluster]]] = {
     "peers": Cluster,
     "members": Ensemble,
+    "stale": StaleDisks,
 }
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from random import Random
 
 import pytest
@@ -25,6 +26,15 @@ def test_no_seed_fails() -> None:
         assert outcome.failure is None, f"{outcome.failure}; replay: {outcome.replay}"
         kinds |= outcome.messages.keys()
     assert {"Truncate", "Install", "AckNewLeader", "Commit"} <= kinds, "the runs are too calm"
+
+
+def test_no_seed_fails_with_stale_disks() -> None:
+    counts: Counter[str] = Counter()
+    for outcome in outcomes("stale", range(4), processes=1):
+        assert outcome.failure is None, f"{outcome.failure}; replay: {outcome.replay}"
+        counts += outcome.counts
+    assert counts["rollbacks with a refusal"]
+    assert counts["members that gave up their vote"]
 
 
 def test_a_seed_says_it_all() -> None:

@@ -28,7 +28,7 @@ from tests.robustness.simulation.whole.client import Client
 from tests.robustness.simulation.whole.ensemble import Ensemble
 from tests.robustness.simulation.whole.witness import Witness
 
-SEEDS = (16, 50, 76, 110)
+SEEDS = (3, 16, 50, 76, 110)
 """Short ones, which have every kind of trouble among them. `make nightly` plays a thousand (`make sim`)."""
 SESSION = 7
 
@@ -212,7 +212,7 @@ def test_a_recursive_watch_hears_everything_once() -> None:
 @pytest.fixture(scope="module")
 def ensemble() -> Ensemble:
     """At rest, after a run in which nothing was wrong."""
-    ensemble = Ensemble(5)
+    ensemble = Ensemble(8)
     ensemble.run()
     return ensemble
 

@@ -33,6 +33,7 @@ class View:
     awaits_vote: bool = False
     is_read_only: bool = False
     is_ending: bool = False
+    refused_leader: int | None = None
     mode: str = "standalone"
     leader: int | None = None
     observers: Mapping[int, int] = field(default_factory=dict)

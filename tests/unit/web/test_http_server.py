@@ -197,13 +197,13 @@ async def test_a_client_that_is_being_answered_stays(monkeypatch: pytest.MonkeyP
 @pytest.mark.trio
 async def test_nothing_is_left_of_a_connection_that_its_client_closes() -> None:
     """A server's garbage collector ignores old objects, so the parts of a connection must not form a cycle.
-    It does collect the cycles that arise at the end: Python 3.12 makes one of each translated socket error."""
+    It does collect cycles that arise at the end: Python 3.12 makes one of each translated socket error."""
     async with served() as connect:
         stream = await connect()
         await stream.send_all(get("/a").replace(b"close", b"keep-alive"))
         assert (await stream.receive_some()).startswith(b"HTTP/1.1 200")
         gc.collect()
-        parts = WeakSet(one for one in gc.get_objects() if isinstance(one, (H11Protocol, TCPServer)))
+        parts = WeakSet(obj for obj in gc.get_objects() if isinstance(obj, (H11Protocol, TCPServer)))
         assert parts
 
         def are_freed() -> bool:

@@ -30,6 +30,7 @@ from coord.wire.peer_messages import (
     HandOver,
     Hello,
     Install,
+    Lineage,
     LinkMessage,
     MemberRole,
     NewEpoch,
@@ -56,6 +57,7 @@ MESSAGES: st.SearchStrategy[Message] = st.one_of(
     st.builds(Hello, LONG, st.booleans()),
     st.builds(NewEpoch, LONG),
     st.builds(AckEpoch, LONG, LONG, st.sets(LONG, max_size=4).map(sorted).map(tuple), st.booleans()),
+    st.builds(Lineage, st.just((0, 1 << 32)), st.tuples(LONG, LONG), LONG),
     st.builds(Truncate, LONG),
     st.builds(Install, LONG, st.lists(st.binary(max_size=300), max_size=3).map(tuple)),
     st.builds(Append, PROPOSALS),
@@ -80,6 +82,12 @@ def decoded(data: bytes, kinds: frozenset[type] = ALL) -> list[Message]:
 
 def frame(*items: Any) -> bytes:
     return pack_frame(cbor2.dumps(list(items)))
+
+
+@pytest.mark.parametrize(("ends", "tags"), [([], []), ([1], []), ([1], [1, 2]), ([2, 1], [1, 2])])
+def test_a_malformed_lineage_is_refused(ends: list[int], tags: list[int]) -> None:
+    with pytest.raises(ProtocolError):
+        decoded(frame(22, ends, tags, 0))
 
 
 def test_every_message_has_a_sender() -> None:

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
+from itertools import count
 
 from coord.wire.peer_messages import LinkMessage, Proposal, Vote
 from coord.zab.following import Following
@@ -73,6 +74,7 @@ class Table:
         recent_bytes: int = RECENT_BYTES_MAX,
         in_flight_bytes: int = IN_FLIGHT_BYTES_MAX,
         early_commits: bool = False,
+        lineages: bool = False,
     ) -> None:
         self.quorum = quorum or Majority(voters)
         self.observers = list(observers)
@@ -80,6 +82,8 @@ class Table:
         self.recent_bytes = recent_bytes
         self.in_flight_bytes = in_flight_bytes
         self.early_commits = early_commits
+        self.lineages = lineages
+        self._tags = count(1)
         self.relays: dict[int, int] = {}
         """by observer, the follower that feeds it"""
         self.seats = {member: Seat() for member in [*voters, *observers]}
@@ -133,6 +137,7 @@ class Table:
                 observers=sorted(first.observers),
                 changes=changes,
                 roster_in=roster_in,
+                lineage=disk.lineage,
                 timing=self.timing,
                 recent_bytes=self.recent_bytes,
                 in_flight_bytes=self.in_flight_bytes,
@@ -140,6 +145,8 @@ class Table:
             seat.peer.is_known = self.seats.__contains__
             seat.peer.may_relay = lambda leader: bool(self.relays)
             seat.peer.takes_early_commits = lambda member: self.early_commits
+            if self.lineages:
+                seat.peer.takes_lineage, seat.peer.new_tag = lambda member: True, self._tags.__next__
             seat.role = seat.peer.role
             self._settle(member)
 

@@ -529,5 +529,6 @@ def test_truncation_keeps_what_is_committed() -> None:
     """Not on the list, but where all of these faults end: a follower refuses to drop what it has applied."""
     peer, link = synchronising(zxid(4, 2), (zxid(4, 2),), current=4)
     peer.history.commit(zxid(4, 2))
-    with pytest.raises(AssertionError, match="committed"):
-        peer.receive(link, Truncate(zxid(4, 1)))
+    peer.receive(link, Truncate(zxid(4, 1)))
+    assert peer.history.logged == zxid(4, 2)
+    assert peer.leader is None

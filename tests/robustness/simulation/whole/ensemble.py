@@ -385,6 +385,9 @@ class Abouts:
         one = self._ensemble.whole(member)
         return one.replica.members.about() if one.up else unknown
 
+    def keys(self) -> tuple[int, ...]:
+        return tuple(self._ensemble.members)
+
 
 def settings_of(voters: Sequence[int], observers: Sequence[int]) -> dict[int, settings.Member]:
     def one(member: int, role: str) -> settings.Member:

@@ -1,0 +1,154 @@
+"""Lineages: the evidence by which a member notices that another history lacks a committed write.
+
+Zab's safety assumes that no disk goes back in time. A stale disk can form a quorum under an old
+configuration, and reuse epochs and zxids. So a `Lineage` has a *tag* for each epoch besides its last zxid.
+Every leader begins a new epoch, and so does every branch of the history. Therefore two histories are equal up
+to a zxid exactly if both reach it in an epoch with the same tag.
+
+A lineage is complete from its first epoch on. What is unknown (an earlier epoch, or the tag 0) never counts
+against a history. docs/design/lineage.md has the design and its limits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from coord.wire.peer_messages import Lineage
+from coord.zab.history import History, counter_of, epoch_of
+
+EPOCHS_KEPT: Final = 1000
+UNKNOWN: Final = Lineage((), ())
+
+
+class Refusal(NamedTuple):
+    """This member has refused to follow `leader`."""
+
+    leader: int
+    missing: int
+    """a zxid of this member's history that the leader's lacks"""
+    ours: Lineage
+    theirs: Lineage
+    """`UNKNOWN` if the leader runs a version that does not send it"""
+
+
+class LineageKeeper:
+    """Extends a member's `History` with the epochs before its snapshot, the tags, and the watermark."""
+
+    def __init__(self, history: History, saved: Lineage, committed: Iterable[int]) -> None:
+        """`saved` is what the disk has, and may be outdated. `committed` are zxids known to be committed."""
+        self._history = history
+        self._saved = saved
+        ends = {epoch_of(end): end for end in history.ends}
+        # A damaged log may end before such a zxid.
+        self._watermark = max((min(zxid, ends.get(epoch_of(zxid), 0)) for zxid in committed), default=0)
+
+    @property
+    def watermark(self) -> int:
+        """Everything up to this zxid is known to be committed, in this run or an earlier one."""
+        return max(self._watermark, self._history.committed)
+
+    def lineage(self, current_epoch: int) -> Lineage:
+        ends, tags = list(self._history.ends), _tags_of(self._saved)
+        first = epoch_of(ends[0])
+        if first in tags:  # otherwise an unknown part lies between the saved epochs and the log
+            ends[:0] = [end for end in self._saved.ends if epoch_of(end) < first]
+        if current_epoch > epoch_of(ends[-1]):
+            ends.append(current_epoch << 32)
+        kept = tuple(ends[-EPOCHS_KEPT:])
+        return Lineage(kept, tuple(tags.get(epoch_of(end), 0) for end in kept), self.watermark)
+
+    def begin_epoch(self, epoch: int, tag: int) -> Lineage:
+        """This member leads a new epoch. Return the lineage to save."""
+        lineage = self.lineage(epoch)
+        self._saved = lineage.replaced(tags=(*lineage.tags[:-1], tag))
+        return self._saved
+
+    def adopt(self, leaders: Lineage) -> Lineage:
+        """This member is about to take over the leader's history. Return the lineage to save: the leader's,
+        with the earlier epochs and the tags that only this member knows."""
+        ours = self.lineage(0)
+        tags = {epoch_of(end): tag for end, tag in _epochs_with_entries(ours)}
+        first = epoch_of(leaders.ends[0])
+        earlier = [end for end in ours.ends if epoch_of(end) < first] if first in tags else []
+        tags |= {epoch: tag for epoch, tag in _tags_of(leaders).items() if tag}
+        ends = (*earlier, *leaders.ends)
+        self._saved = Lineage(ends, tuple(tags.get(epoch_of(end), 0) for end in ends))
+        return self._saved
+
+
+def missing_commit(lineage: Lineage, other: Lineage) -> int:
+    """Return a zxid that `other` has committed and `lineage` lacks, from the first such epoch; else 0."""
+    return next(_missing(lineage, other, other.committed), (0, 0))[0]
+
+
+def reused_zxid(one: Lineage, other: Lineage) -> int:
+    """Return a zxid that both histories have given to different entries; 0 if there is none."""
+    ours = {epoch_of(end): tag for end, tag in _epochs_with_entries(one)}
+    for end, tag in _epochs_with_entries(other):
+        if _differ(tag, ours.get(epoch_of(end), 0)):
+            return (epoch_of(end) << 32) + 1
+    return 0
+
+
+def covers(lineage: Lineage, zxid: int) -> bool:
+    """Whether the lineage goes back far enough to tell if its history has this zxid."""
+    return not counter_of(zxid) or (bool(lineage.ends) and epoch_of(lineage.ends[0]) <= epoch_of(zxid))
+
+
+def have_diverged(ours: Lineage, theirs: Lineage, complete_before: float) -> bool:
+    """Whether `theirs` has a committed write that `ours` lacks and can never get. The caller knows that
+    `ours` has every committed write of the epochs before `complete_before`."""
+    missing = missing_commit(ours, theirs)
+    if not missing:
+        return False
+    epoch = epoch_of(missing)
+    is_other_epoch = epoch == complete_before and _differ(
+        _tags_of(ours).get(epoch, 0), _tags_of(theirs)[epoch]
+    )
+    return epoch < complete_before or is_other_epoch or missing_commit(theirs, ours) > 0
+
+
+def is_later_branch(ours: Lineage, theirs: Lineage) -> bool:
+    """Whether `ours` wrote its first own entry after `theirs` did. A disk is restored after the original has
+    gone on, so the later branch is usually the stale one."""
+    return _branch_age(ours, theirs) > _branch_age(theirs, ours)
+
+
+def is_own_commit(zxid: int, lineage: Lineage, other: Lineage) -> bool:
+    """Whether `lineage` has committed this zxid after it branched off from `other`."""
+    return zxid <= lineage.committed and any(_missing(other, lineage, zxid))
+
+
+def _branch_age(lineage: Lineage, other: Lineage) -> tuple[int, int]:
+    """Sorts branches by the time of their first own entry: in a common epoch, in an own one, or never."""
+    for zxid, tag in _missing(other, lineage, lineage.ends[-1]):
+        is_common = any(
+            epoch_of(end) == epoch_of(zxid) and not _differ(tag, theirs)
+            for end, theirs in _epochs_with_entries(other)
+        )
+        return (0, 0) if is_common else (1, tag)
+    return 2, 0
+
+
+def _missing(lineage: Lineage, other: Lineage, upto: int) -> Iterator[tuple[int, int]]:
+    """Yield the end and the tag of each epoch of `other`, up to `upto`, that `lineage` falls short of."""
+    ends, tags = {epoch_of(end): end for end in lineage.ends}, _tags_of(lineage)
+    for end, tag in _epochs_with_entries(other):
+        epoch, zxid = epoch_of(end), min(end, upto)
+        if epoch > epoch_of(upto) or not counter_of(zxid):
+            return
+        if covers(lineage, zxid) and (ends.get(epoch, 0) < zxid or _differ(tag, tags[epoch])):
+            yield zxid, tag
+
+
+def _epochs_with_entries(lineage: Lineage) -> Iterator[tuple[int, int]]:
+    return ((end, tag) for end, tag in zip(lineage.ends, lineage.tags, strict=True) if counter_of(end))
+
+
+def _tags_of(lineage: Lineage) -> dict[int, int]:
+    return dict(zip(map(epoch_of, lineage.ends), lineage.tags, strict=True))
+
+
+def _differ(tag: int, other: int) -> bool:
+    return 0 != tag != other != 0

@@ -1,0 +1,194 @@
+"""A member refuses a leader that lacks a committed write, and follows every other one."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+from coord.replica.members.divergence import is_stale, lineage_in, text_of
+from coord.replica.members.introduction import About
+from coord.wire.peer_messages import Install, Lineage, Proposal
+from coord.zab.history import History
+from coord.zab.lineage import EPOCHS_KEPT, UNKNOWN, LineageKeeper, have_diverged, missing_commit, reused_zxid
+from coord.zab.peer import Epochs, Peer
+from coord.zab.quorum import Majority
+from coord.zab.roster import Roster
+from tests.unit.zab.table import Table
+
+
+def zxid(text: str) -> int:
+    epoch, counter = map(int, text.split(":"))
+    return epoch << 32 | counter
+
+
+def lineage(text: str, committed: str = "") -> Lineage:
+    """``"1:5=7 2:3=8"``: the end and the tag of each epoch. By default, everything is committed."""
+    ends, tags = zip(*(part.split("=") for part in text.split()), strict=True)
+    return Lineage(tuple(map(zxid, ends)), tuple(map(int, tags)), zxid(committed or ends[-1]))
+
+
+@pytest.mark.parametrize(
+    ("leaders", "followers", "committed", "missing"),
+    [
+        ("0:0=0 1:9=1 2:0=2", "0:0=0 1:9=1", "", ""),
+        ("0:0=0 1:7=1 2:0=2", "0:0=0 1:9=1", "1:7", ""),  # an uncommitted tail
+        ("0:0=0 1:7=1 3:4=3", "0:0=0 1:7=1 2:5=2", "1:7", ""),  # an uncommitted epoch
+        ("0:0=0 1:9=0 2:4=0", "0:0=0 1:9=1 2:4=2", "", ""),  # unknown tags
+        ("5:9=5", "0:0=0 1:9=1", "", ""),  # unknown epochs
+        ("0:0=0 1:7=1 9:99=9", "0:0=0 1:9=1", "", "1:9"),  # a higher epoch proves nothing
+        ("0:0=0 1:9=1 3:4=3", "0:0=0 1:9=1 2:5=2", "", "2:5"),
+        ("0:0=0 1:9=1 2:99=7", "0:0=0 1:9=1 2:5=2", "", "2:5"),  # the same zxids, but other entries
+        ("0:0=0 1:7=0 2:99=7", "0:0=0 1:9=0 2:5=0", "", "1:9"),  # the same, without tags
+    ],
+)
+def test_a_missing_commit_is_found(leaders, followers, committed, missing):
+    found = missing_commit(lineage(leaders), lineage(followers, committed))
+    assert found == (zxid(missing) if missing else 0)
+
+
+def test_a_reused_zxid_is_found_even_if_it_is_not_committed():
+    ours = lineage("1:9=1 2:5=2", committed="1:9")
+    assert reused_zxid(ours, lineage("1:9=1 2:3=7")) == zxid("2:1")
+    assert not reused_zxid(ours, lineage("1:9=1 2:0=7"))
+    assert not reused_zxid(ours, lineage("1:9=1 2:3=0"))
+
+
+@pytest.mark.parametrize(
+    ("ours", "complete_before", "expected"),
+    [
+        ("1:7=1", 0, False),  # it is behind
+        ("1:7=1", 1, False),
+        ("1:9=1 2:0=2", 2, False),  # a deposed leader
+        ("1:7=1", math.inf, True),  # an only voter cannot be behind
+        ("1:7=1 4:0=9", 4, True),  # nor can a leader of a later epoch
+        ("1:9=1 2:0=9", 2, True),
+        ("1:7=1 2:1=9", 0, True),  # both have commits of their own
+    ],
+)
+def test_being_behind_is_no_divergence(ours, complete_before, expected):
+    assert have_diverged(lineage(ours), lineage("1:9=1 2:5=2 3:5=3"), complete_before) is expected
+
+
+def about(text: str, listed: str, *voters: int) -> About:
+    lines = "\n".join(f"server.{voter}=host{voter}:2888:3888" for voter in voters)
+    return About(lineage=text_of(lineage(text)), listed=zxid(listed), members=lines)
+
+
+@pytest.mark.parametrize(
+    ("real", "stale"),
+    [
+        (about("1:9=1", "1:3", 1), about("1:7=1 2:5=9", "1:3", 1)),
+        (about("1:9=1 2:1=5", "1:3", 1), about("1:9=1 2:5=9", "2:2", 1)),  # a clone has changed its address
+        (about("1:9=1 2:4=9", "1:8", 1, 2, 3), about("1:7=1 2:5=5", "2:2", 1, 4)),  # it has restarted later
+        (about("1:7=1 2:4=5", "2:2", 3, 4, 5), about("1:9=1 2:5=9", "1:3", 1, 2, 3)),  # a copied tail
+    ],
+)
+def test_both_members_agree_which_branch_is_stale(real, stale):
+    assert is_stale(stale, real)
+    assert not is_stale(real, stale)
+
+
+@pytest.mark.parametrize("text", ["", "1", "1 2", "1 2=", "x 1=1", "1 1=1 ", f"1 {'f' * 17}=1"])
+def test_an_unreadable_lineage_is_unknown(text):
+    assert lineage_in(text) == UNKNOWN
+
+
+# -- what a member knows after a restart ----------------------------------------------------------------
+
+
+def keeper(ends: str, saved: Lineage, *committed: str) -> LineageKeeper:
+    zxids = [zxid(end) for end in ends.split()]
+    return LineageKeeper(History(zxids[-1], zxids, base=zxids[0]), saved, map(zxid, committed))
+
+
+def test_the_saved_epochs_extend_the_log_only_if_they_reach_it():
+    saved = lineage("0:0=0 1:9=1 2:0=2")
+    assert keeper("2:4 3:7", saved).lineage(3) == lineage("0:0=0 1:9=1 2:4=2 3:7=0", "2:4")
+    assert keeper("3:7", saved).lineage(4) == lineage("3:7=0 4:0=0", "3:7")
+
+
+def test_the_watermark_is_never_beyond_the_log():
+    assert keeper("2:4 3:7", UNKNOWN, "3:99").watermark == zxid("3:7")
+    assert keeper("2:4 3:7", UNKNOWN, "4:1").watermark == zxid("2:4")
+
+
+def test_a_leader_that_knows_less_erases_no_evidence():
+    ours = keeper("2:4", lineage("0:0=0 1:9=1 2:0=2"))
+    assert ours.adopt(lineage("2:8=0 3:0=3")) == lineage("0:0=0 1:9=1 2:8=2 3:0=3", "0:0")
+
+
+def test_a_lineage_has_a_limit():
+    saved = lineage(" ".join(f"{epoch}:1={epoch}" for epoch in range(1, 2 * EPOCHS_KEPT)))
+    assert len(keeper(f"{2 * EPOCHS_KEPT - 1}:1", saved).lineage(0).ends) == EPOCHS_KEPT
+
+
+def restarted(voters, ends, changes=(), **options) -> Peer:
+    zxids = [0, *map(zxid, ends.split())]
+    listed = [(zxid(at), Roster(Majority({1, 2, 3}))) for at in changes]
+    return Peer(
+        1, Majority(voters), last_zxid=zxids[-1], ends=zxids, epochs=Epochs(9, 9), changes=listed, **options
+    )
+
+
+def test_the_log_alone_proves_some_commits():
+    assert restarted({1, 2, 3}, "1:9").watermark == 0
+    assert restarted({1, 2, 3}, "1:9 2:5").watermark == zxid("1:9")
+    assert restarted({1}, "1:9", ["1:8"]).watermark == zxid("1:8")
+    assert restarted({1}, "1:9", ["1:9"]).watermark == 0
+    assert restarted({1}, "1:9").watermark == zxid("1:9")
+    assert restarted({1}, "1:9", lineage=lineage("1:9=1"), forget_commits=True).watermark == 0
+
+
+def test_no_watermark_is_saved_while_the_disk_has_a_replaced_tail():
+    peer = restarted({1, 2, 3}, "1:9")
+    peer.install(Install(zxid("5:1"), ()))
+    assert peer.durable_watermark == 0
+    peer.persisted(peer.take_work().ticket)
+    assert peer.durable_watermark == zxid("5:1")
+
+
+# -- with a stale disk ------------------------------------------------------------------------------------
+
+
+def rolled_back(*, lineages: bool) -> Table:
+    """Members 1 and 3 have committed b"lost". Then 1 is rolled back, and writes with 2 while 3 is down."""
+    table = Table([1, 2, 3], lineages=lineages)
+    table.start(1, 2, 3)
+    table.run_until(table.serves)
+    table.propose(table.leader, b"first")
+    table.run()
+    table.crash(1, 2, 3)
+    copy = table.seats[1].disk.copy()
+    table.start(1, 3)
+    table.run_until(table.serves)
+    table.propose(table.leader, b"lost")
+    table.run()
+    table.seats[3].disk.save_watermark(table.peer(3).durable_watermark)
+    table.crash(1, 3)
+    table.seats[1].disk.put_back(copy)
+    table.start(1, 2)
+    table.run_until(table.serves)
+    return table
+
+
+@pytest.mark.parametrize(("lineages", "writes"), [(True, 0), (True, 2), (False, 0)])
+def test_a_member_keeps_the_write_that_its_leader_lacks(lineages, writes):
+    table = rolled_back(lineages=lineages)
+    table.propose(table.leader, *[b"other"] * writes)
+    table.start(3)
+    table.run_until(lambda: table.peer(3).refusal is not None)
+    table.run(100)
+    assert table.log(3) == [b"first", b"lost"]
+    assert not table.peer(3).in_touch
+    assert table.serves([1, 2]), "the majority continues"
+
+
+def test_a_member_with_an_empty_disk_follows_again():
+    table = rolled_back(lineages=True)
+    table.propose(table.leader, b"other")
+    table.seats[3].disk.wipe()
+    table.start(3)
+    table.run_until(table.serves)
+    assert table.seats[3].disk.history[-1] == Proposal(zxid("2:1"), zxid("2:1"), b"other")
+    assert table.peer(3).lineage == table.peer(table.leader).lineage

@@ -77,14 +77,14 @@ def host_at(end: Callable[[], Any]) -> str:
 def warn_if_only_here(name: str, address: str) -> None:
     """Log if others cannot connect by a name that was meant for them: Debian gives the name of a machine the
     address 127.0.1.1."""
-    if ip_address(address).is_loopback and not _is_address(name) and "localhost" not in name:
+    if ip_address(address).is_loopback and not is_address(name) and "localhost" not in name:
         text = "only this machine can connect to a name: write its address for others into /etc/hosts"
         log.warning(text, extra=fields(name=name, address=address))
 
 
 def is_everywhere(address: str) -> bool:
     """Whether it means all interfaces."""
-    return _is_address(address) and ip_address(address).is_unspecified
+    return is_address(address) and ip_address(address).is_unspecified
 
 
 def plain_address(address: str) -> str:
@@ -92,7 +92,8 @@ def plain_address(address: str) -> str:
     return address.removeprefix("::ffff:")
 
 
-def _is_address(text: str) -> bool:
+def is_address(text: str) -> bool:
+    """Whether it is an IP address, and not a name."""
     try:
         ip_address(text)
     except ValueError:

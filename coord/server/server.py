@@ -265,6 +265,12 @@ class Server:
         if self._network is not None and member != self.config.my_id and member > 0:
             self._network.heard_of(member, about)
 
+    def advertise(self, place: str) -> None:
+        """Tell the other members this server line from now on."""
+        if self._network is not None and self.replica.members.place not in ("", place):
+            self.replica.members.place = place
+            self._network.greet_again()
+
     async def expire_session(self, session_id: int) -> bool:
         """End the session as if it had been silent for too long, and return when it is over here. Return
         False if there is no such session, or if this server does not lead."""

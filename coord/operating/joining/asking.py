@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass, field
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 import trio
@@ -31,8 +31,9 @@ from coord.errors import (
     SessionExpired,
 )
 from coord.limits import MEMBER_CONNECT_SECONDS, RULES_KNOWN
-from coord.listening import host_at
+from coord.listening import host_at, is_address
 from coord.replica.members.introduction import About, AboutMyself, Stranger
+from coord.server.network.dial_back import dial_back_result
 from coord.server.network.handshake import NOBODY, Identity, introduce_as_client
 from coord.server.network.member_sockets import reason_of
 from coord.server.network.member_tls import MemberTls
@@ -87,6 +88,8 @@ class Answers:
     """by address or name, why there was no answer"""
     refused: dict[str, str] = field(default_factory=dict)
     """by address, what somebody there says in place of one"""
+    resolved: set[str] = field(default_factory=set)
+    """all IP addresses that were asked"""
 
     @property
     def ensembles(self) -> dict[str, str]:
@@ -105,6 +108,8 @@ class Others:
         self._hosts = hosts
         self._me = Identity(config.my_id or NOBODY, config.member_secret)
         self._tls = MemberTls(config, trio.current_time)
+        self.advertised: Member | None = None
+        """this server's address. If that is a name, the others check its certificate against it"""
 
     def __str__(self) -> str:
         return ",".join(map(str, self._hosts))
@@ -118,6 +123,33 @@ class Others:
                 nursery.start_soon(self._ask_host, host, about, answers)
         return answers
 
+    async def ask_at(self, place: Member, about: AboutMyself) -> Answers:
+        """Ask only the servers at this address."""
+        answers = Answers()
+        await self._ask_host(Host(place.host, place.election_port), about, answers)
+        return answers
+
+    async def dial_back(self, members: Iterable[Answer], place: Member, about: AboutMyself) -> dict[int, str]:
+        """Have these members connect to this server at `place`. Return by id why that has failed, or "" if it
+        has not. Members that do not reply are left out."""
+        results = dict[int, str]()
+
+        async def ask(member: Answer) -> None:
+            with suppress(Stranger, OSError, trio.TooSlowError):
+                stream, answer = await self._open(
+                    member.address, lambda: replace(about(), dial_back=str(place))
+                )
+                try:
+                    if answer.about.dials_back and (result := await dial_back_result(stream)) is not None:
+                        results[answer.member] = result
+                finally:
+                    await trio.aclose_forcefully(stream)
+
+        async with trio.open_nursery() as nursery:
+            for member in {answer.member: answer for answer in members}.values():
+                nursery.start_soon(ask, member)
+        return results
+
     async def _ask_host(self, host: Host, about: AboutMyself, answers: Answers) -> None:
         try:
             with trio.fail_after(MEMBER_CONNECT_SECONDS):
@@ -127,6 +159,7 @@ class Others:
             return
         async with trio.open_nursery() as nursery:
             for ip in {str(entry[4][0]) for entry in found}:
+                answers.resolved.add(ip)
                 nursery.start_soon(self._ask_address, Address(host, ip), about, answers)
 
     async def _ask_address(self, address: Address, about: AboutMyself, answers: Answers) -> None:
@@ -147,22 +180,30 @@ class Others:
         from_here = host_at(plain.socket.getsockname)  # if it is "", the handshake fails
         try:
             stream = await self._tls.connect(plain, address.host.name)
-            member, theirs = await introduce_as_client(stream, self._me, about)
+            member, theirs = await introduce_as_client(stream, self._me, lambda: self._named(about()))
         except BaseException:
             await trio.aclose_forcefully(plain)
             raise
         return stream, Answer(address, member, theirs, from_here)
+
+    def _named(self, about: About) -> About:
+        """Add the advertised name for a server that is not a member yet."""
+        place = self.advertised
+        is_name = place is not None and bool(place.host) and not is_address(place.host)
+        return replace(about, place=str(place)) if is_name and not about.place else about
 
     def client(self, answers: Sequence[Answer], about: AboutMyself) -> AbstractAsyncContextManager[Client]:
         """A client of those who have answered, as the super user. Raises `ConnectionLost` if nobody has."""
         if not answers:
             raise ConnectionLost(f"no member of the ensemble answers behind {self}")
 
+        # The client dials the IP addresses that answered, but certificates are checked against the names.
+        named = {Host(answer.address.ip, answer.address.host.port): answer.address for answer in answers}
+
         async def open_stream(address: Address) -> trio.abc.Stream:
             try:
-                return (await self._open(address, about))[0]
+                return (await self._open(named[address.host], about))[0]
             except (Stranger, trio.TooSlowError) as error:
                 raise OSError(str(error)) from None
 
-        hosts = [Host(one.address.ip, one.address.host.port) for one in answers]
-        return client_by(open_stream, hosts, patience=PATIENCE_SECONDS)
+        return client_by(open_stream, [*named], patience=PATIENCE_SECONDS)

@@ -95,7 +95,7 @@ class Beginning:
 
     async def _begin_again(self, me: int) -> Config:
         kept = self._disk.listed()
-        config = self._of(me, await self._place.find(kept.members.get(me)))
+        config = self._of(me, await self._place.resume(kept.members.get(me)))
         answers = await self._others.ask(self._about, kept.members.values())
         self.conflict = running_clone(self._disk.owner, answers)
         if kept.voters <= {me}:

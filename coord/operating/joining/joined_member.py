@@ -101,19 +101,17 @@ class JoinedMember:
             if not self._fenced:
                 self.config = await self._beginning.settings()
         if not self._fenced:
-            self._fenced = str(self._beginning.conflict or await self._serve_until_conflict(disk))
+            self._fenced = str(self._beginning.conflict or await self._serve_until_conflict(disk, place))
             with suppress(StorageFailed):  # after a restart, the probe finds the conflict again
                 disk.fence(self._fenced)
         await self._stay_stopped(disk, place.ports.election_port)
 
-    async def _serve_until_conflict(self, disk: OwnDisk) -> Conflict:
+    async def _serve_until_conflict(self, disk: OwnDisk, place: OwnPlace) -> Conflict:
         self._member = self._run_server(self.config)
         async with trio.open_nursery() as nursery:
-            self._staying = Staying(
-                *(self.config, self._others, lambda: self.server, disk, self._pace),
-                is_named=self._told is not None,
-            )
+            self._staying = Staying(self.config, self._others, lambda: self.server, disk, self._pace, place)
             nursery.start_soon(self._stay, self._staying)
+            nursery.start_soon(place.track, self.probe.next_answers, lambda: self.server)
             nursery.start_soon(self._member.run)
             conflict = await self.probe.run()
             nursery.cancel_scope.cancel()

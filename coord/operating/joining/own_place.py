@@ -1,102 +1,242 @@
-"""Where others reach this member: its host, the two ports of members, and the address for clients.
+"""Decides which address this member advertises: its host, the members' two ports, and the client address.
+
+With `--advertise`, the address is fixed and only checked. Otherwise the member keeps its address while the
+others reach it there, and else chooses among the addresses of this machine. The evidence is a dial-back by
+the other members (`network.dial_back`). Without members that dial back, this machine's own view decides.
 
 Synopsis::
 
-    place = OwnPlace(config, others, disk="0123456789abcdef", told=read_place("10.0.0.7"))
-    here = await place.find()
+    place = OwnPlace(config, others, disk="0123456789abcdef", told=read_place("10.0.0.7"), pace=USUAL)
+    here = await place.find()  # at startup
+    await place.track(probe.next_answers, lambda: server)  # while the server runs
 """
 
 from __future__ import annotations
 
 import logging
-import re
-import socket
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
 from coord.config import Config, Member
-from coord.config.values import Unexpected
-from coord.config.values import member as read_member
-from coord.errors import ConfigError, CoordError
+from coord.errors import CoordError
+from coord.listening import is_address
 from coord.logs import fields
-from coord.operating.joining.asking import ELECTION_PORT, Others, newcomer
+from coord.operating.joining.addresses import PEER_PORT, candidates, is_here, is_loopback
+from coord.operating.joining.asking import ELECTION_PORT, Answer, Answers, Others, newcomer
 from coord.operating.joining.pace import Pace
+from coord.replica.members.introduction import AboutMyself
+
+if TYPE_CHECKING:
+    from coord.server.server import Server
 
 log = logging.getLogger("coord.server")
 
-PEER_PORT: Final = 2888
-
-
-def read_place(text: str) -> Member:
-    """``"10.0.0.7"``, or all that stands after ``server.1=``: ``"zk1:2888:3888;2181"``. Raises
-    `ConfigError`."""
-    host = re.fullmatch(r"\[?([0-9A-Fa-f:]*:[0-9A-Fa-f:.]*|[^:;|\[\]\s]+)\]?", text)
-    if host is not None:
-        return Member(host[1], PEER_PORT, ELECTION_PORT)
-    try:
-        return read_member(text)
-    except Unexpected as error:
-        raise ConfigError(f"--advertise: expected a host or {error}, got {text!r}") from None
-
-
-def is_here(host: str) -> bool:
-    """Whether the host is this machine, as far as it knows its own addresses."""
-    with suppress(OSError, UnicodeError):
-        for family, kind, _, _, address in socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM):
-            with socket.socket(family, kind) as sock:
-                sock.bind(address)
-                return True
-    return False
-
 
 class PlaceUnknown(CoordError):
-    """Nobody has answered, so nobody says where this member can be reached."""
+    """This server has no address that works now. That may change, for example when DNS has caught up."""
+
+
+class WrongPlace(CoordError):
+    """The value of `--advertise` cannot work."""
+
+
+class _Check(NamedTuple):
+    """What is known about one address."""
+
+    place: Member
+    reached_by: int = 0
+    """how many members have dialed back successfully"""
+    failures: Sequence[str] = ()
+    is_hopeless: bool = False
+    """whether only the operator can correct the failure"""
+
+    @property
+    def works(self) -> bool:
+        """A single member with a network fault of its own does not outvote one that gets through."""
+        return self.reached_by >= len(self.failures)
+
+    @property
+    def score(self) -> tuple[int, int]:
+        return self.reached_by, -len(self.failures)
+
+    def __str__(self) -> str:
+        return f"{self.place.host}, port {self.place.election_port}: {'; '.join(self.failures)}"
 
 
 class OwnPlace:
     def __init__(self, config: Config, others: Others, disk: str, told: Member | None, pace: Pace) -> None:
-        """`disk`: the number of this member's disk, by which it knows itself. `told`: its place, if the
-        operator has named it."""
+        """`disk`: the number of this member's disk. `told`: the address from `--advertise`. If its host is
+        empty, it only sets the ports."""
         port = config.client_port if config.client_port >= 0 else config.secure_client_port
+        place = told or Member("", PEER_PORT, ELECTION_PORT)
         self._others = others
         self._disk = disk
+        self._newcomer = partial(newcomer, disk)
         self._pace = pace
-        self._is_told = told is not None
-        place = told or Member("", PEER_PORT, ELECTION_PORT)
-        self._place = place._replace(client_address=place.client_address or ("", port))
+        self.is_told = bool(place.host)
+        self._default = place._replace(client_address=place.client_address or ("", port))
+        self._adopt(self._default)
+        self.problem = "its address has not been checked yet"
+        """why `here` must not be written to the configuration; "" if it may"""
+        self._reviewed: object = None
+        self._review_at = -inf
+        self._failing_since = inf
 
     @property
     def ports(self) -> Member:
-        """The place, perhaps without its host."""
-        return self._place
+        """The ports of a new member, perhaps without a host."""
+        return self._default
 
-    async def find(self, listed: Member | None = None) -> Member:
-        """Return the place. If nobody has named it, it stays where it is `listed`, as long as that is this
-        machine; else it is the address that this machine has on the way to the others, or to itself."""
-        if listed is not None and not self._is_told and await trio.to_thread.run_sync(is_here, listed.host):
-            return listed
-        while True:
-            try:
-                return await self.look()
-            except PlaceUnknown as error:
-                if listed is not None:
-                    return listed  # corrected as soon as somebody answers
-                log.warning("this server's address is not known", extra=fields(reason=error))
-            await trio.sleep(self._pace.again)
+    def _adopt(self, place: Member) -> None:
+        self.here = self._others.advertised = place
+
+    # -- at startup -----------------------------------------------------------------------------------
+
+    async def find(self) -> Member:
+        """Wait until a new server, which listens already, has an address that works. Raises `WrongPlace`."""
+        await self._wait_for(self.look)
+        self.problem = ""
+        return self.here
 
     async def look(self) -> Member:
-        """Return the place as far as others, or this member itself, are behind the name now. Raises
-        `PlaceUnknown`."""
-        if self._is_told:
-            return self._place
-        answers = await self._others.ask(partial(newcomer, self._disk))
-        itself = [one for one in answers.all if one.about.disk == self._disk]
-        for one in itself or answers.all:
-            return self._place._replace(host=one.from_here)
+        """Return the address that a new server has now. Raises `PlaceUnknown`, `WrongPlace`."""
+        answers = await self._others.ask(self._newcomer)
+        check = await self._best(await self._guess(answers), answers, self._newcomer)
+        if not check.works:
+            raise (WrongPlace if self.is_told and check.is_hopeless else PlaceUnknown)(self._explain(check))
+        return check.place
+
+    async def resume(self, listed: Member | None) -> Member:
+        """Return the address with which a member restarts. It does not listen yet, so `track` checks it."""
+
+        async def guess() -> Member:
+            return await self._guess(await self._others.ask(self._newcomer))
+
+        if self.is_told:
+            return self.here
+        if listed is None:
+            await self._wait_for(guess)
+        elif is_address(listed.host) and not await is_here(listed.host):
+            try:
+                self._adopt(await guess())
+            except PlaceUnknown:
+                self._adopt(listed)
+        else:
+            self._adopt(listed)
+        return self.here
+
+    async def _wait_for(self, look: Callable[[], Awaitable[Member]]) -> None:
+        said = ""
+        while True:
+            try:
+                return self._adopt(await look())
+            except PlaceUnknown as error:
+                if str(error) != said:
+                    said = str(error)
+                    log.warning("this server's address is not known", extra=fields(reason=said))
+            await trio.sleep(self._pace.again)
+
+    async def _guess(self, answers: Answers) -> Member:
+        """Return the most promising address, unchecked. Raises `PlaceUnknown`."""
+        if self.is_told:
+            return self._default
+        for host in await candidates(answers, self._disk):
+            return self._default._replace(host=host)
         why = "; ".join(f"{where}: {reason}" for where, reason in answers.silent.items())
         raise PlaceUnknown(
             f"nobody answers behind {self._others} ({why}): correct the name, or use --advertise"
         )
+
+    # -- while the server runs ------------------------------------------------------------------------
+
+    async def track(
+        self, probed: Callable[[], Awaitable[Answers]], running: Callable[[], Server | None]
+    ) -> None:
+        """Re-evaluate `here` and `problem` after each probe, and have the server advertise the result."""
+        while True:
+            answers, server = await probed(), running()
+            if server is not None and server.has_recovered:
+                await self._review(answers, server.replica.members.about, has_leader=server.replica.serving)
+                if server is running():
+                    server.advertise(str(self.here))
+
+    async def _review(self, answers: Answers, about: AboutMyself, *, has_leader: bool) -> None:
+        """While all is well and the probes look the same, the others dial back only now and then."""
+        now = trio.current_time()
+        seen = {(answer.address, answer.from_here, answer.member) for answer in answers.all}
+        if has_leader and seen == self._reviewed and now < self._review_at:
+            return
+        check = await self._best(self.here, answers, about)
+        is_well = check.place == self.here and not check.failures
+        self._failing_since = inf if is_well else min(now, self._failing_since)
+        self._reviewed, self._review_at = seen, now + self._pace.recheck if is_well else now
+        if check.place != self.here and check.works:
+            patience = self._pace.missing if has_leader else self._pace.leaderless
+            if not is_address(self.here.host) and now < self._failing_since + patience:
+                return  # a name survives a short DNS outage
+            log.info(
+                "this member's address has changed", extra=fields(old=self.here.host, new=check.place.host)
+            )
+            self._adopt(check.place)
+        problem = "" if check.works else self._explain(check)
+        if problem and problem != self.problem:
+            log.warning("this member's address does not work", extra=fields(reason=problem))
+        self.problem = problem
+
+    # -- the evidence ---------------------------------------------------------------------------------
+
+    async def _best(self, place: Member, answers: Answers, about: AboutMyself) -> _Check:
+        """Check the address, and if that has failures, the alternatives. It wins a tie."""
+        best = await self._check(place, answers, about)
+        if self.is_told or not best.failures:
+            return best
+        for host in await candidates(answers, self._disk):
+            if host != place.host and best.failures:
+                other = await self._check(_moved(place, host), answers, about)
+                best = other if other.score > best.score else best
+        return best
+
+    async def _check(self, place: Member, answers: Answers, about: AboutMyself) -> _Check:
+        others = [answer for answer in answers.all if answer.about.disk != self._disk]
+        there = await self._others.ask_at(place, about)
+        for answer in there.all:
+            if answer.about.disk != self._disk:
+                failure = f"another server answers at {answer.address.ip}"
+                return _Check(place, 0, [failure], is_hopeless=is_address(place.host))
+        witnesses = [answer for answer in others if answer.is_member and answer.about.dials_back]
+        witnesses = [answer for answer in witnesses if about().ensemble in ("", answer.about.ensemble)]
+        results = await self._others.dial_back(witnesses, place, about)
+        failures = [
+            f"member {member} cannot reach it ({why})" for member, why in sorted(results.items()) if why
+        ]
+        remote = next((answer for answer in others if _is_remote(answer)), None)
+        if remote and is_loopback(place.host) and (failures or not results):
+            failure = f"this is a loopback address, but {remote.address.ip} is another machine"
+            return _Check(place, 0, [failure], is_hopeless=True)
+        if results:
+            return _Check(place, len(results) - len(failures), failures)
+        if there.refused:  # for example, its certificate is not for this host
+            return _Check(place, 0, sorted(there.refused.values()))
+        if not self.is_told and await is_here(place.host) is False:
+            return _Check(place, 0, ["this machine does not have that address"])
+        return _Check(place)
+
+    def _explain(self, check: _Check) -> str:
+        if self.is_told:
+            return f"--advertise {check}. Expected an address at which the other members reach this server"
+        return f"{check}. Use --advertise with an address at which the other members reach this server"
+
+
+def _is_remote(answer: Answer) -> bool:
+    return not is_loopback(answer.address.ip) and answer.address.ip != answer.from_here
+
+
+def _moved(place: Member, host: str) -> Member:
+    clients = place.client_address
+    if clients is not None and clients[0] == place.host:
+        clients = host, clients[1]
+    return place._replace(host=host, client_address=clients)

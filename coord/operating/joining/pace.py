@@ -13,13 +13,15 @@ class Pace(NamedTuple):
     look: float = 0.5
     """between two looks at the list of members"""
     leaderless: float = 3.0
-    """After this time without a leader, it looks for the others by their name."""
+    """A member without a leader gives up a listed name that has been unreachable for so long."""
     missing: float = 60.0
     """A member that the leader lacks for so long may be replaced. If it lives, it comes back by itself."""
     leaving: float = 60.0
     """How long `coord leave` tries: four members that leave at once do so one after the other."""
     probe: float = 3.0
     """The pause between two probes of a running member."""
+    recheck: float = 30.0
+    """The pause between two dial-backs to an address that works."""
 
 
 USUAL: Final = Pace()

@@ -93,7 +93,8 @@ class Probe:
         mine = replace(mine, members=newest.members)
         if conflict := _preferred_ensemble(mine, answers) or _preferred_clone(me, mine, itself, others):
             return conflict
-        for answer in others:
+        # A member with a blank disk does not know its ensemble yet, and its list may be outdated.
+        for answer in others if mine.ensemble or len(answers.ensembles) > 1 else answers.members:
             server.heard_of(answer.member, answer.about)
         self.answers = answers
         self._finished.unpark_all()

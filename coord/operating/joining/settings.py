@@ -10,9 +10,9 @@ from coord.config.guards import members_need_certificates
 from coord.config.settings import read_secret
 from coord.errors import ConfigError
 from coord.operating.instruments import AllInstruments
+from coord.operating.joining.addresses import read_place
 from coord.operating.joining.asking import Others, read_name
 from coord.operating.joining.joined_member import JoinedMember
-from coord.operating.joining.own_place import read_place
 from coord.server.environment import Environment
 
 

@@ -2,7 +2,7 @@
 
 Synopsis::
 
-    nursery.start_soon(Staying(config, others, lambda: server, disk).run)
+    nursery.start_soon(Staying(config, others, lambda: server, disk, pace, place).run)
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from coord.operating.joining.asking import TRY_AGAIN, Answers, Others
 from coord.operating.joining.beginning import members_by
 from coord.operating.joining.disk_records import DiskRecords
 from coord.operating.joining.own_disk import OwnDisk
+from coord.operating.joining.own_place import OwnPlace
 from coord.operating.joining.pace import Pace
 from coord.operating.joining.rules import Change, PlaceTaken, next_change, overlap
 
@@ -43,18 +44,15 @@ class Staying:
         server: Callable[[], Server | None],
         disk: OwnDisk,
         pace: Pace,
-        *,
-        is_named: bool = False,
+        place: OwnPlace,
     ) -> None:
-        """`config`: with this member's id and place. `is_named`: the operator has named the
-        place, so it is this member's for good."""
+        """`config`: with this member's id."""
         self._me = config.my_id
-        self._here = config.members[config.my_id]
+        self._place = place
         self._others = others
         self._server = server
         self._disk = disk
         self._pace = pace
-        self._is_named = is_named
         self._was_listed = False
         self._is_noted = False
         """whether the records have this disk"""
@@ -67,35 +65,26 @@ class Staying:
 
     async def run(self) -> None:
         """Return when the ensemble has removed this member for good."""
-        with_leader = trio.current_time()
         while True:
             await trio.sleep(self._pace.look)
             server = self._server()
-            if server is None or not server.has_recovered:
-                continue
-            replica = server.replica
-            if replica.serving:
-                with_leader = trio.current_time()
+            if server is not None and server.has_recovered and server.replica.serving:
                 try:
-                    if await self._is_removed(replica):
+                    if await self._is_removed(server.replica):
                         return
                 except TRY_AGAIN:
                     pass
                 except CoordError as error:  # for example: an older version leads, and refuses reconfig
                     self._warn(str(error))
-            elif trio.current_time() > with_leader + self._pace.leaderless:
-                about = replica.members.about
-                for one in (await self._others.ask(about)).members:
-                    if one.about.ensemble == about().ensemble:
-                        server.heard_of(one.member, one.about)
 
     async def _is_removed(self, replica: Replica) -> bool:
         """Do what is to be done now; return whether this member was told to leave."""
         present = Membership.from_text(replica.machine.members)
-        is_right = str(present.members.get(self._me)) == str(self._here)
+        line = present.members.get(self._me)
+        is_right = line is not None and (bool(self._place.problem) or str(line) == str(self._place.here))
         if (is_right and self._is_noted) or not replica.peer.may_vote:
             return False
-        answers = await self._others.ask(replica.members.about, present.members.values())
+        answers = await self._others.ask(replica.members.about, [*present.members.values(), self._place.here])
         away = self._away(present, answers)
         if not (self._was_listed or self._me in present.members or self._change(replica, present, away)):
             return False
@@ -117,8 +106,10 @@ class Staying:
 
     def _change(self, replica: Replica, present: Membership, away: Mapping[int, bool]) -> Change | None:
         """What to change now, if anything."""
+        if self._place.problem:
+            return None
         try:
-            change = next_change(self._me, self._here, present, away, _places(replica))
+            change = next_change(self._me, self._place.here, present, away, _places(replica))
         except PlaceTaken as error:
             self._warn(str(error))
             return None
@@ -149,13 +140,16 @@ class Staying:
         absent = present.members.keys() - here if here else set[int]()
         self._missing_since = {one: self._missing_since.get(one, now) for one in absent}
         return {
-            one: now >= since + self._pace.missing or self._has_place_of(present.members[one])
+            one: now >= since + self._pace.missing or self._has_place_of(one, present)
             for one, since in self._missing_since.items()
         }
 
-    def _has_place_of(self, lost: Member) -> bool:
-        """Whether the other one cannot come back where it was."""
-        return self._is_named and overlap(lost, self._here)
+    def _has_place_of(self, lost: int, present: Membership) -> bool:
+        """Whether this server replaces that member. Two listed members may just have swapped places."""
+        place = self._place
+        return (
+            place.is_told and self._me not in present.members and overlap(present.members[lost], place.here)
+        )
 
     def _warn(self, reason: str) -> None:
         if reason != self._said:

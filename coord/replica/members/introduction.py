@@ -64,6 +64,11 @@ class About:
     lineage: str = ""
     """the summary of its history (see `divergence.text_of`)"""
 
+    dials_back: bool = False
+    """whether it answers `dial_back`"""
+    dial_back: str = ""
+    """a server line at which the other side is asked to connect to it (see `network.dial_back`)"""
+
     def encode(self) -> dict[str, object]:
         return asdict(self)
 

@@ -56,6 +56,8 @@ class Members:
         """the ensemble's id, if it is known from the disk before the state has it"""
         self.disk = ""
         """the number of this member's disk"""
+        self.place = str(config.own_line) if config.members and config.rules_max > 1 else ""
+        """the server line that this member advertises"""
         self.starts: KnownStarts | None = None
         """the starts of other members that this disk knows of; None for a server without a disk"""
         self.zookeeper = ZooKeepersZxids()
@@ -105,7 +107,7 @@ class Members:
             rules_known=max(rules, config.rules_max),
             members="\n".join(self.present.lines()),
             listed=self.present.version or (config.kept_members.version if config.kept_members else 0),
-            place=str(config.own_line) if config.members and config.rules_max > 1 else "",
+            place=self.place,
             speaks=SPEAKS,
             disk=self.disk,
             start=self.starts.start if self.starts else "",

@@ -135,8 +135,8 @@ async def _introduce(
 ) -> tuple[int, About]:
     with _in_time():
         nonce = _draw_nonce()
-        await _send(stream, [_MAGIC, VERSION, purpose.value, me.my_id, other, nonce])
-        match await _receive(stream):
+        await send_frame(stream, [_MAGIC, VERSION, purpose.value, me.my_id, other, nonce])
+        match await receive_frame(stream):
             case [int(who), bytes(their_nonce), bytes(proof)] if len(their_nonce) == _NONCE_BYTES:
                 pass
             case _:
@@ -146,12 +146,12 @@ async def _introduce(
                 raise Stranger(f"member {who} answers where member {other} should be")
             both = _Exchange(purpose, me.my_id, who, nonce, their_nonce)
             shared = both.shared(me, "acceptor", proof)
-        await _send(stream, [both.proof(shared, "opener")])
+        await send_frame(stream, [both.proof(shared, "opener")])
         mine = about()
         theirs = About()
         if their_nonce.startswith(_SAYS_MORE):
-            await _send(stream, mine.encode())
-            theirs = About.decode(await _receive(stream, ABOUT_BYTES_MAX))
+            await send_frame(stream, mine.encode())
+            theirs = About.decode(await receive_frame(stream, ABOUT_BYTES_MAX))
         refuse_strangers(mine, theirs)
         return who, theirs
 
@@ -173,7 +173,7 @@ async def meet(
     anybody who proves the secret may come as a client. Raises `Stranger`, with the number of the member that
     it claims to be."""
     with _in_time():
-        match await _receive(stream):
+        match await receive_frame(stream):
             case [str(magic), int(version), str(what), int(who), int(wanted), bytes(nonce)] if (
                 magic == _MAGIC and len(nonce) == _NONCE_BYTES
             ):
@@ -222,25 +222,25 @@ async def _answer(
         nonce = _draw_nonce()
         both = _Exchange(purpose, greeting.who, me.my_id, greeting.nonce, nonce)
         shown = me.secrets if greeting.says_more else me.secrets[:1]
-        await _send(stream, [me.my_id, nonce, b"".join(both.proof(one, "acceptor") for one in shown)])
+        await send_frame(stream, [me.my_id, nonce, b"".join(both.proof(one, "acceptor") for one in shown)])
         match await _proof_of(stream):
             case [bytes(proof)]:
                 both.shared(me, "opener", proof)
             case _:
                 raise Stranger("its proof is not a member's")
         if greeting.says_more:
-            theirs = About.decode(await _receive(stream, ABOUT_BYTES_MAX))
+            theirs = About.decode(await receive_frame(stream, ABOUT_BYTES_MAX))
         if check is not None:
             await check(greeting.who, theirs)
     if greeting.says_more:
-        await _send(stream, mine.encode())
+        await send_frame(stream, mine.encode())
     refuse_strangers(mine, theirs)  # the other side finds the same by itself
     return theirs
 
 
 async def _proof_of(stream: trio.abc.Stream) -> object:
     try:
-        return await _receive(stream)
+        return await receive_frame(stream)
     except _Closed:  # as older versions do, which do not say why
         reason = "it closed the connection when it saw this member's proof"
         raise Stranger(f"{reason}; perhaps it has another secret (memberSecretFile)") from None
@@ -253,7 +253,7 @@ async def _saying_why(stream: trio.abc.Stream) -> AsyncIterator[None]:
         yield
     except Stranger as refusal:
         with suppress(Stranger):  # it has gone
-            await _send(stream, str(refusal)[:_REASON_CHARACTERS_MAX])
+            await send_frame(stream, str(refusal)[:_REASON_CHARACTERS_MAX])
         raise
 
 
@@ -326,14 +326,15 @@ def _in_time() -> Iterator[None]:
         raise Stranger("it has not identified itself in time") from None
 
 
-async def _send(stream: trio.abc.Stream, message: object) -> None:
+async def send_frame(stream: trio.abc.Stream, message: object) -> None:
+    """Raises `Stranger`."""
     try:
         await stream.send_all(pack_frame(cbor2.dumps(message)))
     except (trio.BrokenResourceError, trio.ClosedResourceError):
         raise Stranger("the connection broke") from None
 
 
-async def _receive(stream: trio.abc.Stream, limit: int = GREETING_BYTES_MAX) -> object:
+async def receive_frame(stream: trio.abc.Stream, limit: int = GREETING_BYTES_MAX) -> object:
     """Read one frame, and nothing behind it. A text is the reason why the other side refuses this one."""
     head = await _exactly(stream, INT.size)
     if head[0] == HANDSHAKE_RECORD:

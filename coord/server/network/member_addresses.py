@@ -42,6 +42,12 @@ class MemberAddresses:
         own = _distinct(one.get(member) for one in self._own_lists())
         return own or _distinct(one.get(member) for one in self._lists_of_others())
 
+    def hosts_of(self, member: int, claimed: str) -> set[str]:
+        """The hosts whose certificates identify the member. A server that is not listed, or that comes as a
+        client, may claim the host of any listed member: that certificate would admit it in any case."""
+        all_hosts = {line.host for members in self._own_lists() for line in members.values()}
+        return {line.host for line in self.listed(member)} or all_hosts & {claimed}
+
     def known(self) -> set[int]:
         """The ids in all lists."""
         return {one for members in (*self._own_lists(), *self._lists_of_others()) for one in members}

@@ -11,7 +11,7 @@ Rules:
 - a link that the peer's role does not know is closed, so links do not outlive the role;
 - a follower without a link to its leader keeps trying to open one;
 - the peer is told at once when a connection closes, so the death of a process is noticed without a timeout;
-- host names are resolved again for each attempt;
+- host names are resolved again for each attempt, and a member also listens on new addresses of its own name;
 - the address of a member comes from the newest list that this member has (the log's, else zoo.cfg's). Members
   that are in no list send their own address, or others know it;
 - who proves the members' secret on the election port, but comes as a client, is served as one.
@@ -29,6 +29,7 @@ import logging
 import math
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 
 import trio
@@ -43,17 +44,18 @@ from coord.limits import (
     RECEIVE_BYTES_MAX,
     STRANGERS_MAX,
 )
-from coord.listening import warn_if_only_here
+from coord.listening import is_address, warn_if_only_here
 from coord.logs import fields
 from coord.replica.interfaces import Turns
 from coord.replica.members.introduction import About, AboutMyself, Stranger
 from coord.server.backoff import Backoff
 from coord.server.environment import Environment
 from coord.server.network.connection_log import ConnectionLog, host_of, warn_of_settings
+from coord.server.network.dial_back import answer_dial_back
 from coord.server.network.handshake import NOBODY, Identity, Purpose, introduce, meet
 from coord.server.network.member_addresses import MemberAddresses, host_in
 from coord.server.network.member_link import MemberLink
-from coord.server.network.member_sockets import listen, reason_of, tune
+from coord.server.network.member_sockets import UNREACHED, follow_name, listen, reason_of, tune
 from coord.server.network.member_tls import MemberTls
 from coord.server.network.selector import SocketSelector
 from coord.server.network.tls_stream import TlsStream
@@ -67,9 +69,6 @@ from coord.zab.links import Link
 from coord.zab.peer import Peer, Role
 
 log = logging.getLogger("coord.peers")
-
-_UNREACHED = (OSError, UnicodeError, RuntimeError, trio.TooSlowError)
-"""UnicodeError: a name such as zk..example; RuntimeError: no thread to ask DNS"""
 
 READERS_MAX = 8
 """Threads that read history for followers. The limit leaves threads to others if a disk hangs."""
@@ -101,7 +100,7 @@ class MemberNetwork:
         self._me = Identity(config.my_id, config.member_secret)
         self._tls = MemberTls(config, trio.current_time)
         self._upstream = Upstream(config, peer)
-        self._about = about
+        self._about = lambda: replace(about(), dials_back=True)
         self._introduced = introduced or _forget
         is_proven = config.member_secret is not None or members_need_certificates(config)
         self._serve_client = serve_client if is_proven else None
@@ -151,11 +150,19 @@ class MemberNetwork:
             nursery.start_soon(trio.serve_listeners, hear, votes)
             follow = partial(self._accept, Purpose.PEER, partial(self._run_link, to_leader=False))
             nursery.start_soon(trio.serve_listeners, follow, links)
+            handlers = {own.election_port: hear, own.peer_port: follow}
             if observers:
                 feed = partial(self._run_link, to_leader=False, fed=True)
-                nursery.start_soon(trio.serve_listeners, partial(self._accept, Purpose.PEER, feed), observers)
+                handlers[feeds] = partial(self._accept, Purpose.PEER, feed)
+                nursery.start_soon(trio.serve_listeners, handlers[feeds], observers)
+            if host and not is_address(host):
+                nursery.start_soon(follow_name, host, votes, handlers, self._misses_a_member)
             self.update()
             task_status.started()
+
+    def _misses_a_member(self) -> bool:
+        """Whether some member is not connected to this one, perhaps because this one has moved."""
+        return any(member not in self._receiving for member in self._peer.others)
 
     # -- a part of each turn --------------------------------------------------------------------------
 
@@ -272,7 +279,7 @@ class MemberNetwork:
         try:
             with trio.fail_after(MEMBER_CONNECT_SECONDS):
                 stream = await self._open(other, member.host, port)
-        except _UNREACHED as error:
+        except UNREACHED as error:
             self.log.unreachable(other, purpose, reason_of(error))
             return None
         self.log.found(other, stream)
@@ -340,6 +347,8 @@ class MemberNetwork:
         try:
             if member is None or scope.cancel_called:
                 pass
+            elif purpose is Purpose.CLIENT and about.dial_back:
+                await answer_dial_back(secured, about, self._tls, self._config.member_secret, self._about)
             elif purpose is Purpose.CLIENT and self._serve_client is not None:
                 await self._serve_client(secured, address)
             else:
@@ -357,8 +366,10 @@ class MemberNetwork:
         is_clone = known.start != about.start and (known.place, where) != (about.place, address)
         if member in self._receiving and (has_another_disk or is_clone):
             raise Stranger(f"two servers are member {member}: stop one of them; the other one is at {where}")
-        hosts = {one.host for one in self._addresses.listed(member)}
-        await self._tls.check_host(stream, address, hosts, claimed=host_in(about.place))
+        claimed = host_in(about.place)
+        await self._tls.check_host(
+            stream, address, self._addresses.hosts_of(member, claimed), claimed=claimed
+        )
 
     async def _receive_votes(self, stream: trio.abc.Stream, member: int) -> None:
         """Receive another member's votes until it closes the connection, or opens a new one."""

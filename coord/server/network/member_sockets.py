@@ -3,16 +3,29 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterable
-from contextlib import AsyncExitStack, ExitStack
+import logging
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack, ExitStack, suppress
 from os import strerror
 from socket import NI_NUMERICHOST, NI_NUMERICSERV, gaierror, getnameinfo, socket
+from typing import Final, TypeAlias
 
 import trio
 
 from coord.limits import MEMBER_SILENCE_SECONDS
 from coord.listening import listen as open_port
 from coord.listening import set_option
+from coord.logs import fields
+
+log = logging.getLogger("coord.peers")
+
+Handler: TypeAlias = Callable[[trio.SocketStream], Awaitable[None]]
+
+RESOLVE_SECONDS: Final = 2.0
+"""The pause between two lookups of a member's own name."""
+
+UNREACHED = (OSError, UnicodeError, RuntimeError, trio.TooSlowError)
+"""UnicodeError: a name such as zk..example; RuntimeError: no thread to ask DNS"""
 
 _ABSENT = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """The machine has no such address, as where IPv6 is switched off and `localhost` has an address of it."""
@@ -30,6 +43,37 @@ async def listen(stack: AsyncExitStack, host: str | None, port: int) -> list[tri
     for listener in listeners:
         stack.push_async_callback(trio.aclose_forcefully, listener)
     return listeners
+
+
+async def follow_name(
+    host: str,
+    listeners: Sequence[trio.SocketListener],
+    handlers: Mapping[int, Handler],
+    is_due: Callable[[], bool],
+) -> None:
+    """Also listen on each new address of this machine that the name `host` resolves to, forever. `listeners`
+    are those from the start. `handlers` serve the ports. The name is resolved only while `is_due`."""
+    bound = {listener.socket.getsockname()[0] for listener in listeners}
+
+    async def serve(address: str, task_status: trio.TaskStatus[None]) -> None:
+        async with AsyncExitStack() as stack:
+            opened = [(handler, await listen(stack, address, port)) for port, handler in handlers.items()]
+            bound.add(address)
+            log.info("listening for members at a new address", extra=fields(name=host, address=address))
+            task_status.started()
+            async with trio.open_nursery() as serving:
+                for handler, sockets in opened:
+                    serving.start_soon(trio.serve_listeners, handler, sockets)
+
+    async with trio.open_nursery() as nursery:
+        while True:
+            await trio.sleep(RESOLVE_SECONDS)
+            found: list[str] = []
+            with suppress(*UNREACHED):
+                found = await _addresses_of(host, 0) if is_due() else []
+            for address in sorted({*found} - bound):
+                with suppress(OSError):  # this machine does not have the address, or not yet
+                    await nursery.start(serve, address)
 
 
 def _listen_on(addresses: Iterable[str], port: int) -> list[socket]:

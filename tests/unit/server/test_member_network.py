@@ -589,8 +589,8 @@ async def test_older_versions_that_refuse_a_secret_do_not_say_so() -> None:
     ours, theirs = trio.testing.memory_stream_pair()
 
     async def older_version() -> None:
-        await handshake._send(ours, ["coord", handshake.VERSION, "peer", 1, 2, bytes(32)])
-        await handshake._receive(ours)
+        await handshake.send_frame(ours, ["coord", handshake.VERSION, "peer", 1, 2, bytes(32)])
+        await handshake.receive_frame(ours)
         await ours.aclose()
 
     async with trio.open_nursery() as nursery:
@@ -644,11 +644,11 @@ async def test_a_proof_cannot_be_sent_back_or_used_again() -> None:
 
     async def mirror() -> None:
         nonlocal recorded
-        await handshake._send(ours, ["coord", handshake.VERSION, "peer", 1, 2, bytes(32)])
-        match await handshake._receive(ours):
+        await handshake.send_frame(ours, ["coord", handshake.VERSION, "peer", 1, 2, bytes(32)])
+        match await handshake.receive_frame(ours):
             case [int(), bytes(), bytes(proof)]:
                 recorded.append(proof)
-                await handshake._send(ours, [proof])
+                await handshake.send_frame(ours, [proof])
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(mirror)

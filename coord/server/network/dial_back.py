@@ -1,0 +1,66 @@
+"""Lets a server find out whether another member can reach it at an address.
+
+A server cannot tell that by itself: NAT, firewalls and /etc/hosts make addresses look different from outside.
+So it connects as a client, with the address in `About.dial_back`. After the handshake, the member connects to
+that address as it would for an election, checks that the same server answers, and replies with one frame:
+``[""]``, or ``[reason]``. Only members that announce `About.dials_back` reply.
+
+Synopsis::
+
+    await answer_dial_back(stream, theirs, tls, secret, about)  # on the member
+    reason = await dial_back_result(stream)  # on the server that asked
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+import trio
+
+from coord.config.values import Unexpected
+from coord.config.values import member as read_member
+from coord.limits import GREETING_SECONDS, MEMBER_CONNECT_SECONDS
+from coord.replica.members.introduction import About, AboutMyself, Stranger
+from coord.server.network.handshake import NOBODY, Identity, introduce_as_client, receive_frame, send_frame
+from coord.server.network.member_sockets import UNREACHED, reason_of
+from coord.server.network.member_tls import MemberTls
+
+_REPLY_SECONDS: Final = MEMBER_CONNECT_SECONDS + 3 * GREETING_SECONDS
+"""for the connection, the TLS handshake, the members' handshake, and the reply"""
+_REASON_BYTES_MAX: Final = 400
+
+
+async def answer_dial_back(
+    stream: trio.abc.Stream, theirs: About, tls: MemberTls, secret: bytes | None, about: AboutMyself
+) -> None:
+    """Connect to the address that the server behind `stream` asks for, and tell it the result."""
+    reason = ""
+    try:
+        place = read_member(theirs.dial_back)
+        with trio.fail_after(MEMBER_CONNECT_SECONDS):
+            plain = await trio.open_tcp_stream(place.host, place.election_port)
+        async with plain:
+            secured = await tls.connect(plain, place.host)
+            mine = replace(about(), ensemble="")  # only the address is in question
+            _, found = await introduce_as_client(secured, Identity(NOBODY, secret), lambda: mine)
+        if found.disk != theirs.disk:
+            reason = "another server answers there"
+    except Unexpected as error:
+        reason = f"expected {error}"
+    except Stranger as error:
+        reason = str(error)
+    except UNREACHED as error:
+        reason = reason_of(error)
+    with suppress(Stranger):  # it has closed the connection
+        await send_frame(stream, [reason.encode()[:_REASON_BYTES_MAX].decode(errors="ignore")])
+
+
+async def dial_back_result(stream: trio.abc.Stream) -> str | None:
+    """Return why the member could not reach this server; "" if it could; None if it does not reply."""
+    with suppress(Stranger), trio.move_on_after(_REPLY_SECONDS):
+        match await receive_frame(stream):
+            case [str(reason), *_]:
+                return reason
+    return None

@@ -15,7 +15,8 @@ x-member: &member
     start_period: 60s
 
 x-environment: &environment
-  ZOO_SERVERS: server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181 server.3=zk3:2888:3888;2181
+  # The lines have no ";2181". Clients such as Curator would switch to zk1:2181, which the host cannot resolve.
+  ZOO_SERVERS: server.1=zk1:2888:3888 server.2=zk2:2888:3888 server.3=zk3:2888:3888
   ZOO_4LW_COMMANDS_WHITELIST: srvr,mntr,ruok,isro,ydld
 
 services:

@@ -16,6 +16,7 @@ data:
     admin.serverPort=8080
     admin.serverAddress=0.0.0.0
     quorumListenOnAllIPs=true
+    # The lines have no client port. Clients such as Curator would switch to these names, which only this namespace resolves.
     server.1=coord-0.coord-members:2888:3888
     server.2=coord-1.coord-members:2888:3888
     server.3=coord-2.coord-members:2888:3888

@@ -1,15 +1,20 @@
 # One to seven members, as many as the StatefulSet has replicas. Set the name of your image (contrib/container), then:
 #   kubectl create secret generic coord-members --from-literal=secret="$(head -c 24 /dev/urandom | base64)"
 #   kubectl apply -f contrib/kubernetes/scalable.yaml
-#   kubectl exec coord-0 -- coord init /conf/zoo.cfg        (once, and never again)
-#   kubectl scale statefulset/coord --replicas=5
-# Programs in the cluster connect to coord:2181.
+#   kubectl scale statefulset/coord --replicas=3
+#   until kubectl exec coord-0 -- coord init --expect 3 /conf/zoo.cfg; do sleep 2; done
+# Programs connect to coord:2181, or to coord.NAMESPACE.svc:2181 from other namespaces.
+#
+# Applying a change restarts no pod. Restart them like this, with your number of replicas in place of 3:
+#   for pod in $(kubectl get pods -l app=coord -o name); do
+#     kubectl wait statefulset/coord --for=jsonpath='{.status.readyReplicas}'=3 --timeout=10m && kubectl delete $pod || break
+#   done
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: coord
 data:
-  # After a change: kubectl rollout restart statefulset/coord
+  # After a change, restart the pods as shown above.
   zoo.cfg: |
     tickTime=2000
     dataDir=/data
@@ -81,9 +86,12 @@ kind: StatefulSet
 metadata:
   name: coord
 spec:
-  replicas: 3
+  # There is no `replicas`, so that applying this file again keeps the number that `kubectl scale` has set.
   serviceName: coord-members
+  # No member is ready before a majority runs, so the pods must start together.
   podManagementPolicy: Parallel
+  # With Parallel, a rolling update restarts the last pod even if another one is down, which can cost the quorum.
+  updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { app: coord }
   template:
@@ -99,7 +107,7 @@ spec:
                 matchLabels: { app: coord }
       serviceAccountName: coord
       enableServiceLinks: false
-      # Members leave one after the other, also if four pods end at once.
+      # The preStop hook tries for up to a minute to change the members.
       terminationGracePeriodSeconds: 120
       # In OpenShift, remove runAsUser, runAsGroup and fsGroup: it chooses these numbers itself.
       securityContext:
@@ -117,11 +125,14 @@ spec:
             - serve
             - /conf/zoo.cfg
             - --join=coord-members
-            - --advertise=$(POD_NAME).coord-members
+            # Clients such as Curator read this name from /zookeeper/config, so it must resolve in every namespace.
+            - --advertise=$(POD_NAME).coord-members.$(POD_NAMESPACE).svc
             - --log-format=json
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: POD_NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
           lifecycle:
             preStop:
               exec: { command: [coord, leave, --if-scaled-down, /conf/zoo.cfg] }

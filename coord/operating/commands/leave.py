@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from coord.config.membership import MEMBER_ID_MAX
 from coord.operating.joining.folder_commands import add_folder, home_of, number_up_to, tell_server, told
-from coord.operating.joining.stateful_set import NotKnown, is_scaled_down
+from coord.operating.joining.stateful_set import NotKnown, scaled_down_to
 from coord.operating.started_by_programs import wait_until_free
 
 
@@ -36,22 +36,27 @@ def main(argv: Sequence[str]) -> int:
     which.add_argument(
         "--if-scaled-down",
         action="store_true",
-        help="in a pod: only if its number is at or above the replicas of its StatefulSet",
+        help="in a pod: only if its StatefulSet was scaled down. This removes all pods that end, but never "
+        "pod 0",
     )
     options = parser.parse_args(argv)
     if options.forget and options.member is None:
         parser.error("--forget needs --member")
-    try:
-        if options.if_scaled_down and not is_scaled_down():
-            return 0
-    except NotKnown as error:
-        print(f"coord leave: it keeps its place: {error}", file=sys.stderr)
-        return 1
     request = "leave" if options.member is None else f"remove {options.member} {options.forget:d}"
+    server_ends = options.member is None
+    if options.if_scaled_down:
+        try:
+            replicas = scaled_down_to()
+        except NotKnown as error:
+            print(f"coord leave: it keeps its place: {error}", file=sys.stderr)
+            return 1
+        if replicas is None:
+            return 0
+        request, server_ends = f"scale {replicas}", replicas > 0
     members = told(options, "leave", lambda home: tell_server(home, request))
     if members is None:
         return 1
-    if options.member is None:
+    if server_ends:
         wait_until_free(home_of(options))
     print(members)
     return 0

@@ -25,7 +25,7 @@ from coord.errors import CoordError
 from coord.operating.backups.new_ensemble import folders_of, write_disk
 from coord.operating.commands.stopped_server import INIT_HINT, config_in
 from coord.operating.joining.disk_records import drop_records
-from coord.operating.joining.own_disk import MEMBERS, listed_in
+from coord.operating.joining.own_disk import FENCE, MEMBERS, listed_in
 from coord.replica.members.membership_changes import in_file
 from coord.server.disk.folder_owner import lock_directories, note_owner, own
 from coord.server.disk.kept_members import KeptMembers
@@ -34,7 +34,7 @@ from coord.server.disk.restored_backup import doubt
 from coord.state.machine import SECRET_BYTES, Machine
 from coord.storage import damaged_log, expected_end, snapshots
 from coord.storage import epochs as epoch_file
-from coord.storage.files import StorageDamaged, fsync_directory, make_directory, naming
+from coord.storage.files import StorageDamaged, delete_files, fsync_directory, make_directory, naming
 from coord.storage.ownership import make_folder
 from coord.storage.written_by import naming_version
 from coord.wire.log_entry import Batch
@@ -103,9 +103,7 @@ def _with_own_line(config: Config, machine: Machine) -> Config:
 def _forget_membership(home: Path, log_home: Path) -> None:
     """Make a joined member's disk that of a standalone server, which `coord init` can bootstrap from."""
     note_owner(home, log_home, own(home, log_home, None)._replace(member=None))
-    with naming(home):
-        (home / MEMBERS).unlink()
-        fsync_directory(home)
+    delete_files([home / MEMBERS])
 
 
 def write(config: Config, found: Found) -> Path:
@@ -129,6 +127,8 @@ def write(config: Config, found: Found) -> Path:
     drop_records(machine)
     aside = _set_aside(home, log_home)
     write_disk(config, machine)
+    if (home / FENCE).exists():
+        delete_files([home / FENCE])  # the operator has chosen this data
     if config.is_ensemble:
         # The old list may have a higher version than the new one. The member would then wait for its voters.
         KeptMembers(config, is_new=False).save(machine.members)

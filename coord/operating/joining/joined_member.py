@@ -20,7 +20,7 @@ import trio
 
 from coord.config import Config, Member
 from coord.config.membership import Membership
-from coord.errors import CoordError
+from coord.errors import CoordError, NewConfigNoQuorum
 from coord.logs import fields
 from coord.operating.joining.asking import TRY_AGAIN, Others, newcomer
 from coord.operating.joining.beginning import Beginning, members_by
@@ -30,6 +30,7 @@ from coord.operating.joining.own_disk import OwnDisk, own_disk
 from coord.operating.joining.own_place import OwnPlace
 from coord.operating.joining.pace import USUAL, Pace
 from coord.operating.joining.probe import Conflict, Probe
+from coord.operating.joining.stateful_set import surplus_members
 from coord.operating.joining.staying import Staying
 from coord.operating.joining.waiting import REMINDER_SECONDS, CannotFound, answering_probes
 from coord.server.disk.failure import DiskFailure
@@ -153,6 +154,7 @@ class JoinedMember:
             "init": self.found,
             "leave": self.leave,
             "remove": self.remove,
+            "scale": self.scale_down,
             STATUS: self.status,
         }
         await serve_commands(self.config.data_dir / "coord", commands)
@@ -220,29 +222,57 @@ class JoinedMember:
             )
         return await self._remove(member, forget=bool(forget))
 
+    async def scale_down(self, replicas: int) -> str:
+        """`coord leave --if-scaled-down`: remove the members of all pods that end. It is a single change, so
+        the order in which they end does not matter. Return the new configuration. Raises `CoordError`."""
+        me = self.config.my_id
+
+        async def remove_surplus(zk: Client) -> None:
+            present = await members_by(zk)
+            surplus = surplus_members({**present.members, me: self.config.own_line}, me, replicas)
+            if present.voters <= surplus:
+                raise NewConfigNoQuorum("none of the remaining pods votes")
+            if me in surplus:  # also if it is still joining: it must not add itself afterwards
+                assert self._staying is not None
+                self._staying.expect_removal()
+            if leaving := sorted(surplus & present.members.keys()):
+                await zk.reconfig(None, ",".join(map(str, leaving)), None, present.version)
+
+        return await self._keep_trying(remove_surplus, "the surplus members")
+
     async def _remove(self, member: int, *, forget: bool) -> str:
+        is_known = member == self.config.my_id
+
+        async def remove_member(zk: Client) -> None:
+            nonlocal is_known
+            present, records = await members_by(zk), await DiskRecords.read(zk)
+            is_known = is_known or member in present.members or member in records
+            if not is_known:
+                ids = ", ".join(map(str, sorted(present.members)))
+                raise CannotLeave(f"expected the id of a member ({ids}), got {member}")
+            await self._reconfigure_without(member, present, zk)
+            if forget:
+                await records.forget(member)
+
+        return await self._keep_trying(remove_member, f"member {member}")
+
+    async def _keep_trying(self, remove: Callable[[Client], Awaitable[None]], whom: str) -> str:
+        """Repeat `remove` until it succeeds, and return the new configuration. Raises `CoordError`."""
         server = self.server
         if server is None or not server.has_recovered:
             raise CannotLeave(self._fenced or "this server belongs to no ensemble yet")
-        reason, is_known = "no member answers", member == self.config.my_id
+        reason = "no member answers"
         with trio.move_on_after(self._pace.leaving):
             while True:
                 try:
                     async with await self._client(server) as zk:
-                        present, records = await members_by(zk), await DiskRecords.read(zk)
-                        is_known = is_known or member in present.members or member in records
-                        if not is_known:
-                            ids = ", ".join(map(str, sorted(present.members)))
-                            raise CannotLeave(f"expected the id of a member ({ids}), got {member}")
-                        await self._reconfigure_without(member, present, zk)
-                        if forget:
-                            await records.forget(member)
+                        await remove(zk)
                         return str(await members_by(zk))
                 except TRY_AGAIN as error:
                     reason = str(error) or "the ensemble does not answer"
                 await trio.sleep(self._pace.again)
         raise CannotLeave(
-            f"member {member} cannot be removed now: {reason}. A majority of the voters must run, before and "
+            f"{whom} cannot be removed now: {reason}. A majority of the voters must run, before and "
             "after the change. If the majority is lost for good, use `coord salvage`"
         )
 

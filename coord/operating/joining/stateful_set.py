@@ -1,6 +1,11 @@
-"""Whether this pod ends because its StatefulSet has fewer replicas now, or will be started again.
+"""Finds out whether this pod ends because its StatefulSet was scaled down, and which members have to go.
 
 The pod's service account must be allowed to `get` the StatefulSet.
+
+Synopsis::
+
+    replicas = scaled_down_to()  # None if the pod only restarts
+    leaving = surplus_members(members, me, replicas)
 """
 
 from __future__ import annotations
@@ -11,21 +16,49 @@ import re
 import socket
 import ssl
 import urllib.request
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from coord.config import Member
 from coord.errors import CoordError
 
 ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 ANSWER_SECONDS: Final = 10.0
+_POD_HOST: Final = re.compile(r"(?P<set>[^.]+)-(?P<ordinal>\d+)\.(?P<domain>.+?)\.?")
 
 
 class NotKnown(CoordError):
     """Kubernetes has not said it."""
 
 
-def is_scaled_down(account: Path = ACCOUNT) -> bool:
-    """Raises `NotKnown`."""
+def surplus_members(members: Mapping[int, Member], me: int, replicas: int) -> set[int]:
+    """Return the members to remove when the pod of `me`, which is one of `members`, ends in a scale-down.
+
+    These are all pods of its StatefulSet that end, except pod 0, which is part of every later size.
+    """
+    pods = {member: _POD_HOST.fullmatch(line.host) for member, line in members.items()}
+    own = pods[me]
+    if own is None:  # the hosts do not identify the pods, so nobody knows which member is pod 0
+        return {me} if replicas else set()
+    return {
+        member
+        for member, pod in pods.items()
+        if pod is not None
+        and pod["set"] == own["set"]
+        and _is_same_domain(pod["domain"], own["domain"])
+        and int(pod["ordinal"]) >= max(replicas, 1)
+    }
+
+
+def _is_same_domain(first: str, second: str) -> bool:
+    """During an upgrade of the manifest, some pods still have names without the namespace."""
+    return all(left == right for left, right in zip(first.split("."), second.split("."), strict=False))
+
+
+def scaled_down_to(account: Path = ACCOUNT) -> int | None:
+    """Return the replica count if this pod is not among the replicas, and None if it is. Raises
+    `NotKnown`."""
     name = re.fullmatch(r"(.+)-(\d+)", socket.gethostname())
     host, port = (os.environ.get(f"KUBERNETES_SERVICE_{what}") for what in ("HOST", "PORT_HTTPS"))
     if name is None or not host:
@@ -37,8 +70,17 @@ def is_scaled_down(account: Path = ACCOUNT) -> bool:
             f"{api}/namespaces/{namespace.strip()}/statefulsets/{name[1]}",
             headers={"Authorization": f"Bearer {token.strip()}"},
         )
-        trusted = ssl.create_default_context(cafile=account / "ca.crt")
-        with urllib.request.urlopen(asked, timeout=ANSWER_SECONDS, context=trusted) as answer:
-            return int(name[2]) >= int(json.load(answer)["spec"]["replicas"])
+        with urllib.request.urlopen(asked, timeout=ANSWER_SECONDS, context=_trusting(account)) as answer:
+            replicas = int(json.load(answer)["spec"]["replicas"])
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise NotKnown(f"Kubernetes does not tell the replicas of {name[1]}: {error}") from None
+    return replicas if int(name[2]) >= replicas else None
+
+
+def _trusting(account: Path) -> ssl.SSLContext:
+    """Verify the chain and the host as kubectl does. From Python 3.13 on, `ssl.create_default_context` would
+    also reject a CA without keyUsage or key identifiers, which many clusters have."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(account / "ca.crt")
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context

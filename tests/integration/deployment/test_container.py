@@ -203,6 +203,9 @@ def test_the_compose_file_is_one_ensemble(tmp_path: Path) -> None:
         config = Config.from_file(write_configuration({**environment, **folders}, "3f2a9c"))
         assert config.my_id == number
         assert [member.host for member in config.members.values()] == list(COMPOSE)
+        assert config.client_port == 2181
+        # Otherwise /zookeeper/config sends clients on the host to names that only containers resolve.
+        assert {member.client_address for member in config.membership.members.values()} == {None}
 
 
 def test_a_pod_has_its_number_from_its_name(folders: dict[str, str]) -> None:

@@ -53,12 +53,35 @@ def test_the_pods_are_the_members(tmp_path: Path) -> None:
         config = Config.from_file(write_configuration({"ZOO_CONF_DIR": str(home)}, name))
         assert config.my_id == number
     assert [one.host for one in config.members.values()] == [f"{name}.coord-members" for name in names]
+    # Otherwise /zookeeper/config sends clients in other namespaces to these short names.
+    assert {member.client_address for member in config.membership.members.values()} == {None}
     ports = {port["name"]: port["containerPort"] for port in container()["ports"]}
     assert {port["port"] for port in service["spec"]["ports"]} == {ports["follower"], ports["election"]}
     assert {one[1:3] for one in config.members.values()} == {(ports["follower"], ports["election"])}
     assert config.client_port == ports["client"] == manifest("Service")["spec"]["ports"][0]["port"]
     mounted = {one["mountPath"] for one in container()["volumeMounts"]}
     assert mounted == {"/data", "/conf"}
+
+
+def scalable() -> Any:
+    parts = yaml.safe_load_all((FOLDER / "scalable.yaml").read_text())
+    (found,) = [part["spec"] for part in parts if part["kind"] == "StatefulSet"]
+    return found
+
+
+def test_applying_scalable_again_neither_scales_nor_restarts() -> None:
+    assert "replicas" not in scalable()
+    assert scalable()["updateStrategy"] == {"type": "OnDelete"}
+
+
+def test_scalable_advertises_names_that_other_namespaces_resolve() -> None:
+    (server,) = scalable()["template"]["spec"]["containers"]
+    fields = {"metadata.name": "coord-1", "metadata.namespace": "shop"}
+    command = " ".join(server["command"])
+    for variable in server["env"]:
+        value = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+        command = command.replace(f"$({variable['name']})", value)
+    assert f"--advertise=coord-1.{scalable()['serviceName']}.shop.svc" in command.split()
 
 
 class Pod(ServerProcess):

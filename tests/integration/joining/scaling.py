@@ -5,10 +5,11 @@ Synopsis::
     python -m tests.integration.joining.scaling
     python -m tests.integration.joining.scaling --most 3 --least 1  # a short one
 
-Its members are killed, all are restarted one after the other, and then all of their disks are replaced. Each
-start gives a member a new address. What clients saw is checked at the end
-(`tests.robustness.nemesis.workload`). There may never be two ensembles, and no write may wait for more than
-five seconds. Needs root, for namespaces.
+The pods begin with the short names that the first released manifest advertised. They are killed, restarted
+one at a time with the current manifest, and then all of their disks are replaced. Each start gives a
+member a new address. What clients saw is checked (`tests.robustness.nemesis.workload`). There may never be
+two ensembles, and no write may wait for more than five seconds. Finally the StatefulSet is scaled to 0 and
+back to smaller sizes. Needs root, for namespaces.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -30,7 +32,7 @@ from coord.config import Config
 from coord.config.membership import Membership
 from coord.operating.joining.asking import Others, newcomer, read_name
 from tests.integration.joining import hosts
-from tests.integration.joining.stateful_set import Pod, StatefulSet
+from tests.integration.joining.stateful_set import MANIFEST, Pod, StatefulSet
 from tests.robustness.nemesis.workload import Journal, Worker, Wrong
 from tests.support.waiting import until
 
@@ -58,7 +60,7 @@ class Scaling:
 
     async def until_voting(self, zk: coord.Client, *pods: Pod) -> None:
         """Until these, and nobody else, vote."""
-        expected = {f"{pod.name}.coord-members" for pod in pods}
+        expected = {pod.name for pod in pods}
         found: Collection[str] = ()
         with trio.move_on_after(PATIENCE_SECONDS):
             while found != expected:
@@ -68,7 +70,7 @@ class Scaling:
                 except coord.CoordError:
                     continue
                 members = Membership.from_text(data.decode()).members
-                found = {one.host for one in members.values() if one.votes}
+                found = {one.host.partition(".")[0] for one in members.values() if one.votes}
             return
         raise Wrong(f"{sorted(found)} vote, not {sorted(expected)}")
 
@@ -90,6 +92,7 @@ class Scaling:
 
     async def play(self, most: int, least: int) -> None:
         pods = self.pods
+        pods.manifest = pods.manifest.replace(".$(POD_NAMESPACE).svc", "")
         await self.found()
         async with coord.connect("coord", patience=PATIENCE_SECONDS) as zk:
             await self.until_voting(zk, *pods.pods)
@@ -103,6 +106,21 @@ class Scaling:
                 await self._steps(zk, most, least)
                 nursery.cancel_scope.cancel()
             await self.journal.conclude([zk])
+        for replicas in (1, 2):
+            await self._through_zero(most, replicas)
+
+    async def _through_zero(self, before: int, after: int) -> None:
+        self.say(f"scale to {before}, 0 and {after} ...")
+        pods, path = self.pods, f"/before-{after}"
+        await pods.scale(before)
+        async with coord.connect("coord", patience=PATIENCE_SECONDS) as zk:
+            await self.until_voting(zk, *pods.pods[:before])
+            await zk.create(path)
+        await pods.scale(0)
+        await pods.scale(after)
+        async with coord.connect("coord", patience=PATIENCE_SECONDS) as zk:
+            await self.until_voting(zk, *pods.pods[:after])
+            await zk.delete(path)
 
     async def _work(self, number: int) -> None:
         async with coord.connect("coord", timeout=10.0, patience=PATIENCE_SECONDS) as zk:
@@ -128,15 +146,25 @@ class Scaling:
         for pod in pods.pods[:most]:
             await self.step(f"kill {pod.name}", partial(kill, pod))
             await self.until_ready(pod)
-        for new_disk, what in ((False, "restart"), (True, "replace")):
-            for pod in reversed(pods.pods[:most]):
-                await self.step(f"{what} {pod.name}", partial(restart, pod, new_disk=new_disk))
+        pods.manifest = MANIFEST.read_text()
+        for pod in pods.pods[:most]:
+            await self.step(f"restart {pod.name}", partial(restart, pod, new_disk=False))
+        await until(partial(has_long_names, zk), "all names have the namespace", interval=0.5)
+        for pod in reversed(pods.pods[:most]):
+            await self.step(f"replace {pod.name}", partial(restart, pod, new_disk=True))
         await self.step(f"scale down to {least}", partial(scale, least))
 
     async def until_ready(self, pod: Pod) -> None:
         """As Kubernetes waits before it ends the next one."""
         probe = partial(trio.to_thread.run_sync, is_ready, pod)
         await until(probe, f"{pod.name} is ready", timeout=PATIENCE_SECONDS, interval=0.1)
+
+
+async def has_long_names(zk: coord.Client) -> bool:
+    with suppress(coord.ConnectionLost):
+        members = Membership.from_text((await zk.get("/zookeeper/config"))[0].decode()).members
+        return all(member.host.endswith(".default.svc") for member in members.values())
+    return False
 
 
 def is_ready(pod: Pod) -> bool:

@@ -13,7 +13,7 @@ import signal
 import ssl
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -32,6 +32,35 @@ ACCOUNT: Final = Path("/run/secrets/kubernetes.io/serviceaccount")
 API_PORT: Final = 6443
 RESTART_SECONDS: Final = 0.5
 POLL_SECONDS: Final = 0.02
+
+
+@contextmanager
+def serving_api(
+    address: tuple[str, int], context: ssl.SSLContext, token: str, replicas: Callable[[], int]
+) -> Iterator[int]:
+    """Serve the one request of the Kubernetes API that the pods make, and yield the port."""
+
+    class Api(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            known = self.path == "/apis/apps/v1/namespaces/default/statefulsets/coord"
+            allowed = self.headers["Authorization"] == f"Bearer {token}"
+            self.send_response(200 if known and allowed else 403)
+            self.end_headers()
+            self.wfile.write(json.dumps({"spec": {"replicas": replicas()}}).encode())
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    server = ThreadingHTTPServer(address, Api)
+    server.socket = context.wrap_socket(server.socket, server_side=True)
+    with server:
+        thread = Thread(target=server.serve_forever, args=(POLL_SECONDS,))
+        thread.start()
+        try:
+            yield server.server_port
+        finally:
+            server.shutdown()
+            thread.join()
 
 
 class Pod:
@@ -57,6 +86,8 @@ class StatefulSet:
 
     def __init__(self, folder: Path, network: Network, dns_seconds: float = 0.5) -> None:
         """A pod's name is known `dns_seconds` after its start."""
+        self.manifest = MANIFEST.read_text()
+        """A pod uses the text that is here when it starts."""
         self.replicas = 0
         self.pods: list[Pod] = []
         self.secret = secrets.token_hex().encode()
@@ -83,40 +114,19 @@ class StatefulSet:
         (ACCOUNT / "namespace").write_text("default")
         (ACCOUNT / "token").write_text(token)
         authority.cert_pem.write_to_path(ACCOUNT / "ca.crt")
-        stateful_set = self
-
-        class Api(BaseHTTPRequestHandler):
-            def do_GET(self) -> None:
-                known = self.path == "/apis/apps/v1/namespaces/default/statefulsets/coord"
-                allowed = self.headers["Authorization"] == f"Bearer {token}"
-                self.send_response(200 if known and allowed else 403)
-                self.end_headers()
-                self.wfile.write(json.dumps({"spec": {"replicas": stateful_set.replicas}}).encode())
-
-            def log_message(self, *_: object) -> None:
-                pass
-
-        server = ThreadingHTTPServer((str(HUB), API_PORT), Api)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         authority.issue_cert(str(HUB)).configure_cert(context)
-        server.socket = context.wrap_socket(server.socket, server_side=True)
-        with server:
-            thread = Thread(target=server.serve_forever)
-            thread.start()
-            try:
-                yield
-            finally:
-                server.shutdown()
-                thread.join()
+        with serving_api((str(HUB), API_PORT), context, token, lambda: self.replicas):
+            yield
 
     # -- pods -----------------------------------------------------------------------------------------
 
     def _container(self, pod: Pod) -> Any:
         """Its description, with the folders of this pod."""
-        text = MANIFEST.read_text()
+        text = self.manifest
         for mounted in ("/data", "/conf", "/members"):
             text = text.replace(mounted, f"{pod.home}{mounted}")
-        text = text.replace("$(POD_NAME)", pod.name)
+        text = text.replace("$(POD_NAME)", pod.name).replace("$(POD_NAMESPACE)", "default")
         parts = list(yaml.safe_load_all(text))
         (settings,) = [one["data"]["zoo.cfg"] for one in parts if one["kind"] == "ConfigMap"]
         for folder in ("data", "conf", "members"):

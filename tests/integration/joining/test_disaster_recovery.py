@@ -15,6 +15,7 @@ from coord.config.membership import MEMBER_ID_MAX
 from coord.local_folder import DEFAULT_DATA_DIR
 from coord.operating.joining.asking import newcomer
 from coord.operating.joining.disk_records import DiskRecords
+from coord.operating.joining.own_disk import own_disk
 from tests.integration.joining.test_joining import World
 from tests.support.extent import by_night
 from tests.support.waiting import until
@@ -76,6 +77,8 @@ def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("arguments", [pytest.param([], id="default"), by_night(["zoo.cfg"], id="zoo.cfg")])
 async def test_a_salvaged_member_serves_at_once(arguments: list[str], capsys) -> None:
     async with lost_quorum() as world:
+        with own_disk(world.machines[0]._config) as disk:
+            disk.fence("a second ensemble had answered")
         assert main(["salvage", *arguments, "--write"]) == 0
         printed = capsys.readouterr().out
         assert "lost: what other members had acknowledged" in printed

@@ -75,6 +75,8 @@ from coord.wire.records import (
     WhoAmIReply,
 )
 
+LOCAL_START_SECONDS: Final = 5.0
+"""If a local server takes longer to start, the client tries to connect, and warns."""
 GOODBYE_SECONDS: Final = 1.0
 """The longest time that leaving the `async with` block takes to close the session at the server."""
 
@@ -120,8 +122,9 @@ class Client(Operations):
     # -- life -----------------------------------------------------------------------------------------
 
     async def __aenter__(self) -> Self:
+        start = trio.CancelScope(relative_deadline=min(self._patience, LOCAL_START_SECONDS))
         if trio.lowlevel.in_trio_task():  # else `open` says what is wrong
-            with trio.move_on_after(self._patience):
+            with start:
                 await ensure_servers(self.hosts)
         self._connector.open()
         self._nurseries = trio.open_nursery()
@@ -132,6 +135,8 @@ class Client(Operations):
         Context().run(nursery.start_soon, self._run_janitor)
         try:
             with trio.move_on_after(self._patience) as limit:
+                if start.cancelled_caught:  # a slow start may still fail
+                    await ensure_servers(self.hosts)
                 await self._first_session()
             if limit.cancelled_caught:
                 why = self.session.outage or f"{self.hosts}: no answer yet"

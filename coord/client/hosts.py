@@ -45,8 +45,6 @@ PROMPT_SECONDS: Final = 0.1
 NAMES_SECONDS: Final = 5.0
 """A round ends after this time if no name is resolved."""
 
-STARTS_SECONDS: Final = 5.0
-"""If a local server takes longer to start, the client tries to connect, and warns."""
 
 IN_SRV_RECORDS: Final = 0
 IN_FOLDER: Final = -1
@@ -130,14 +128,13 @@ async def ensure_servers(text: str) -> None:
     local = local_server.folder_in(text)
     if local is None:
         return
-    with trio.move_on_after(STARTS_SECONDS):
-        try:
-            stream = await local_server.open_stream(local[0])
-        except CannotServe as error:
-            raise LocalServerFailed(str(error)) from None
-        except OSError:
-            return  # the client tries again, and says why
-        await trio.aclose_forcefully(stream)
+    try:
+        stream = await local_server.open_stream(local[0])
+    except CannotServe as error:
+        raise LocalServerFailed(str(error)) from None
+    except OSError:
+        return  # the client tries again, and says why
+    await trio.aclose_forcefully(stream)
 
 
 def _parse_srv(text: str) -> tuple[list[Host], str]:

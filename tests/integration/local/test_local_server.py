@@ -23,7 +23,7 @@ from tests.integration.local.conftest import PROGRAM, ask_until_answered, kill_s
 from tests.support.extent import NIGHTLY
 from tests.support.servers import errors_in
 from tests.support.tools import require_module
-from tests.support.waiting import WAIT_SECONDS, until, wait_until
+from tests.support.waiting import WAIT_SECONDS, time_limit, until, wait_until
 
 VERSIONS = "nothing 0.1.1.dev5+gabc 0.1.1.dev12 0.1.1rc1 0.1.1 0.2.dev1 0.2 0.10"
 """from the oldest to the newest"""
@@ -156,6 +156,16 @@ async def test_folders_that_cannot_be_used(directory: Path, tmp_path: Path) -> N
     (directory / "coord/log").touch()  # and not a directory
     assert str(directory / "coord/log") in await refused(directory)
     assert (directory / "coord" / STARTING).read_text(), "others need not try the same at once"
+
+
+@pytest.mark.trio
+async def test_a_server_that_is_slow_to_fail_is_reported(directory: Path, monkeypatch) -> None:
+    monkeypatch.setattr("coord.client.client.LOCAL_START_SECONDS", 0.001)
+    (directory / "coord").mkdir(parents=True)
+    (directory / "coord" / OF_PROGRAMS).touch()
+    (directory / "coord/log").touch()  # and not a directory
+    with time_limit("the failure is reported"):
+        assert str(directory / "coord/log") in await refused(directory)
 
 
 @pytest.mark.trio

@@ -76,6 +76,11 @@ def look(scheduler: object) -> None:
         pass
 
 
+def next_delay(scheduler: object) -> float:
+    """Tick until it has an outcome. A tick also returns 0 if the campaign takes too long."""
+    return wait_until(scheduler.tick)
+
+
 def received(app: object) -> list[str]:
     """The ids of the messages in the queue, which is empty afterwards."""
     found = []
@@ -289,7 +294,7 @@ def test_whoever_cannot_reach_the_broker_lets_others_lead(
         clock.time += timedelta(hours=1)
         with monkeypatch.context() as broken:
             broken.setattr(Channel, "_put", refuse)
-            assert first.tick() > 0
+            assert next_delay(first) > 0
         look(second)
         assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
 
@@ -320,9 +325,9 @@ def test_a_beat_whose_clock_is_wrong_lets_others_lead(
         with monkeypatch.context() as set_forward:
             clock = SimpleNamespace(time=lambda: time.time() + 3600, monotonic=time.monotonic)
             set_forward.setattr(beat_term, "time", clock)
-            assert first.tick() > 0
+            assert next_delay(first) > 0
             assert "the clock of this host is 3600 seconds ahead of" in caplog.text
-            assert second.tick() > 0
+            assert next_delay(second) > 0
         look(second)
 
 
@@ -336,7 +341,7 @@ def test_a_beat_leads_in_spite_of_its_clock_if_no_other_does(
     clock = Clock("2026-12-19T01:00Z")
     app = make_app(beat_schedule=daily(clock))
     with beat(app) as scheduler:
-        assert scheduler.tick() > 0
+        assert next_delay(scheduler) > 0
         look(scheduler)
         assert "are 90 seconds apart: no other beat has a better one" in caplog.text
         clock.time += timedelta(hours=1)
@@ -362,6 +367,7 @@ def test_two_programs_with_one_path_are_noticed(
     make_app: MakeApp, caplog: pytest.LogCaptureFixture, what: str
 ) -> None:
     schedule = daily(Clock("2026-12-19T01:00Z"))
+    caplog.set_level("INFO", "coord.contrib")
     other = {
         "brokers": {"beat_schedule": schedule, "broker_url": "memory://elsewhere"},
         "entries": {"beat_schedule": {"bill": schedule["report"]}},
@@ -369,11 +375,10 @@ def test_two_programs_with_one_path_are_noticed(
     with beat(make_app(beat_schedule=schedule)) as leader:
         look(leader)
         with beat(make_app(beat_schedule=schedule)) as replica:
-            assert replica.tick() == 0
+            wait_until(lambda: replica.tick() == 0 and "this beat waits while" in caplog.text)
         assert "coord_path" not in caplog.text
         with beat(make_app(**other[what])) as stranger:
-            assert stranger.tick() == 0
-        assert f"has other {what} than this beat" in caplog.text
+            wait_until(lambda: stranger.tick() == 0 and f"has other {what} than this beat" in caplog.text)
 
 
 def test_what_the_configuration_lacks_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

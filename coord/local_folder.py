@@ -1,7 +1,7 @@
 """What the programs and the server of a data folder agree on: the socket in it, some files, and what a server
 says to the program that has started it.
 
-It also owns the record of who serves the directory: programs or `coord serve` (see docs/design/local.md).
+It also owns the record of who serves the directory: programs or `coord serve` (see docs/design/client.md).
 
 The path of a socket has at most 103 bytes on macOS. Both sides reach a longer one through a short alias.
 

@@ -1,6 +1,6 @@
 """An executor for APScheduler 3: each due time of a job is done by one of all the schedulers that have it.
 
-docs/design/frameworks.md ("APScheduler") says what each turn is called, and what follows if a scheduler dies.
+docs/design/recipes.md ("APScheduler") says what each turn is called, and what follows if a scheduler dies.
 
 Synopsis::
 

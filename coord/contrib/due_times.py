@@ -1,6 +1,6 @@
 """Which turn stands for a due time of a job in APScheduler, so that all schedulers mean the same one.
 
-Sans-I/O. docs/design/frameworks.md ("APScheduler") has the table.
+Sans-I/O. docs/design/recipes.md ("APScheduler") has the table.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """``torchrun --rdzv-backend=coord``: PyTorch's agents meet at coord, and survive the loss of any host.
 
 PyTorch has the rules of a rendezvous, and finds `backend` by its entry point. This module keeps the state and
-what the agents tell each other; docs/design/frameworks.md ("torchrun") describes the znodes.
+what the agents tell each other; docs/design/recipes.md ("torchrun") describes the znodes.
 
 Synopsis::
 

@@ -10,7 +10,7 @@ it loses the right to that.
   warning.
 - A function that raises an exception has had its turn, unless the job has more `tries`. The exception is
   logged and recorded, and the other jobs go on.
-- docs/design/timetable.md says what is stored, and what follows each crash. When a job is due is for
+- docs/design/recipes.md says what is stored, and what follows each crash. When a job is due is for
   `timetables.schedules`, what is done then for `timetables.rules`, and doing it for `timetables.worker`.
 
 Synopsis::

@@ -1,4 +1,4 @@
-"""Each fault of others that `docs/reference/known_faults.md` lists has a test that bears its number.
+"""Each fault of others that `docs/design/testing.md` lists has a test that bears its number.
 
 That is `test_pitfall_9_…` (or several: `test_pitfalls_9_16_…`) for clients and recipes, `test_s07_…` for
 servers; or, in the docstring of a test module, a line with the reason: ``Pitfall 19: cannot occur, since …``.
@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parents[1]
-LIST = (TESTS.parent / "docs/reference/known_faults.md").read_text(encoding="utf-8")
+LIST = (TESTS.parent / "docs/design/testing.md").read_text(encoding="utf-8")
 
 
 def listed(prefix: str) -> set[int]:

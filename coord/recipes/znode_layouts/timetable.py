@@ -1,6 +1,6 @@
 """What `Timetable` stores: the state of each job, and the records of its runs.
 
-Owns the format, without a server or a clock; docs/design/timetable.md ("The znodes") describes it. What
+Owns the format, without a server or a clock; docs/design/recipes.md ("The znodes") describes it. What
 follows from a state is for `timetables.rules`. Sans-I/O.
 
 - Times are by the server's clock: whole seconds or, with ``_ms``, milliseconds since 1970.

@@ -5,7 +5,7 @@ too. If there is a file ``processes`` beside this module, each process appends i
 lets a test check that.
 
 The behaviour follows Apple's manual pages and other projects' bug reports. Where macOS does one of several
-things, the simulation does each in turn. docs/reference/platforms.md lists what it cannot show.
+things, the simulation does each in turn. docs/howto/installation.md lists what it cannot show.
 
 Synopsis::
 

@@ -1,4 +1,4 @@
-"""One test for each reliance on internals of CPython, asyncio or trio; docs/design/bridge.md lists them.
+"""One test for each reliance on internals of CPython, asyncio or trio; docs/design/client.md lists them.
 
 If one fails on a new version, the code that the table names for it must change.
 """
@@ -37,7 +37,7 @@ def output_of(program):
 
 
 def test_the_design_page_lists_every_test_of_a_reliance():
-    listed = re.findall(r"\| `(test_\w+)` \|$", (ROOT / "docs/design/bridge.md").read_text(), re.MULTILINE)
+    listed = re.findall(r"\| `(test_\w+)` \|$", (ROOT / "docs/design/client.md").read_text(), re.MULTILINE)
     assert listed == [name for name in globals() if name.startswith("test_")][2:]
 
 

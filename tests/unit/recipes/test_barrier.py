@@ -1,4 +1,4 @@
-"""The barrier. Pitfalls are numbered as in docs/reference/known_faults.md."""
+"""The barrier. Pitfalls are numbered as in docs/design/testing.md."""
 
 # ruff: noqa: SIM117 (a nursery in its own `with` ends before the objects that its tasks use)
 

@@ -1,4 +1,4 @@
-"""Faults of other implementations that concern the replicated state. `docs/reference/known_faults.md` lists
+"""Faults of other implementations that concern the replicated state. `docs/design/testing.md` lists
 them.
 
 S28 (ZOOKEEPER-1624) and S37 (ZOOKEEPER-4743) are in `test_machine.py`, with the other tests of multi and

@@ -1,4 +1,4 @@
-"""Faults of other implementations that concern the disk. `docs/reference/known_faults.md` lists them.
+"""Faults of other implementations that concern the disk. `docs/design/testing.md` lists them.
 
 Each test is named after its scenario and works on real files: `disk.write` writes them, `recover` reads them.
 The part of agreement in S04 to S06 and S15 is in `tests/unit/zab/test_scenarios.py`. S16 to S18 concern the

@@ -1,4 +1,4 @@
-"""Faults of other implementations that concern agreement. `docs/reference/known_faults.md` lists them, S01 to
+"""Faults of other implementations that concern agreement. `docs/design/testing.md` lists them, S01 to
 S38.
 
 Each test is named after its scenario. These are elsewhere, or need an explanation:

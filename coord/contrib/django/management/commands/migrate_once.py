@@ -1,6 +1,6 @@
 """``manage.py migrate_once``: like `migrate`, while other processes that do the same wait.
 
-docs/design/frameworks.md ("Django") says what happens if the lock is lost.
+docs/design/recipes.md ("Django") says what happens if the lock is lost.
 """
 
 from __future__ import annotations

@@ -15,6 +15,18 @@ What runs, and how:
 - ``text`` is not run. With the caption "prints" it is what the Python block above it prints.
 - In what is printed, ``…`` stands for anything in a line, or alone in a line for any lines.
 
+A label gives a block its caption. It is a line of its own before an ordinary fence, with only blank lines
+between the two:
+
+- ``**First terminal**``, or any bold text that ends in "terminal": the caption is that text in lower case.
+- A file name in bold code font, such as **`shop.py`**: the caption is the file name.
+- ``Output:`` is the caption "prints".
+- ``<!-- caption: TEXT -->`` sets any caption. Readers do not see it, so the prose must tell them.
+- ``<!-- not run: REASON -->`` excludes the block from the tests.
+
+The directives ``{code-block}`` with ``:caption:`` and ``{not-run}`` with ``:why:`` mean the same, but a Git
+host shows them as raw text.
+
 A page that starts servers itself has its ports to itself: those in the text are exchanged for free ones. Any
 other page shares a server, and has a chroot of its own there.
 """
@@ -73,6 +85,9 @@ PROGRAMS: Final = {
 
 _FENCE = re.compile(r"(?P<indent> *)(?P<fence>`{3,}|:{3,})(?P<info>.*)")
 _OPTION = re.compile(r":(?P<name>[\w-]+): *(?P<value>.*)")
+_TERMINAL_LABEL = re.compile(r"\*\*([\w ]*terminal)\*\*", re.IGNORECASE)
+_FILE_LABEL = re.compile(r"\*\*`([^`]+)`\*\*")
+_COMMENT_LABEL = re.compile(r"<!-- (caption|not run): (.+) -->")
 _SURROUNDINGS = """
 import coord
 import trio
@@ -107,25 +122,37 @@ def blocks(text: str) -> list[Block]:
     """The fenced blocks of a Markdown text, in order."""
     found = []
     lines = iter(enumerate(text.splitlines(), start=1))
-    title = ""
+    title = previous = ""
     for number, line in lines:
         if line.startswith("#"):
             title = line.lstrip("# ")
         match = _FENCE.fullmatch(line)
         if match is None:
+            previous = line.strip() or previous
             continue
         body = []
         for _, each in lines:
             if each.strip() == match["fence"]:
                 break
             body.append(each.removeprefix(match["indent"]))
-        found.append(_block(match["info"].strip(), body, number, title))
+        found.append(_block(match["info"].strip(), body, number, title, _label(previous)))
+        previous = ""
     return found
 
 
-def _block(info: str, body: list[str], line: int, title: str) -> Block:
-    directive, _, argument = info.partition(" ")
-    options = {}
+def _label(line: str) -> dict[str, str]:
+    """Return the options that the line before a fence sets."""
+    if match := _TERMINAL_LABEL.fullmatch(line):
+        return {"caption": match[1].lower()}
+    if match := _FILE_LABEL.fullmatch(line):
+        return {"caption": match[1]}
+    if match := _COMMENT_LABEL.fullmatch(line):
+        return {"caption" if match[1] == "caption" else "why": match[2]}
+    return {"caption": "prints"} if line == "Output:" else {}
+
+
+def _block(info: str, body: list[str], line: int, title: str, options: dict[str, str]) -> Block:
+    directive, _, argument = ("{not-run}" if "why" in options else info).partition(" ")
     while directive.startswith("{") and body and (match := _OPTION.fullmatch(body[0])):
         options[match["name"]] = match["value"]
         del body[0]

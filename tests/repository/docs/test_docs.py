@@ -303,6 +303,24 @@ def test_blocks_have_their_language_options_and_line() -> None:
     assert (second.language, second.text, second.title) == ("text", "# no title\n", "One")
 
 
+@pytest.mark.parametrize(
+    ("label", "language", "options"),
+    [
+        ("**First terminal**", "text", {"caption": "first terminal"}),
+        ("**`shop/live.py`**", "text", {"caption": "shop/live.py"}),
+        ("Output:", "text", {"caption": "prints"}),
+        ("<!-- caption: static or joined -->", "text", {"caption": "static or joined"}),
+        ("<!-- not run: it takes an hour -->", "{not-run}", {"why": "it takes an hour"}),
+        ("**Threads**", "text", {}),
+        ("Output:\n\nSome prose.", "text", {}),
+    ],
+)
+def test_a_label_applies_to_the_next_block_only(label: str, language: str, options: dict[str, str]) -> None:
+    first, second = blocks(f"{label}\n\n```text\none\n```\n\n```text\ntwo\n```\n")
+    assert (first.language, first.options) == (language, options)
+    assert (second.language, second.options) == ("text", {})
+
+
 def test_a_console_is_commands_and_what_they_print() -> None:
     found = list(commands("before\n$ one \\\n> two\nout\n^C\nended\n$ three\n"))
     assert [(one.text, one.expected, one.keys) for one in found] == [

@@ -1,4 +1,4 @@
-"""The README is short and true: its program runs, its figures were measured, it leads to every page."""
+"""The README is short and true: its program runs, its figures were measured, it links to the manual."""
 
 from __future__ import annotations
 
@@ -44,8 +44,6 @@ def test_its_figures_are_the_measured_ones() -> None:
     assert [figure for figure in figures if figure not in measured] == []
 
 
-def test_it_leads_to_every_page() -> None:
-    """Those about the design have ARCHITECTURE.md."""
-    pages = {page.relative_to(ROOT).as_posix() for page in (ROOT / "docs").glob("[!_]*/*.md")}
-    pages = {page for page in pages if not page.startswith("docs/design/")}
-    assert pages - set(re.findall(r"\]\(([\w/]+\.md)\)", TEXT)) == set()
+def test_it_links_to_the_manual() -> None:
+    """The site's build fails for a page that no table of contents lists."""
+    assert "](docs/index.md)" in TEXT

@@ -1,8 +1,70 @@
 """`coord.recipes` under its short name: ``from recipes import Lock, Election``.
 
-coord itself does not use this name, because a program may have a package `recipes` of its own. Such a program
-imports coord's from `coord.recipes`.
+These classes are for trio. `coord.blocking` has the same names for threads, and `coord.aio` for asyncio. The
+README in this directory maps each recipe to its source, its documentation and its tests.
+
+coord itself never imports this package, because an application may have its own package named `recipes`. Such
+an application imports from `coord.recipes` instead.
 """
 
-from coord.recipes import *
-from coord.recipes import __all__ as __all__
+# fmt: off
+from coord.recipes import (
+    # Locks, semaphores and leases
+    Lock, MultiLock, ReadWriteLock, Semaphore, Lease, MultiLease, Held, Contender, LockLost, PermitLost,
+    SemaphoreMismatch,
+    # Leader election
+    Election, LeadershipLost,
+    # Barriers
+    Barrier, DoubleBarrier, BarrierLost,
+    # Scheduled and run-once jobs
+    Timetable, Once, Run, RunRecord, JobStatus,
+    # Queues and partitioning
+    Queue, Partitioner, Item, BadEntry, ItemLost,
+    # Service discovery and group membership
+    Discovery, ServiceInstance, ServiceMember, ServiceChanges, Party, Member, Membership, PartyView,
+    PartyChanges, MemberNameTaken,
+    # Dynamic configuration and caches
+    watch_config, LiveConfig, Cache, CachedTree, CacheEvents, Added, Updated, Removed,
+    # Counters and their encodings
+    Counter, TEXT, INT32, INT64,
+    # Kafka-style broker registry
+    BrokerRegistry, Broker, BrokerInfo, BrokerView, Listener, Registration, BrokerIdTaken, EndpointTaken,
+    # Kafka-style topics and controller
+    Topics, TopicsView, TopicRecord, TopicPartition, PartitionState, assign, Controller, Term,
+    ControllerMoved, NotLeader,
+    # Shared by several recipes: grants, which carry the fencing token, and errors
+    Grant, GrantLost, OutcomeUnknown,
+    # Znode layouts, for sharing a path with kazoo or Curator
+    Layout, Kind, KAZOO, KAZOO_SHALLOW, CURATOR, CURATOR_LATCH, LayoutConflict,
+)
+
+__all__ = [
+    # Locks, semaphores and leases
+    "Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Lease", "MultiLease", "Held", "Contender", "LockLost",
+    "PermitLost", "SemaphoreMismatch",
+    # Leader election
+    "Election", "LeadershipLost",
+    # Barriers
+    "Barrier", "DoubleBarrier", "BarrierLost",
+    # Scheduled and run-once jobs
+    "Timetable", "Once", "Run", "RunRecord", "JobStatus",
+    # Queues and partitioning
+    "Queue", "Partitioner", "Item", "BadEntry", "ItemLost",
+    # Service discovery and group membership
+    "Discovery", "ServiceInstance", "ServiceMember", "ServiceChanges", "Party", "Member", "Membership",
+    "PartyView", "PartyChanges", "MemberNameTaken",
+    # Dynamic configuration and caches
+    "watch_config", "LiveConfig", "Cache", "CachedTree", "CacheEvents", "Added", "Updated", "Removed",
+    # Counters and their encodings
+    "Counter", "TEXT", "INT32", "INT64",
+    # Kafka-style broker registry
+    "BrokerRegistry", "Broker", "BrokerInfo", "BrokerView", "Listener", "Registration", "BrokerIdTaken",
+    "EndpointTaken",
+    # Kafka-style topics and controller
+    "Topics", "TopicsView", "TopicRecord", "TopicPartition", "PartitionState", "assign", "Controller", "Term",
+    "ControllerMoved", "NotLeader",
+    # Shared by several recipes: grants, which carry the fencing token, and errors
+    "Grant", "GrantLost", "OutcomeUnknown",
+    # Znode layouts, for sharing a path with kazoo or Curator
+    "Layout", "Kind", "KAZOO", "KAZOO_SHALLOW", "CURATOR", "CURATOR_LATCH", "LayoutConflict",
+]

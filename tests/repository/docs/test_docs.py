@@ -194,6 +194,7 @@ RECIPES = (
 def test_each_recipe_has_an_example_and_a_place_in_the_table(name: str) -> None:
     assert name in recipes.__all__
     assert f"`{name}`" in text_of(DOCS / "howto" / "recipes.md")
+    assert f"`{name}`" in text_of(ROOT / "recipes" / "README.md")
     pages = (DOCS / "howto").glob("*.md")
     examples = [block.text for page in pages for block in blocks(text_of(page)) if is_program(block)]
     assert any(re.search(rf"\b{name}\(", example) for example in examples)

@@ -26,7 +26,7 @@ from types import FrameType
 from typing import Any, Final
 
 from coord.operating.commands import serve
-from coord.server.disk.code_version import installed_version, own_code
+from coord.server.disk.code_version import own_code
 from coord.server.environment import Environment
 
 RECEIVES: Final = {f"socket.{name}" for name in ("recv", "recv_into", "recvmsg", "recvfrom", "recvmsg_into")}
@@ -151,8 +151,7 @@ def main(config: str, *, pages: bool = False) -> None:
     """Serve until terminated, like `coord serve`. Ends with `SystemExit`."""
     found = re.search(r"^clientPort=(\d+)$", Path(config).read_text(), re.MULTILINE)
     assert found, "a zoo.cfg without clientPort"
-    own_code()  # the server looks both up a second after its start, which is not to be counted
-    installed_version()
+    own_code()  # the server computes it a second after its start, which is not to be counted
     threads: list[Thread] = []
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(f"{config}.counts")

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final, Literal
 
 from benchmarks.sample import middle
+from coord import __version__
 
 
 @dataclass(frozen=True)
@@ -78,7 +79,8 @@ def environment(command: str, server: str, rounds: int, load: float) -> dict[str
 
 def versions(*packages: str) -> str:
     """The versions of these packages and of Python."""
-    packed = " ".join(f"{name} {version(name)}" for name in packages)
+    # The metadata of an editable installation keeps the version that coord had when it was installed.
+    packed = " ".join(f"{name} {__version__ if name == 'coord' else version(name)}" for name in packages)
     return f"{packed} Python {platform.python_version()} ({python_build()})"
 
 

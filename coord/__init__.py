@@ -1,5 +1,4 @@
-"""Coordination for Python: a ZooKeeper-compatible server, a client, and recipes that stop your code when
-it loses its lock.
+"""Distributed locks, leader election and job scheduling, with a ZooKeeper-compatible server included.
 
 This package has the client's public names. The recipes are in `recipes` and `coord.recipes`, which are the
 same. Programs without trio use `coord.blocking` (threads) or `coord.aio` (asyncio), which have the client and
@@ -19,6 +18,8 @@ Synopsis::
 """
 
 from typing import TYPE_CHECKING, Any
+
+from coord.version import __version__ as __version__
 
 if TYPE_CHECKING:
     from coord.public_names import *  # noqa: F403  it has `__all__`

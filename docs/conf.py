@@ -8,14 +8,15 @@ Synopsis::
 """
 
 import sys
-from importlib.metadata import version as installed_version
 from pathlib import Path
+
+from coord import __version__
 
 sys.path.insert(0, str(Path(__file__).parent.parent))  # for docs.extensions, and the table of import rules
 
 project = "coord"
 author = "coord's contributors"
-version = release = installed_version("coord")
+version = release = __version__
 
 extensions = [
     "myst_parser",

@@ -18,8 +18,6 @@ jobs:
       contents: write # to create the release
     steps:
       - uses: actions/checkout@v7
-        with:
-          fetch-depth: 0 # the version comes from the newest tag
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"

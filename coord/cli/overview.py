@@ -4,7 +4,7 @@ So they are quick, and work in a plain installation. A test compares `HELP` with
 
 Synopsis::
 
-    answer(["--version"])  # "coord 0.1.0"
+    answer(["--version"])  # "coord 0.2.0"
     answer(["ls", "/"])  # "": ask the command line
 """
 
@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Final
+
+from coord.version import __version__
 
 EPILOG: Final = """\b
 Examples:
@@ -155,12 +157,5 @@ def answer(arguments: Sequence[str]) -> str:
 
 
 def installed() -> str:
-    """Return the version of coord: that of the checkout it runs from, or else the installed one."""
-    from importlib.metadata import PackageNotFoundError, version  # slow to import
-
-    from coord.cli.checkout import checkout_version
-
-    try:
-        return f"coord {checkout_version() or version('coord')}"
-    except PackageNotFoundError:
-        return "coord, run from a checkout that is not installed"
+    """Return the line that ``coord --version`` prints."""
+    return f"coord {__version__}"

@@ -419,7 +419,7 @@ async def _read_own_files(snapshot_directory: Path | None) -> None:
 
 
 def _note_version(home: Path | None) -> None:
-    with suppress(StorageFailed, OSError, ImportError):  # no file descriptors are left: nothing depends on it
+    with suppress(StorageFailed, OSError):  # no file descriptors are left: nothing depends on it
         version = installed_version()
         if home is not None:
             written_by.save(home, version)

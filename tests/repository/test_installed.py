@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -14,9 +13,8 @@ from pathlib import Path
 import pytest
 from hatchling.builders.wheel import WheelBuilder
 
-from coord.cli.checkout import checkout_version
+import coord
 from tests.support.extent import by_night
-from tests.support.tools import missing_program
 
 ROOT = Path(__file__).parents[2]
 
@@ -31,7 +29,7 @@ assert coord.blocking.Lock.__name__ == coord.aio.Lock.__name__ == Lock.__name__
 SHORT_NAME = """
 import recipes, coord.recipes
 from recipes import Election, Lock
-assert Lock is coord.recipes.Lock
+assert all(getattr(recipes, name) is getattr(coord.recipes, name) for name in recipes.__all__)
 assert sorted(recipes.__all__) == sorted(coord.recipes.__all__)
 """
 
@@ -43,8 +41,6 @@ for name in ("fcntl", "grp", "pwd", "resource", "termios"):
     sys.modules[name] = None
 import coord.aio, coord.blocking
 """
-
-VERSION = r"\d+\.\d+\.\d+\S*"
 
 Run = Callable[..., str]
 
@@ -108,39 +104,14 @@ def test_nothing_but_coord_and_recipes_takes_a_name_from_others(installed: Path)
     assert found == {"coord", "recipes", "pytest_coord"}
 
 
-def test_the_wheel_has_a_version(installed: Path) -> None:
-    (information,) = installed.glob("*.dist-info")
-    found = re.fullmatch(rf"coord-({VERSION})\.dist-info", information.name)
-    assert found, information
-    assert f"\nVersion: {found[1]}\n" in (information / "METADATA").read_text()
+def test_the_wheel_and_the_command_have_the_version_of_the_source(installed: Path, run: Run) -> None:
+    (metadata,) = installed.glob("*.dist-info/METADATA")
+    assert f"\nVersion: {coord.__version__}\n" in metadata.read_text()
+    assert run("-m", "coord", "--version") == f"coord {coord.__version__}\n"
 
 
-def git(directory: Path, *arguments: str) -> None:
-    identity = ("-c", "user.name=test", "-c", "user.email=test@example.org")
-    subprocess.run(["git", *identity, *arguments], cwd=directory, check=True, capture_output=True)
-
-
-@pytest.mark.needs(missing_program("git"))
-def test_a_wheel_is_built_from_a_shallow_clone(tmp_path: Path) -> None:
-    origin = tmp_path / "origin"
-    (origin / "demos").mkdir(parents=True)
-    for name in ("pyproject.toml", "README.md", "LICENSE", "demos/scheduler.py"):
-        shutil.copy(ROOT / name, origin / name)
-    git(origin, "init")
-    git(origin, "add", ".")
-    git(origin, "commit", "--message=one")
-    git(origin, "commit", "--allow-empty", "--message=two")
-    git(tmp_path, "clone", "--depth=1", origin.as_uri(), "clone")
-    assert re.match(rf"coord-{VERSION}-py3", build_wheel(tmp_path / "clone", tmp_path).name)
-
-
-@pytest.mark.needs(missing_program("git"))
-def test_a_checkout_has_the_version_of_its_newest_tag(tmp_path: Path) -> None:
-    assert checkout_version(tmp_path) == ""
-    git(tmp_path, "init")
-    git(tmp_path, "commit", "--allow-empty", "--message=one")
-    assert checkout_version(tmp_path) == ""
-    git(tmp_path, "tag", "v1.2.0")
-    assert checkout_version(tmp_path) == "1.2.0"
-    git(tmp_path, "commit", "--allow-empty", "--message=two")
-    assert re.fullmatch(r"1\.2\.0-1-g[0-9a-f]+", checkout_version(tmp_path))
+def test_a_source_archive_has_the_same_version_as_a_clone(tmp_path: Path) -> None:
+    for name in ("pyproject.toml", "README.md", "LICENSE", "coord/version.py", "demos/scheduler.py"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        shutil.copy(ROOT / name, tmp_path / name)
+    assert build_wheel(tmp_path, tmp_path).name.startswith(f"coord-{coord.__version__}-py3")

@@ -33,7 +33,7 @@ from coord.state.quotas import Quota
 if TYPE_CHECKING:
     from coord.operating.monitoring.certificate_watch import CertificateInUse, CertificateWatch
 
-RELEASED = "2026-11-28"
+RELEASED = "2026-12-26"
 
 
 class Inspection:
@@ -57,7 +57,7 @@ class Inspection:
     @property
     def version(self) -> str:
         """see `four_letter_words.version_text`"""
-        return version_text(installed_version() or "0", RELEASED)
+        return version_text(installed_version(), RELEASED)
 
     @property
     def config(self) -> Config:

@@ -1,7 +1,7 @@
 """Which coord this is: its version, and a hash of the source that decides what a log entry does, as this
 process has loaded it.
 
-A server asks for both as soon as it serves, because an upgrade replaces the files under a running server.
+A server asks for the hash as soon as it serves, because an upgrade replaces the files under a running server.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.child_python import archive
+from coord.version import __version__
 
 _PARTS: Final = (
     *("errors.py", "limits.py", "wire/*.py", "state/*.py", "storage/*.py"),
@@ -34,12 +35,6 @@ def own_code() -> str:
     return hashed.hexdigest()
 
 
-@cache
 def installed_version() -> str:
-    """The version of coord. Reads files when it is called for the first time."""
-    from importlib.metadata import PackageNotFoundError, version  # slow to import
-
-    try:
-        return version("coord")
-    except PackageNotFoundError:  # run from a checkout that is not installed
-        return ""
+    """Return the version of coord. Older versions call this function to identify a newer installation."""
+    return __version__

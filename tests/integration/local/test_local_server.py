@@ -25,7 +25,7 @@ from tests.support.servers import errors_in
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS, time_limit, until, wait_until
 
-VERSIONS = "nothing 0.1.1.dev5+gabc 0.1.1.dev12 0.1.1rc1 0.1.1 0.2.dev1 0.2 0.10"
+VERSIONS = "nothing 0.1.1.dev5+gabc 0.1.1.dev12 0.1.1rc1 0.1.1 0.2.dev1 0.2.0 0.2.1.dev1 0.10"
 """from the oldest to the newest"""
 
 NEWER = """#!{python}

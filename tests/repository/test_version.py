@@ -1,0 +1,34 @@
+"""The version orders builds by the data that they can read, which `local:` and upgrade messages rely on."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.limits import RULES_KNOWN
+from coord.state.rules import SINCE
+from coord.storage import newest_version
+
+FEATURE_LEVELS = {"0.1.0": 1, "0.1.1.dev1658+g9dbd3dc9f": 7, "0.2.0": 7}
+"""The highest feature level of each released version."""
+
+
+def is_newer(version: str, other: str, directory: Path) -> bool:
+    """Whether a `local:` client of version `other` would start the server of `version`."""
+    (directory / newest_version.NAME).unlink(missing_ok=True)
+    newest_version.note(directory, version, "python")
+    return newest_version.newer_than(directory, other) == (version, "python")
+
+
+def test_the_version_is_newer_than_every_earlier_release(tmp_path: Path) -> None:
+    earlier = FEATURE_LEVELS.keys() - {coord.__version__}
+    assert {version for version in earlier if is_newer(coord.__version__, version, tmp_path)} == earlier
+
+
+@pytest.mark.parametrize(("version", "highest"), [*FEATURE_LEVELS.items(), (coord.__version__, RULES_KNOWN)])
+def test_a_new_feature_level_has_a_new_version(version: str, highest: int, tmp_path: Path) -> None:
+    """If this fails, increase the version in coord/version.py, and enter it for the new level in `SINCE`."""
+    known = [level for level, since in SINCE.items() if not is_newer(since, version, tmp_path)]
+    assert known == [*range(1, highest + 1)]

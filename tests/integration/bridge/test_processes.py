@@ -353,10 +353,11 @@ with connect(HOSTS, timeout=60) as zk:
 
 LEADERS = {
     block.caption: block.text
-    for block in blocks((ROOT / "docs" / "howto" / "elections.md").read_text(encoding="utf-8"))
+    for block in blocks((ROOT / "docs" / "howto" / "threads_and_asyncio.md").read_text(encoding="utf-8"))
     if block.caption.endswith(".py") and "/service/main" in block.text
 }
 """the programs of the documentation"""
+assert len(LEADERS) == 3, "expected one program each for threads, asyncio and trio"
 
 
 @pytest.mark.parametrize("program", LEADERS.values(), ids=LEADERS)
@@ -367,13 +368,13 @@ def test_a_leader_gives_up_in_good_order(
     text = program.replace('"127.0.0.1:2181"', "HOSTS")
     if by_itself:
         text = re.sub(r"^( +).*# the work.*", r"\1sys.exit(0)", text, flags=re.MULTILINE)
-        expected = "leading\n" + ("tidying up\n" if "finally" in text else "")
+        expected = "leading\n" + ("cleaning up\n" if "finally" in text else "")
         assert Script(text, server.connect_string).ends() == (0, expected, "")
     else:
         script = Script(text, server.connect_string)
         script.says("leading")
         script.interrupt(signal.SIGTERM)
-        assert script.ends() == (0, "tidying up\n", "")
+        assert script.ends() == (0, "cleaning up\n", "")
     assert zk.children("/service/main") == []
 
 

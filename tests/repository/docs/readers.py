@@ -32,9 +32,10 @@ PAUSE_SECONDS: Final = 3.0
 """longer than the shortest session of a page"""
 
 USED_ALREADY: Final[Mapping[str, tuple[str, ...]]] = {
+    "howto-django": ("django", "flask"),
     "howto-kazoo": ("kazoo",),
     "howto-observing": ("opentelemetry-sdk",),
-    "howto-schedulers": ("apscheduler<4", "celery", "django", "fastapi", "httpx2"),
+    "howto-schedulers": ("apscheduler<4", "celery"),
     "howto-testing": ("kazoo", "pytest"),
     "howto-web": ("fastapi", "httpx2"),
 }

@@ -7,8 +7,10 @@ tests need not wait.
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Callable
+from contextlib import closing
 from datetime import UTC, datetime
 from importlib import import_module
 from importlib.util import module_from_spec, spec_from_file_location
@@ -24,7 +26,7 @@ from coord.testing import ServerHandle
 from tests.repository.docs.documents import blocks
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
-NAMES = ("schedulers.md", "web.md", "configuration.md")
+NAMES = ("schedulers.md", "web.md", "django.md")
 PAGES = [Path(__file__).parents[3] / "docs" / "howto" / name for name in NAMES]
 
 Worker = Callable[[str], ModuleType]
@@ -106,7 +108,7 @@ def test_django(worker: Worker) -> None:
     out = StringIO()
     for day in ("2026-12-19", "2026-12-19", "2026-12-20"):
         call_command(worker("shop/management/commands/remind.py").Command(), day, stdout=out)
-    assert out.getvalue() == "sending the reminders of 2026-12-19\nsending the reminders of 2026-12-20\n"
+    assert out.getvalue() == "sending the reminders for 2026-12-19\nsending the reminders for 2026-12-20\n"
 
 
 def test_django_finds_the_command(worker: Worker, coord_server: ServerHandle) -> None:
@@ -118,19 +120,11 @@ def test_django_finds_the_command(worker: Worker, coord_server: ServerHandle) ->
     assert coord_server.connect_string == settings.COORD_SERVER
 
 
-def test_fastapi(worker: Worker) -> None:
-    from fastapi.testclient import TestClient
-
-    with TestClient(worker("payments.py").app) as visitor:
-        wait_until(lambda: visitor.post("/orders/13/pay").status_code == 200)
-        assert visitor.post("/orders/13/pay").json() == {"paid": 13}
-
-
 def test_fastapi_at_each_release(worker: Worker, capsys: pytest.CaptureFixture[str]) -> None:
     from fastapi.testclient import TestClient
 
     for version in ("1.4", "1.4", "1.5"):
-        app = worker("release.py").app
+        app = worker("prices.py").app
         app.version = version
         with TestClient(app):
             pass
@@ -140,12 +134,20 @@ def test_fastapi_at_each_release(worker: Worker, capsys: pytest.CaptureFixture[s
 # -- a live configuration -------------------------------------------------------------------------------
 
 
-def test_threads_follow_a_configuration(worker: Worker, coord_server: ServerHandle) -> None:
-    live = worker("shop/live.py")
-    with live.until_the_process_ends, blocking.connect(coord_server.connect_string) as zk:
-        assert live.config().value == {"discount": 0}
+def test_a_django_view_follows_a_configuration(
+    worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from django.conf import settings
+
+    if not settings.configured:
+        settings.configure()
+    coordination = worker("shop/coordination.py")
+    monkeypatch.setitem(sys.modules, "shop.coordination", coordination)
+    views = worker("shop/views.py")
+    with closing(coordination.client()) as zk, coordination.watches:
+        assert json.loads(views.pay(None, 13).content) == {"paid": 13, "discount": 0}
         zk.create("/config/shop", b'{"discount": 10}', make_parents=True)
-        wait_until(lambda: live.config().value == {"discount": 10})
+        wait_until(lambda: json.loads(views.pay(None, 13).content) == {"paid": 13, "discount": 10})
 
 
 def test_fastapi_follows_a_configuration(worker: Worker, coord_server: ServerHandle) -> None:
@@ -171,10 +173,10 @@ def test_a_web_service_charges_an_order_once_at_a_time(
 
     orders = worker("orders.py")
     with TestClient(orders.app) as visitor:
-        wait_until(lambda: hasattr(orders.app.state, "clients"))
+        wait_until(lambda: visitor.post("/orders/13/pay").status_code == 200)
         assert visitor.post("/orders/13/pay").json() == {"paid": 13}
         assert visitor.post("/orders/13/refund").json() == {"refunded": 13}
-        monkeypatch.setattr(orders, "SECONDS", 0.1)
+        monkeypatch.setattr(orders, "WAIT_SECONDS", 0.1)
         with (
             blocking.connect(coord_server.connect_string) as zk,
             blocking.Lock(zk, "/orders/13", data=b"host7"),
@@ -184,7 +186,7 @@ def test_a_web_service_charges_an_order_once_at_a_time(
                 assert busy.status_code == 409
                 assert "host7" in busy.json()["detail"]
         coord_server.kill()
-        wait_until(lambda: orders.app.state.clients[0].session.outage)
+        wait_until(lambda: visitor.app_state["coord"].now().session.outage)
         for what in ("pay", "refund"):
             gone = visitor.post(f"/orders/13/{what}")
             assert gone.status_code == 503
@@ -199,3 +201,30 @@ def test_a_web_service_starts_and_ends_without_coord(worker: Worker, coord_serve
         assert visitor.post("/orders/13/pay").status_code == 503
         coord_server.start()
         wait_until(lambda: visitor.post("/orders/13/pay").status_code == 200)
+
+
+def test_flask_charges_an_order_once_at_a_time(
+    worker: Worker,
+    coord_server: ServerHandle,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """The application starts without coord. It returns 503 while coord is down or the order is busy."""
+    coord_server.kill()
+    shop = worker("app.py")
+    visitor = shop.app.test_client()
+    monkeypatch.setattr(shop, "WAIT_SECONDS", 0.1)
+    assert visitor.post("/orders/13/pay").status_code == 503
+
+    coord_server.start()
+    monkeypatch.setattr(shop, "WAIT_SECONDS", WAIT_SECONDS)
+    assert visitor.post("/orders/13/pay").json == {"paid": 13}
+
+    monkeypatch.setattr(shop, "WAIT_SECONDS", 0.1)
+    with (
+        closing(shop.client()),
+        blocking.connect(coord_server.connect_string) as zk,
+        blocking.Lock(zk, "/orders/13"),
+    ):
+        assert visitor.post("/orders/13/pay").status_code == 503
+    assert capsys.readouterr().out == "charging order 13\n"

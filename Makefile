@@ -86,7 +86,7 @@ crash: $(VENV)/.ready  ## kill -9 the server 200 times under load; nothing ackno
 	$(BIN)/python -m tests.robustness.crash.kill_loop --kills 200
 
 SEEDS ?= 1000
-sim: $(VENV)/.ready  ## ensembles and their clients in virtual time, with every kind of trouble: 1,000 seeds (7 minutes)
+sim: $(VENV)/.ready  ## ensembles and their clients in virtual time, with every kind of trouble: 1,000 seeds
 	$(BIN)/python -m tests.robustness.simulation --seeds $(SEEDS)
 
 explore: $(VENV)/.ready  ## every order of events of three members, with one fault

@@ -215,6 +215,7 @@ class Member:
     def _settle(self) -> None:
         """Do what the peer has decided."""
         peer = self.peer
+        demand(peer.refusal is None, "%d refuses a leader although no disk is stale", self.id)
         self._take_turn()
         if isinstance(peer.role, Following) and peer.role.link is None:
             peer.look()  # it could as well try again to reach that leader: `follow` does both

@@ -77,6 +77,12 @@ def next_change(
     return Change(lines, ",".join(map(str, sorted(leaving))))
 
 
+def takes_over(me: int, place: Member, lost: int, present: Membership) -> bool:
+    """Whether a server at `place` replaces the missing member `lost` at once. A listed member does not,
+    because the two may just have swapped their addresses."""
+    return me not in present.members and overlap(present.members[lost], place)
+
+
 def _in_the_way(present: Membership, joining: Mapping[int, Member], leaving: Collection[int]) -> int | None:
     """A member whose line has the place of one that joins."""
     for one, line in present.members.items():

@@ -26,7 +26,7 @@ from coord.operating.joining.disk_records import DiskRecords
 from coord.operating.joining.own_disk import OwnDisk
 from coord.operating.joining.own_place import OwnPlace
 from coord.operating.joining.pace import Pace
-from coord.operating.joining.rules import Change, PlaceTaken, next_change, overlap
+from coord.operating.joining.rules import Change, PlaceTaken, next_change, takes_over
 
 if TYPE_CHECKING:
     from coord.client.client import Client
@@ -145,11 +145,8 @@ class Staying:
         }
 
     def _has_place_of(self, lost: int, present: Membership) -> bool:
-        """Whether this server replaces that member. Two listed members may just have swapped places."""
-        place = self._place
-        return (
-            place.is_told and self._me not in present.members and overlap(present.members[lost], place.here)
-        )
+        """Only an address from `--advertise` counts. Any other address may have been assigned by chance."""
+        return self._place.is_told and takes_over(self._me, self._place.here, lost, present)
 
     def _warn(self, reason: str) -> None:
         if reason != self._said:

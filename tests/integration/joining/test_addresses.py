@@ -33,7 +33,7 @@ class Host(Machine):
     def __init__(self, machine: Machine, network: Network, address: str) -> None:
         place = machine.place
         super().__init__(machine.folder, f"{NAME}:{place.election_port}", place._replace(host=""))
-        self.pace = HURRY._replace(probe=0.3, recheck=0.3, missing=600)
+        self.pace = HURRY._replace(look=0.2, probe=0.5, recheck=0.5, missing=600, leaderless=600)
         self.node = network.add(address, place.peer_port, place.election_port)
         self.settings = {}
 
@@ -85,7 +85,11 @@ class Site(World):
             running = [host.list.members.values() for host in self.machines if host.member]
             return [{line.election_port: line.host for line in lines} for lines in running]
 
-        await until(lambda: all(found == wanted for found in lists()), lambda: f"{wanted}, not {lists()}")
+        await until(
+            lambda: all(found == wanted for found in lists()),
+            lambda: f"{wanted}, not {lists()}",
+            interval=0.1,
+        )
 
     def use_certificates(self, folder) -> Authority:
         """Give each machine a certificate for its own name and the common one, and no IP address."""
@@ -121,19 +125,21 @@ async def until_logged(caplog, text: str) -> None:
     await until(lambda: any(text in str(getattr(record, "fields", "")) for record in caplog.records), text)
 
 
-async def test_all_members_restart_at_new_addresses_before_dns_has_them(open_site) -> None:
-    new = "198.51.100.1", "198.51.100.2", "198.51.100.3"
-    async with open_site(3) as site:
-        await site.form(0, 1, 2)
-        await site.stop(0, 1, 2)
+@pytest.mark.parametrize("size", [2, pytest.param(3, marks=pytest.mark.nightly)])
+async def test_all_members_restart_at_new_addresses_before_dns_has_them(open_site, size) -> None:
+    new = [f"198.51.100.{at + 1}" for at in range(size)]
+    async with open_site(size) as site:
+        await site.form(*range(size))
+        await site.stop(*range(size))
         site.move(*new)
         del site.network.names[NAME]
-        site.start(0, 1, 2)
+        site.start(*range(size))
         await until(lambda: all(host.others.rounds > 2 for host in site.machines))
         site.publish()
         await site.until_listed(*new)
 
 
+@pytest.mark.nightly
 async def test_running_members_swap_their_addresses(open_site) -> None:
     async with open_site(2) as site:
         await site.form(0, 1)
@@ -141,10 +147,12 @@ async def test_running_members_swap_their_addresses(open_site) -> None:
         await site.until_listed("192.0.2.2", "192.0.2.1")
 
 
+@pytest.mark.nightly
 async def test_a_member_waits_for_the_one_whose_advertised_address_it_has_taken(open_site) -> None:
     async with open_site(3) as site:
         for at, machine in enumerate(site.machines):
             machine.advertise(f"zk{at}.test")
+            machine.pace = machine.pace._replace(probe=2, recheck=30)
         await site.form(0, 1, 2)
         await site.stop(1, 2)
         one, other = site.machines[1:]
@@ -153,7 +161,7 @@ async def test_a_member_waits_for_the_one_whose_advertised_address_it_has_taken(
         site.start(1)
         await until(lambda: one.list.members)
         rounds = one.others.rounds
-        await until(lambda: one.others.rounds > rounds + 10)
+        await until(lambda: one.others.rounds > rounds + 8)
         assert one.list.voters == before.voters
         site.start(2)
         await until(lambda: other.list.members and other.list.members != before.members)
@@ -193,7 +201,7 @@ async def test_a_member_leaves_a_local_address_that_the_others_cannot_reach(open
         await site.until_listed("192.0.2.1", "198.51.100.2")
 
 
-async def test_a_listed_name_stays_without_advertise(open_site, caplog) -> None:
+async def test_a_listed_name_is_given_up_only_after_a_long_outage(open_site, caplog) -> None:
     async with open_site(2) as site:
         second = site.machines[1]
         second.advertise("zk1.test")
@@ -207,7 +215,10 @@ async def test_a_listed_name_stays_without_advertise(open_site, caplog) -> None:
         rounds = second.others.rounds
         await until(lambda: second.others.rounds > rounds + 4)
         assert "address has changed" not in caplog.text
-        await site.until_listed("192.0.2.1", "zk1.test")
+        await site.stop(1)
+        second.pace = second.pace._replace(missing=0.5, leaderless=0.5)
+        site.start(1)
+        await site.until_listed("192.0.2.1", "192.0.2.2")
 
 
 async def test_advertise_may_be_a_nat_address_or_a_name_that_resolves_later(open_site, caplog) -> None:

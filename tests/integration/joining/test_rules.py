@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from coord.config import Member
 from coord.config.membership import Membership
 from coord.errors import CoordError
-from coord.operating.joining.rules import Change, PlaceTaken, free_id, next_change
+from coord.operating.joining.rules import Change, PlaceTaken, free_id, next_change, takes_over
 
 
 def at(host: str, role: str = "participant") -> Member:
@@ -53,6 +53,12 @@ def test_changes(
 def test_two_servers_at_one_place_are_told() -> None:
     with pytest.raises(PlaceTaken, match="member 2 is at b, too: see --advertise"):
         next_change(4, at("b"), THREE, {}, {2: at("b")})
+
+
+def test_only_a_new_server_takes_over_from_the_member_at_its_address() -> None:
+    assert takes_over(4, at("b"), 2, THREE)
+    assert not takes_over(4, at("d"), 2, THREE)
+    assert not takes_over(3, at("b"), 2, THREE)
 
 
 def test_an_observer_gets_a_vote() -> None:

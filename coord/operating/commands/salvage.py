@@ -49,7 +49,9 @@ When a majority of an ensemble is lost for good:
   2. run this on each member: take the one that keeps the highest zxid
   3. run it there with --write, and start that server: it is an ensemble of one
   4. start the others with empty data directories. With --join they join by
-     themselves; otherwise add them: coord reconfig --add …
+     themselves. Otherwise, first delete their zoo.cfg.members and list that
+     server in their zoo.cfg, or they may bootstrap a second ensemble. Then
+     add them: coord reconfig --add …
 """
 
 

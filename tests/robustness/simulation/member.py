@@ -11,12 +11,13 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING
 
-from coord.wire.peer_messages import Append, Install, LinkMessage, Pong, Proposal, Vote
+from coord.wire.peer_messages import Append, Install, LinkMessage, MemberRole, Pong, Proposal, Vote
 from coord.zab.following import Following
 from coord.zab.leading import Leading
 from coord.zab.learner import Fetch
 from coord.zab.links import Link
 from coord.zab.peer import Peer, Role, Work
+from coord.zab.prepared import backs
 from coord.zab.roster import Roster
 from tests.robustness.simulation.chronicle import demand
 from tests.robustness.simulation.disk import Disk
@@ -224,10 +225,15 @@ class Member(Process):
         """As if an election had ended so."""
         peer = self.peer
         if leader != self.id:
-            peer.become(Following(peer, leader))
+            peer.follow(leader, backs=self._would_back(leader))
         elif peer.may_lead:
             peer.become(Leading(peer))
         self._settle()
+
+    def _would_back(self, leader: int) -> bool:
+        """An election also decides whether a prepared member's vote counts for that leader."""
+        disk = self._cluster.members[leader].disk
+        return backs(self.peer, Vote(0, leader, disk.epochs.current, disk.last_zxid, MemberRole.LEADING))
 
     # -- what goes out --------------------------------------------------------------------------------
 

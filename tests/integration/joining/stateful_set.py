@@ -16,6 +16,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from math import inf
 from pathlib import Path
 from threading import Thread
 from typing import Any, Final
@@ -25,7 +26,7 @@ import trustme
 import yaml
 
 from tests.integration.joining.hosts import DOMAINS, HUB, Host, Network
-from tests.support.waiting import until
+from tests.support.waiting import WAIT_SECONDS, until
 
 MANIFEST: Final = Path(__file__).parents[3] / "contrib" / "kubernetes" / "scalable.yaml"
 ACCOUNT: Final = Path("/run/secrets/kubernetes.io/serviceaccount")
@@ -77,8 +78,11 @@ class Pod:
     def log(self) -> Path:
         return self.home / "log"
 
-    async def ended(self) -> None:
-        await until(lambda: self.process is None or self.process.poll() is not None, f"{self.home} ends")
+    async def ended(self, timeout: float = WAIT_SECONDS) -> None:
+        def has_ended() -> bool:
+            return self.process is None or self.process.poll() is not None
+
+        await until(has_ended, f"{self.home} ends", timeout=timeout)
 
 
 class StatefulSet:
@@ -166,7 +170,7 @@ class StatefulSet:
         with until:
             while True:
                 pod.process = self._spawn(pod, self._container(pod)["command"])
-                await pod.ended()
+                await pod.ended(timeout=inf)  # a healthy pod runs until the scenario ends it
                 await trio.sleep(RESTART_SECONDS)
 
     async def _publish_later(self, pod: Pod) -> None:

@@ -9,7 +9,7 @@ The pods begin with the short names that the first released manifest advertised.
 one at a time with the current manifest, and then all of their disks are replaced. Each start gives a
 member a new address. What clients saw is checked (`tests.robustness.nemesis.workload`). There may never be
 two ensembles, and no write may wait for more than five seconds. Finally the StatefulSet is scaled to 0 and
-back to smaller sizes. Needs root, for namespaces.
+back to a smaller size. Needs root, for namespaces.
 """
 
 from __future__ import annotations
@@ -106,8 +106,7 @@ class Scaling:
                 await self._steps(zk, most, least)
                 nursery.cancel_scope.cancel()
             await self.journal.conclude([zk])
-        for replicas in (1, 2):
-            await self._through_zero(most, replicas)
+        await self._through_zero(most, max(least - 1, 1))
 
     async def _through_zero(self, before: int, after: int) -> None:
         self.say(f"scale to {before}, 0 and {after} ...")

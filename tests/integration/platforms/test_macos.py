@@ -123,7 +123,7 @@ def test_the_program_in_the_readme(simulated_processes: Path) -> None:
         output = run(program.replace('"local:"', f'"local:{directory}"'))
     finally:
         shutil.rmtree(directory, ignore_errors=True)  # this ends the server
-    assert re.fullmatch(r"nobody else does this now; fencing token \d+\n", output)
+    assert re.fullmatch(r"only one process gets here at a time; fencing token \d+\n", output)
     assert not IS_SIMULATED or str(directory / "coord") in simulated_processes.read_text()
 
 

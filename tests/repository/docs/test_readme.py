@@ -1,4 +1,4 @@
-"""The README is short and true: its program runs, its figures were measured, it links to the manual."""
+"""The README is short and true: its programs run, its figures were measured, it links to the manual."""
 
 from __future__ import annotations
 
@@ -6,17 +6,18 @@ import re
 from pathlib import Path
 
 from coord.local_folder import OF_PROGRAMS
-from tests.repository.docs.documents import blocks, program, run_python
+from tests.repository.docs.documents import blocks, run_python
 
 ROOT = Path(__file__).parents[3]
 TEXT = (ROOT / "README.md").read_text(encoding="utf-8")
 LINES_MAX = 150
 
 
-def test_its_program_runs_more_than_once(tmp_path: Path) -> None:
-    (block,) = [block for block in blocks(TEXT) if block.language == "python"]
-    for _ in range(2):
-        run_python(program(block.text).replace("local:", f"local:{tmp_path}"), "README.md")
+def test_its_programs_run_more_than_once(tmp_path: Path) -> None:
+    programs = [block.text for block in blocks(TEXT) if block.language == "python"]
+    assert programs
+    for code in 2 * programs:
+        assert run_python(code.replace("local:", f"local:{tmp_path}"), "README.md")
     (tmp_path / "coord" / OF_PROGRAMS).unlink()  # which ends the server
 
 
@@ -37,7 +38,7 @@ def test_its_commands_are_found() -> None:
 
 
 def test_its_figures_are_the_measured_ones() -> None:
-    section = TEXT.partition("## Speed")[2].partition("\n## ")[0]
+    section = TEXT.partition("## Performance")[2].partition("\n## ")[0]
     figures = re.findall(r"\d+(?:,\d+)+|\d+\.\d+ s|\d+ MB", section)
     measured = (ROOT / "docs/explanation/speed.md").read_text(encoding="utf-8")
     assert figures

@@ -7,6 +7,7 @@ time.
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -57,14 +58,9 @@ def play(name: str) -> list[str]:
 
 
 def proven(lines: list[str]) -> str:
-    """The claims that the demo has confirmed, one on each line."""
-    claims: list[str] = []
-    for before, line in zip(["", *lines], lines, strict=False):
-        if line.startswith("✓ "):
-            claims.append(line[2:])
-        elif line.startswith("  ") and claims and before.startswith(("✓", "  ")) and line[2] != " ":
-            claims[-1] += line[1:]
-    return "\n".join(claims)
+    """The claims that the demo has confirmed, one on each line. A claim may wrap; events have a time."""
+    claims = re.findall(r"^✓ (.*(?:\n  (?! *\d+\.\d\d  ).*)*)", "\n".join(lines), re.MULTILINE)
+    return "\n".join(claim.replace("\n  ", " ") for claim in claims)
 
 
 def marked(mark: str) -> Iterator[int]:

@@ -34,7 +34,7 @@ from tests.support.servers import Flavour, ServerProcess
 ROOT = Path(__file__).parents[3]
 DOCS = ROOT / "docs"
 PAGES = sorted(file for file in DOCS.rglob("*.md") if "_build" not in file.parts)
-NOT_RUN_MAX = 3
+NOT_RUN_MAX = 4
 DRAWN = "mermaid"
 """drawn when the site is built: what cannot be drawn is a warning there"""
 

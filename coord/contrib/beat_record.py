@@ -1,6 +1,6 @@
 """What the server knows of one entry of Celery's timetable.
 
-Owns the format, without a server, a clock or Celery; docs/design/recipes.md ("Celery's beat") describes
+Owns the format, without a server, a clock or Celery; docs/design/recipes.md ("Celery beat") describes
 it. Sans-I/O.
 """
 

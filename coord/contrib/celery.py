@@ -1,6 +1,6 @@
 """A scheduler for Celery's beat that can run several times: one beat leads and sends, the others wait.
 
-docs/design/recipes.md ("Celery's beat") has the steps of each message, and what follows if one is the
+docs/design/recipes.md ("Celery beat") has the steps of each message, and what follows if one is the
 last.
 
 Synopsis::

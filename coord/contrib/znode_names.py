@@ -1,6 +1,6 @@
 """Names of znodes for things that have names of their own, such as entries, jobs and databases.
 
-docs/design/recipes.md ("Celery's beat") describes them. Two things never share a name. Sans-I/O.
+docs/design/recipes.md ("Celery beat") describes them. Two things never share a name. Sans-I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Follows an ensemble of ZooKeeper on other machines until it ends, and then has its data at once (``coord
 serve --take-over --from``).
 
-docs/design/takeover.md ("Taking over by network") says why nothing is missing then.
+docs/design/takeover.md ("Remote takeover") says why nothing is missing then.
 """
 
 from __future__ import annotations

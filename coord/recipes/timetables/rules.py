@@ -1,6 +1,6 @@
 """Decides which due time of a job is done next, and what its znode says then.
 
-Only computes. docs/design/recipes.md ("The promise, and what keeps it") explains the rules. Sans-I/O.
+Only computes. docs/design/recipes.md ("The at-least-once guarantee") explains the rules. Sans-I/O.
 
 - `next_step` is for a worker that knows that nobody is at the job. Before it begins anything, it holds the
   job's claim, and `now_ms` is the server's clock.

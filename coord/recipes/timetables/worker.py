@@ -1,7 +1,7 @@
 """One job at one worker: waits until it is due, claims it, does it and records that.
 
 Owns the order of these steps, and the claim. What to do next is decided by `rules`.
-docs/design/recipes.md ("The promise, and what keeps it") says what a crash between two steps leads to.
+docs/design/recipes.md ("The at-least-once guarantee") says what a crash between two steps leads to.
 
 - A claim is an ephemeral znode: whoever creates it has the job for one run. The run's block is that of a
   grant, so it is cancelled before another worker can have a claim.

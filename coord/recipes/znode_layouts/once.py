@@ -1,6 +1,6 @@
 """What `Once` remembers: the names and data of its znodes.
 
-Owns the format, without a server or a clock; docs/design/recipes.md ("What `Once` remembers") describes it.
+Owns the format, without a server or a clock; docs/design/recipes.md ("Once znodes") describes it.
 `turn_records` reads and writes the znodes.
 
 - Each turn has a record of its own. Two names never share one, whatever characters they have.

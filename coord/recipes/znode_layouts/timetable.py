@@ -1,7 +1,7 @@
 """What `Timetable` stores: the state of each job, and the records of its runs.
 
-Owns the format, without a server or a clock; docs/design/recipes.md ("The znodes") describes it. What
-follows from a state is for `timetables.rules`. Sans-I/O.
+Owns the format, without a server or a clock; docs/design/recipes.md ("Timetable znodes") describes it.
+What follows from a state is for `timetables.rules`. Sans-I/O.
 
 - Times are by the server's clock: whole seconds or, with ``_ms``, milliseconds since 1970.
 - Fields of later versions are kept.

@@ -1,5 +1,5 @@
 """What a start of coord makes of a ZooKeeper's files beside its own, so that nobody serves old data, or none,
-because a step of a take-over was left out (docs/design/takeover.md, "Forgotten steps").
+because a step of a take-over was left out (docs/design/takeover.md, "Skipped steps").
 
 - A disk without data does not begin an empty ensemble there: a server that is alone ends, and a member waits
   for a leader that has data.

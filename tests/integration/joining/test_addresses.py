@@ -96,7 +96,8 @@ class Site(World):
         authority = Authority(folder)
         for at, machine in enumerate(self.machines):
             tls = authority.server_settings(f"zk{at}.test", NAME, client_hostname_verification=True)
-            machine.settings = {"quorum_tls": tls, "ssl_quorum": True}
+            # On a busy machine, TLS handshakes stall the loop for longer than a short tick.
+            machine.settings = {"quorum_tls": tls, "ssl_quorum": True, "tick_time_ms": 2000}
             machine.pace = machine.pace._replace(again=0.3, look=0.3, probe=3, recheck=30)  # TLS is costly
             machine.advertise(f"zk{at}.test")
             machine.node.addresses = ["127.0.0.1"]  # connections really come from there

@@ -164,7 +164,8 @@ class Cluster:
     @property
     def _patience(self) -> float:
         """Ticks after which everything has found its order."""
-        return 3 * self.timing.join + 20 * self.timing.silence + 5 * self.timing.revote_max
+        slow_write = max(0, *(member.writes_until - self.now for member in self.members.values()))
+        return slow_write + 3 * self.timing.join + 20 * self.timing.silence + 5 * self.timing.revote_max
 
     def _demand_progress_though_ill(self, one: Member) -> None:
         # Who returns needs history from slow disks, again and again, if little of it is in memory.
@@ -219,7 +220,9 @@ class Cluster:
         self._wait(self._progress_of_all(), self.now + self._patience)
         self._announce("nothing is proposed any more")
         self._working = False
-        self._wait(self._all_is_done, self.now + 10 * self.timing.ping + 10)
+        # With a small window, a follower catches up by one proposal per round trip.
+        applied = [member.applied for member in self.members.values()]
+        self._wait(self._all_is_done, self.now + 10 * self.timing.ping + 10 + max(applied) - min(applied))
         self.chronicle.disk_changed()
 
     def _wait(self, condition: Callable[[], bool], deadline: float) -> None:

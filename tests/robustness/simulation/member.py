@@ -54,6 +54,8 @@ class Member(Process):
         self.depth = 1
         """how many works the disk takes at once, whatever it does"""
         self.stalled_until = 0.0
+        self.writes_until = 0.0
+        """when its last write ends; healing a slow disk does not shorten that one"""
         self.disk_fails = False
         self.disk_is_full = False
         self._cluster = cluster
@@ -326,7 +328,9 @@ class Member(Process):
 
     def _begin_write(self) -> None:
         self._writes_since = self._cluster.now
-        self._later(self.slowness * self.sync_time * self._random.uniform(0, 2), self._written)
+        ticks = self.slowness * self.sync_time * self._random.uniform(0, 2)
+        self.writes_until = self._cluster.now + ticks
+        self._later(ticks, self._written)
 
     def _written(self) -> None:
         hangs_for = self.stalled_until - self._cluster.now

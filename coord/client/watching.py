@@ -124,7 +124,8 @@ class Watch:
             try:
                 return self._take()
             except trio.WouldBlock:
-                await self._heard.events.changed()
+                pass  # wait outside the handler, so that Ctrl-C is not chained to this exception
+            await self._heard.events.changed()
 
     def _take(self) -> WatchEvent:
         """Return the next event, in any thread. Raises like `wait`, and `trio.WouldBlock` instead of
@@ -290,7 +291,8 @@ class Events(trio.abc.ReceiveChannel[WatchEvent | Resynced]):
             try:
                 return self.receive_nowait()
             except trio.WouldBlock:
-                await self._events.changed()
+                pass  # wait outside the handler, so that Ctrl-C is not chained to this exception
+            await self._events.changed()
 
     def receive_nowait(self) -> WatchEvent | Resynced:
         """Like `receive`, but raise `trio.WouldBlock` instead of waiting."""

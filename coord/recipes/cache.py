@@ -112,9 +112,10 @@ class CacheEvents(trio.abc.ReceiveChannel[Event]):
             try:
                 return self.receive_nowait()
             except trio.WouldBlock:
-                if self._changed.is_set():  # else other tasks are waiting for the same event
-                    self._changed = trio.Event()
-                await self._changed.wait()
+                pass  # wait outside the handler, so that Ctrl-C is not chained to this exception
+            if self._changed.is_set():  # else other tasks are waiting for the same event
+                self._changed = trio.Event()
+            await self._changed.wait()
 
     def receive_nowait(self) -> Event:
         """Like `receive`, but raises `trio.WouldBlock` instead of waiting."""

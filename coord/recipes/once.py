@@ -157,6 +157,8 @@ class Once:
             try:
                 grant = await stack.enter_async_context(self._lock(mark).acquire(wait=wait, timeout=rest))
             except trio.WouldBlock:
+                grant = None
+            if grant is None:
                 if await self._is_at_work(mark):
                     return None
                 await stack.aclose()

@@ -162,6 +162,36 @@ with connect(HOSTS, timeout=60) as zk:
     assert script.ends() == (0, "interrupted b''\n", "")
 
 
+@pytest.mark.parametrize(
+    "waiting",
+    [
+        "with zk.watch() as watch: await watch.wait()",
+        "async with zk.add_watch('/') as events: await events.receive()",
+        "async with Cache(zk, '/none') as cache: [event async for event in cache.events()]",
+    ],
+    ids=["one-time watch", "persistent watch", "cache"],
+)
+def test_ctrl_c_in_a_trio_watch_prints_no_chained_exception(server: EmbeddedServer, waiting: str) -> None:
+    text = f"""
+import coord, trio, trio.testing
+from recipes import Cache
+async def announce():
+    await trio.testing.wait_all_tasks_blocked(0.2)
+    say("waiting")
+async def main():
+    async with coord.connect(HOSTS, timeout=60) as zk:
+        trio.lowlevel.spawn_system_task(announce)
+        {waiting}
+trio.run(main)
+"""
+    script = Script(text, server.connect_string)
+    script.says("waiting")
+    script.interrupt()
+    _, _, errors = script.ends()
+    assert "KeyboardInterrupt" in errors
+    assert "WouldBlock" not in errors
+
+
 def test_ctrl_c_ends_the_wait_of_an_elected_function(server: EmbeddedServer, zk: Client) -> None:
     text = """
 with connect(HOSTS, timeout=60) as zk:

@@ -27,14 +27,14 @@ import coord
 
 PROGRAMS: Final = {
     "serve": "Run a server: coord serve, or coord serve zoo.cfg",
-    "ensemble": "Run an ensemble of servers on this machine: coord ensemble 3",
-    "init": "Found an ensemble of servers that were started with `coord serve --join`",
-    "leave": "Remove a server from its ensemble, and end it",
-    "restore": "Make a new ensemble from a backup or an archive: coord restore FILE zoo.cfg",
-    "inspect": "Show what is in the files of a server or a backup, and check them.",
-    "migrate": "Take over the data of Apache ZooKeeper: coord migrate DATADIR zoo.cfg",
-    "salvage": "Recover what is left on a server's damaged disk: coord salvage zoo.cfg",
-    "demo": "Watch a cluster of brokers elect a controller. `coord demo --list` shows more.",
+    "ensemble": "Run a local ensemble of servers: coord ensemble 3",
+    "init": "Bootstrap an ensemble from servers started with `coord serve --join`.",
+    "leave": "Remove a server from its ensemble and stop it.",
+    "restore": "Create an ensemble from a backup or an archive: coord restore FILE zoo.cfg",
+    "inspect": "Show and verify the contents of a server's data files or of a backup.",
+    "migrate": "Migrate the data of Apache ZooKeeper: coord migrate DATADIR zoo.cfg",
+    "salvage": "Recover the readable data from a server's damaged disk: coord salvage zoo.cfg",
+    "demo": "Watch a cluster of brokers elect a controller. `coord demo --list` lists all demos.",
 }
 """Commands with their own parser, and their short help. Each is a module of `coord.operating.commands` with a
 ``main(argv) -> exit code``; the demos have a folder of their own."""
@@ -125,7 +125,7 @@ def _print(text: str) -> int:
 
 
 def _complain(error: OSError) -> None:
-    print(f"coord: the output cannot be written: {error.strerror}", file=sys.stderr)
+    print(f"coord: cannot write the output: {error.strerror}", file=sys.stderr)
 
 
 def _stand_in_for_closed_streams(*, usable: bool) -> None:

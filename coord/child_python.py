@@ -38,7 +38,7 @@ def interpreter() -> str:
         file = os.path.basename(path).lower()
         if ("python" in file or "pypy" in file) and os.access(path, os.X_OK):
             return path
-    raise OSError(f"there is no {name} in {sys.prefix}/bin")
+    raise OSError(f"cannot find the interpreter {name} in {sys.prefix}/bin")
 
 
 def module_command(module: str, *arguments: str) -> list[str]:

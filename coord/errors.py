@@ -96,14 +96,16 @@ class ProtocolError(CoordError):
     """The other side sent bytes that the protocol does not allow."""
 
     code = ErrorCode.MARSHALLING_ERROR
-    explanation = "the peer sent something that is not ZooKeeper's protocol"
+    explanation = "the peer sent data that does not follow the ZooKeeper protocol"
 
 
 class ConnectionLost(CoordError):
     """The connection was lost before the reply arrived: the operation may or may not have been executed."""
 
     code = ErrorCode.CONNECTION_LOSS
-    explanation = "the connection was lost before the reply came; whether it happened is unknown"
+    explanation = (
+        "the connection was lost before the reply arrived; the operation may or may not have been applied"
+    )
 
 
 class RequestTooLarge(ConnectionLost):
@@ -111,8 +113,8 @@ class RequestTooLarge(ConnectionLost):
 
     def __init__(self, size: int, *, path: str = "", operation: str = "") -> None:
         super().__init__(
-            f"the connection was lost with this request of {size} bytes in it; a server closes the "
-            "connection at one above its limit (jute.maxbuffer, 1048575 bytes unless configured)",
+            f"the connection was lost during a request of {size} bytes; servers close the connection if a "
+            "request exceeds their size limit (jute.maxbuffer, 1048575 bytes by default)",
             path=path,
             operation=operation,
         )
@@ -139,7 +141,7 @@ class ClientClosed(CoordError):
 class ForkedClient(ClientClosed):
     """The client was created before a fork, and belongs to the parent process. A child must connect again."""
 
-    explanation = "the client belongs to the process that connected it; after a fork, connect anew"
+    explanation = "the client belongs to the process that connected it; create a new client after a fork"
 
 
 class AuthFailed(CoordError):
@@ -158,7 +160,7 @@ class RolledBack(RequestFailed):
     """An operation of a transaction was not executed, or was undone, because another one failed."""
 
     code = ErrorCode.RUNTIME_INCONSISTENCY
-    explanation = "not done: another operation of the transaction failed"
+    explanation = "rolled back: another operation in the transaction failed"
 
 
 class DataInconsistency(RequestFailed):
@@ -168,22 +170,22 @@ class DataInconsistency(RequestFailed):
 
 class MarshallingError(RequestFailed):
     code = ErrorCode.MARSHALLING_ERROR
-    explanation = "the server could not read the request"
+    explanation = "the server could not decode the request"
 
 
 class Unimplemented(RequestFailed):
     code = ErrorCode.UNIMPLEMENTED
-    explanation = "the server does not offer this operation"
+    explanation = "the server does not support this operation"
 
 
 class OperationTimeout(RequestFailed):
     code = ErrorCode.OPERATION_TIMEOUT
-    explanation = "the server gave up waiting"
+    explanation = "the operation timed out on the server"
 
 
 class BadArguments(RequestFailed):
     code = ErrorCode.BAD_ARGUMENTS
-    explanation = "the server refused the arguments (an invalid path, or flags it does not know)"
+    explanation = "the server rejected the arguments (an invalid path or unknown flags)"
 
 
 class UnknownSession(RequestFailed):
@@ -203,7 +205,7 @@ class ReconfigInProgress(RequestFailed):
 
 class ApiError(RequestFailed):
     code = ErrorCode.API_ERROR
-    explanation = "the server reports an error of the API"
+    explanation = "the server reported an API error"
 
 
 class NoNode(RequestFailed):
@@ -213,12 +215,12 @@ class NoNode(RequestFailed):
 
 class NoAuth(RequestFailed):
     code = ErrorCode.NO_AUTH
-    explanation = "the znode's ACL does not allow it"
+    explanation = "permission denied by the znode's ACL"
 
 
 class BadVersion(RequestFailed):
     code = ErrorCode.BAD_VERSION
-    explanation = "the znode has another version"
+    explanation = "version mismatch: the znode does not have the expected version"
 
 
 class NoChildrenForEphemerals(RequestFailed):
@@ -228,7 +230,7 @@ class NoChildrenForEphemerals(RequestFailed):
 
 class NodeExists(RequestFailed):
     code = ErrorCode.NODE_EXISTS
-    explanation = "the znode exists already"
+    explanation = "the znode already exists"
 
 
 class NotEmpty(RequestFailed):
@@ -238,12 +240,12 @@ class NotEmpty(RequestFailed):
 
 class InvalidCallback(RequestFailed):
     code = ErrorCode.INVALID_CALLBACK
-    explanation = "the server reports an invalid callback"
+    explanation = "the server reported an invalid callback"
 
 
 class InvalidACL(RequestFailed):
     code = ErrorCode.INVALID_ACL
-    explanation = "the ACL is empty or not valid (or `auth` was used without credentials)"
+    explanation = "the ACL is empty or invalid, or it uses the `auth` scheme without credentials"
 
 
 class SessionMoved(RequestFailed):
@@ -278,12 +280,12 @@ class ReconfigDisabled(RequestFailed):
 
 class SessionClosedRequireSaslAuth(RequestFailed):
     code = ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH
-    explanation = "the server wants authentication first"
+    explanation = "the server requires authentication"
 
 
 class QuotaExceeded(RequestFailed):
     code = ErrorCode.QUOTA_EXCEEDED
-    explanation = "a quota is used up"
+    explanation = "a quota was exceeded"
 
 
 class ThrottledOp(RequestFailed):

@@ -166,7 +166,7 @@ def _short_link(folder: str | Path) -> Iterator[str]:
             os.symlink(os.path.abspath(folder), link)
         except OSError as error:
             raise CannotServe(
-                f"the socket's path in {folder} has more than {PATH_BYTES_MAX} bytes, and no temporary link "
-                f"to it can be created ({error}): use a shorter path"
+                f"the socket path in {folder} is longer than {PATH_BYTES_MAX} bytes, and a temporary link "
+                f"to it cannot be created ({error}): use a shorter path"
             ) from None
         yield link

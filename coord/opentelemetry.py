@@ -64,12 +64,18 @@ class OpenTelemetry(Observer):
 
         request = "db.client.operation.duration"
         self._requests = durations(request, "Duration of requests.", REQUEST_SECONDS)
-        self._waits = durations("coord.wait.duration", "How long recipes waited for a grant.", HOLD_SECONDS)
-        self._holds = durations("coord.hold.duration", "How long grants were held.", HOLD_SECONDS)
-        self._waiting = meter.create_up_down_counter("coord.active_waits", "{wait}", "Waits for a grant.")
-        self._holding = meter.create_up_down_counter("coord.active_holds", "{grant}", "Grants that are held.")
+        self._waits = durations("coord.wait.duration", "Time that recipes waited for a grant.", HOLD_SECONDS)
+        self._holds = durations("coord.hold.duration", "Time for which grants were held.", HOLD_SECONDS)
+        self._waiting = meter.create_up_down_counter(
+            "coord.active_waits", "{wait}", "Number of waits for a grant that are in progress."
+        )
+        self._holding = meter.create_up_down_counter(
+            "coord.active_holds", "{grant}", "Number of grants that are currently held."
+        )
         self._connections = meter.create_up_down_counter("coord.connections", "{connection}", "Connections.")
-        self._changes = meter.create_counter("coord.session.changes", "{change}", "New states of sessions.")
+        self._changes = meter.create_counter(
+            "coord.session.changes", "{change}", "Number of session state changes."
+        )
 
     # -- the client -----------------------------------------------------------------------------------
 

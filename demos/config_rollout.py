@@ -83,9 +83,9 @@ async def play(stage: Stage) -> None:
 
             stage.step("release 3 is broken: first the document is empty, then its rate is 0")
             await zk.set(CONFIG, b"")
-            await all_say(stage, "keeps its last good value: JSONDecodeError")
+            await all_say(stage, "keeping the last valid value: JSONDecodeError")
             await zk.set(CONFIG, b'{"release": 3, "rate": 0}')
-            await all_say(stage, "keeps its last good value: ValueError")
+            await all_say(stage, "keeping the last valid value: ValueError")
             stage.prove("all services rejected both, and kept release 2", not stage.heard("uses"))
 
             stage.step("the server is restarted, and release 4 is rolled out")
@@ -94,7 +94,7 @@ async def play(stage: Stage) -> None:
             await server.start()
             stage.tell("is back", who="server")
             await roll_out(stage, zk, b'{"release": 4, "rate": 400}')
-            stage.prove("no service has lost its session", not stage.heard("session over"))
+            stage.prove("no service has lost its session", not stage.heard("session ended"))
 
             stage.step("release 4 has a fault: back to release 2")
             await roll_out(stage, zk, second)

@@ -44,10 +44,12 @@ if TYPE_CHECKING:
     from coord.testing import EnsembleHandle, ServerHandle
 
 MARKER = (
-    "coord(**settings): settings of the test's own server or ensemble: tick_time, min_session_timeout and "
-    "max_session_timeout in seconds, size of an ensemble, or fields of coord.config.Config"
+    "coord(**settings): configure the test's server or ensemble: tick_time, min_session_timeout and "
+    "max_session_timeout (in seconds), size (of an ensemble), or any field of coord.config.Config"
 )
-INI = "settings of every server of coord's fixtures, NAME=VALUE a line; the marker coord goes before them"
+INI = (
+    "settings for all servers of coord's fixtures, one NAME=VALUE per line; the coord marker takes precedence"
+)
 
 _SHARED: pytest.StashKey[list[ServerHandle | EnsembleHandle]] = pytest.StashKey()
 """the running servers that tests of the session share"""

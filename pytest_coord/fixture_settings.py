@@ -20,11 +20,13 @@ def settings_of(request: pytest.FixtureRequest, **defaults: Any) -> dict[str, An
     try:
         if not isinstance(settings["size"], int) or settings["size"] < 2:
             raise ValueError(
-                f"size is the number of an ensemble's members, 2 or more, not {settings['size']!r}"
+                f"size (the number of ensemble members) must be at least 2, got {settings['size']!r}"
             )
         config_of(**{name: value for name, value in settings.items() if name != "size"})
     except (TypeError, ValueError, ConfigError) as error:
-        pytest.fail(f"coord's settings of {request.node.name or 'the session'}: {error}", pytrace=False)
+        pytest.fail(
+            f"invalid coord settings for {request.node.name or 'the session'}: {error}", pytrace=False
+        )
     chosen = defaults | _written(request)
     return chosen if "size" in defaults else {n: value for n, value in chosen.items() if n != "size"}
 
@@ -38,7 +40,9 @@ def _written(request: pytest.FixtureRequest) -> dict[str, Any]:
         settings[name] = _value(value)
     for marker in reversed(list(request.node.iter_markers("coord"))):
         if marker.args:
-            pytest.fail(f"@pytest.mark.coord takes settings by name, not {marker.args!r}", pytrace=False)
+            pytest.fail(
+                f"@pytest.mark.coord takes only keyword arguments, got {marker.args!r}", pytrace=False
+            )
         settings |= marker.kwargs
     return settings
 

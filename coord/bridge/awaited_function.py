@@ -66,7 +66,9 @@ class AwaitedFunction(ABC):
             with self._patience:
                 await self._wait_and_warn()
             if not (self.ended.is_set() or self._portal.silent):
-                warn(logger, "%s was interrupted, has not ended, and is no longer waited for", self.name)
+                warn(
+                    logger, "no longer waiting for %s, which was interrupted but has not returned", self.name
+                )
             return cancelled
         finally:
             if call is not None:
@@ -77,6 +79,6 @@ class AwaitedFunction(ABC):
         with trio.move_on_after(STOP_SECONDS):
             await self.ended.wait()
         if not self.ended.is_set():
-            what = "%s has to stop, and is waited for (%.0f s so far): it should return when `lost` is true"
+            what = "still waiting for %s to return (%.0f s so far): it should return when `lost` is true"
             warn(logger, what, self.name, STOP_SECONDS)
             await self.ended.wait()

@@ -122,7 +122,7 @@ def _warn_of_unseen(error: BaseException) -> None:
     """The caller raises its interruption, perhaps an exit with status 0, and not what a function of the
     program has raised meanwhile."""
     if isinstance(error, Exception) and not isinstance(error, (CoordError, CancelledError)):
-        warn(logger, "a function has failed after it had to stop: %r", error, error=error)
+        warn(logger, "a function raised an exception after it was asked to stop: %r", error, error=error)
 
 
 class Running(Waited[T], Generic[T]):

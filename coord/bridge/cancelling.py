@@ -71,7 +71,7 @@ class Insistence:
             idle.set_exception(Stopped(self._why))
         self._rounds += 1
         if self._rounds == PATIENT_ROUNDS:
-            message = f"{self._why}, and the task runs on: something in it swallows every cancellation"
+            message = f"{self._why}, but the task is still running because it suppresses every cancellation"
             self._loop.call_exception_handler({"message": message, "task": task})
         self._next = self._loop.call_later(PAUSE_SECONDS, self._cancel_again, ROUND)
 
@@ -113,6 +113,6 @@ def check_body_follows(frame: FrameType | None) -> None:
         frame = frame.f_back
     if frame is None or not frame.f_code.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR):
         raise RuntimeError(
-            "a block must be entered in the task that runs its body, not by `asyncio.wait_for`: "
-            "use `async with asyncio.timeout(…):`, or the `timeout` of `acquire`"
+            "a block must be entered in the task that runs its body, but `asyncio.wait_for` uses another "
+            "task: use `async with asyncio.timeout(…):` or `acquire(timeout=…)`"
         )

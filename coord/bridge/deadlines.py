@@ -30,7 +30,7 @@ class Cancelled(BaseException):
 
     def __init__(self, by: object, what: object) -> None:
         """`what` was cancelled, because of `by`."""
-        super().__init__("the deadline of a block has passed, or a function is to end")
+        super().__init__("the block's deadline has passed, or the function was asked to stop")
         self.by = by
         self.what = what
 
@@ -40,7 +40,7 @@ class Timeout:
 
     def __init__(self, seconds: float, *, fails: bool) -> None:
         if not seconds >= 0:
-            raise ValueError(f"a timeout is 0 seconds or more, not {seconds}")
+            raise ValueError(f"timeout must be at least 0 seconds, got {seconds}")
         self.cancelled_caught = False
         """whether the deadline has ended the block"""
         self._seconds = seconds
@@ -74,7 +74,7 @@ class Timeout:
             return False
         self.cancelled_caught = True
         if self._fails:
-            raise TooSlowError(f"not done within {self._seconds:g} s: {error.what}") from error
+            raise TooSlowError(f"timed out after {self._seconds:g} s: {error.what}") from error
         return True
 
 

@@ -210,7 +210,7 @@ class Facades:
             return getattr(self._real_of(portal, value.__self__), value.__name__)
         if self._class_of(value) is not None and type(value).__module__.startswith(("coord.", "recipes.")):
             name = self.side.name
-            raise TypeError(f"{value!r} is for trio, and not for {name}: take its like from {name}")
+            raise TypeError(f"{value!r} only works with trio; import its class from {name} instead")
         if isinstance(value, type) or not callable(value):
             return value
         return (self._awaited_by_trio if awaited else self._called_in_trio)(portal, value)
@@ -220,11 +220,12 @@ class Facades:
             other = facade._facades.side.name
             mine = self.side.name
             raise TypeError(
-                f"{facade!r} is from {other}, and does not go with {mine}: take both from one. A program "
-                f"that uses both has two clients: {other}.connect(…) and {mine}.connect(…)"
+                f"{facade!r} is from {other} and cannot be used with {mine}: import both from the same "
+                f"module. A program that uses both modules needs two clients: {other}.connect(…) and "
+                f"{mine}.connect(…)"
             )
         if facade._portal is not portal:
-            raise ValueError(f"{facade!r} belongs to another portal than the rest")
+            raise ValueError(f"{facade!r} belongs to a different portal than the other arguments")
         facade._check()
         return facade._real
 
@@ -347,7 +348,9 @@ class Facades:
             portal = next((one._portal for one in (*args, *kwargs.values()) if isinstance(one, Facade)), None)
             if portal is None:
                 name, side = type(self).__name__, facades.side.name
-                raise TypeError(f"{name} takes a client of {side}; for one of trio there is `recipes.{name}`")
+                raise TypeError(
+                    f"{name} requires a client from {side}; with a trio client, use `recipes.{name}`"
+                )
             real_args, real_kwargs = facades.arguments(portal, init, args, kwargs)
             self._set_real(portal, portal.call_sync(functools.partial(original, *real_args, **real_kwargs)))
 

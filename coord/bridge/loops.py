@@ -64,7 +64,7 @@ def _loop() -> asyncio.AbstractEventLoop | None:
 def _this_task() -> asyncio.Task[Any]:
     task = asyncio.current_task()
     if task is None:
-        raise RuntimeError("coord.aio can be used only in a task of asyncio")
+        raise RuntimeError("coord.aio can be used only inside an asyncio task")
     return task
 
 
@@ -145,7 +145,7 @@ class Held(Generic[T]):
     def _cancel_body(self) -> None:
         task = self._task()
         if self._inside and self._lost and self._insistence is None and task is not None:
-            self._insistence = Insistence(task, "what the block held was lost")
+            self._insistence = Insistence(task, "the block's grant was lost")
 
     def _begin_body(self) -> None:
         self._inside = True
@@ -318,7 +318,7 @@ class EnteredClient(Facade):
 
     def _check(self) -> None:
         if not self._entered:
-            raise RuntimeError("the client is not connected yet: `async with connect(…) as zk:`")
+            raise RuntimeError("the client is not connected yet: use `async with connect(…) as zk:`")
 
 
 class _Work(AwaitedFunction):
@@ -366,15 +366,15 @@ class _Work(AwaitedFunction):
     async def _await_it(self) -> Any:
         result = self._fn(*self._args)
         if not inspect.isawaitable(result):
-            raise TypeError(f"{self._fn!r} is not asynchronous: coord.aio calls functions with `async def`")
+            raise TypeError(f"coord.aio requires an `async def` function, got {self._fn!r}")
         return await result
 
     def _cancel(self) -> None:
         assert self._task is not None
         if any(getattr(one, "lost", False) for one in self._args):
-            self._insistence = Insistence(self._task, "its term is lost")
+            self._insistence = Insistence(self._task, "the function's grant was lost")
         else:
-            self._task.cancel("trio has cancelled it")
+            self._task.cancel("cancelled by trio")
 
     def _end(self, task: asyncio.Task[Any]) -> None:
         if self._insistence is not None:

@@ -27,7 +27,7 @@ def _bool(self: Any) -> bool:
 def _await(self: Any) -> NoReturn:
     if isinstance(self._real, Awaitable):
         self._real.__await__()  # raises an error that says what to do instead
-    raise TypeError(f"{self!r} cannot be awaited, but entered")
+    raise TypeError(f"{self!r} cannot be awaited: use it as a context manager")
 
 
 def _del(self: Any) -> None:

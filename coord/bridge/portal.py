@@ -64,8 +64,8 @@ def _check_threads_are_real() -> None:
         if library in ("gevent", "eventlet"):
             patch = "patch_all" if library == "gevent" else "monkey_patch"
             raise RuntimeError(
-                f"{library} has patched the threads and the `select` that coord needs: use a worker of "
-                f"threads instead of {library}'s, or `{patch}(thread=False, select=False)`"
+                f"{library} has patched `threading` and `select`, which coord needs unpatched: use a "
+                f"threaded worker instead of {library}'s, or call `{patch}(thread=False, select=False)`"
             )
 
 
@@ -117,7 +117,9 @@ class Portal:
             _thread.start_new_thread(self._start_thread, ())
             self._ready.wait()
             if self._nursery is None:
-                raise RuntimeError("trio cannot run in a thread of this program") from self._crash
+                raise RuntimeError(
+                    "cannot start trio in a background thread of this program"
+                ) from self._crash
         except BaseException:  # Ctrl-C: the caller does not get the portal, and so cannot close it
             self.closing = True
             if self._nursery is not None:
@@ -240,7 +242,12 @@ class Portal:
     def warn_if_busy(self) -> None:
         """Name the function of the program that holds up the trio thread, if any."""
         if (calling := self.calling) is not None:
-            warn(logger, "%s holds up coord's own thread, and is waited for: it must not wait", *calling)
+            warn(
+                logger,
+                "still waiting for %s, which is blocking coord's background thread: it must return "
+                "immediately",
+                *calling,
+            )
 
     def desert(self, call: Waited[Any], kind: type[BaseException]) -> None:
         """A thread was interrupted by `kind`, and no longer waits for the end of its call."""
@@ -311,7 +318,7 @@ class Portal:
             raise ForkedClient
         if self.is_current_thread:
             raise RuntimeError(
-                f"{what} waits, and so cannot be called in a function that coord calls in the trio thread"
+                f"{what} blocks, so it is not allowed in a callback that runs in coord's background thread"
             )
 
     # -- in the trio thread ---------------------------------------------------------------------------

@@ -127,10 +127,12 @@ class Releasing(Facade):
             if grant._is_ours:
                 grant.release()
                 return
-        message = f"this thread has acquired nothing of {self!r} that it has not released"
+        message = f"cannot release {self!r}: this thread does not hold it"
         if held:
             name = held[0].holder and held[0].holder.name
-            message += f"; thread {name} has, and what it got for that can be released in any thread"
+            message += (
+                f"; thread {name} holds it, and the grant that it acquired can be released from any thread"
+            )
         raise RuntimeError(message)
 
     def _set_real(self, portal: Portal, real: Any) -> None:
@@ -162,7 +164,7 @@ class Releasing(Facade):
         for grant in list(self._held.values()):
             if grant.holder is not None and not grant.holder.is_alive():
                 logger.warning(
-                    "%r is still held: thread %s has ended without release()", self, grant.holder.name
+                    "%r is still held: thread %s exited without calling release()", self, grant.holder.name
                 )
 
 
@@ -184,7 +186,7 @@ class HeldGrant(StoppableGrant):
         exception is being raised."""
         if not self._blocks:
             raise RuntimeError(
-                f"{self!r} cannot be released: it was released before, or the end of its block does it"
+                f"{self!r} cannot be released: it was already released, or its `with` block will release it"
             )
         error = sys.exception()
         leave_newest(self, None, None if id(error) == self._handled else error, None)
@@ -233,7 +235,8 @@ class HeldGrant(StoppableGrant):
             return
         if not self._real.lost:
             message = (
-                f"{self._real!r} was neither released nor kept: it stays held until its client is closed"
+                f"{self._real!r} was discarded without being released: it stays held until its client is "
+                "closed"
             )
             warnings.warn(message, ResourceWarning, 2, self)
 
@@ -299,7 +302,9 @@ class Nothing:
 
     def __del__(self) -> None:
         if not getattr(self, "_tested", True):  # Ctrl-C may have come while it was made
-            message = f"{self._what} has acquired nothing, and its result was not tested: use `if` or `with`"
+            message = (
+                f"{self._what} did not acquire anything, and its result was not checked: use `if` or `with`"
+            )
             warnings.warn(message, RuntimeWarning, 2)
 
 
@@ -311,7 +316,7 @@ OnLost = Callable[[Any], object]
 def _check_listener(on_lost: OnLost) -> None:
     """Check the function when it is given, not when it is needed."""
     if not callable(on_lost) or inspect.iscoroutinefunction(on_lost):
-        raise TypeError(f"on_lost is a plain function that takes the grant, not {on_lost!r}")
+        raise TypeError(f"on_lost must be a synchronous function that takes the grant, got {on_lost!r}")
     try:
         signature = inspect.signature(on_lost)
     except ValueError:
@@ -319,7 +324,7 @@ def _check_listener(on_lost: OnLost) -> None:
     try:
         signature.bind(None)
     except TypeError:
-        raise TypeError(f"on_lost is called with the grant, which {on_lost!r} does not take") from None
+        raise TypeError(f"on_lost must accept the grant as its argument, but {on_lost!r} does not") from None
 
 
 def _listen(grants: HeldGrants, on_lost: OnLost) -> None:

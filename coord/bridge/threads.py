@@ -89,7 +89,7 @@ def call(
     except CancelledError:
         what += _outage_of(of)
         if running.timed_out:
-            raise TooSlowError(f"not done within {timeout:g} s: {what}") from None
+            raise TooSlowError(f"timed out after {timeout:g} s: {what}") from None
         _raise_if_stopped(running, by, what)
         raise
     except BaseException:
@@ -114,8 +114,8 @@ def _warn_if_blocked(wait: thread_call.Wait, what: object) -> None:
     if not wait(BLOCKED_LOOP_SECONDS):
         warn(
             logger,
-            "the event loop of thread %s stands still, because `coord.blocking` waits in it (%s): "
-            "asynchronous functions need `coord.aio`",
+            "the event loop of thread %s is blocked by a call to `coord.blocking` (%s): use `coord.aio` in "
+            "asynchronous functions",
             threading.current_thread().name,
             what,
         )
@@ -256,7 +256,7 @@ class Threads(Side):
 
     def called(self, portal: Portal, fn: Callable[..., Any]) -> Callable[[list[Any]], AwaitedFunction]:
         if inspect.iscoroutinefunction(fn):
-            raise TypeError(f"{fn!r} is asynchronous; {self.name} calls plain functions")
+            raise TypeError(f"{self.name} requires a synchronous function, but {fn!r} is asynchronous")
         return partial(CalledFunction, portal, fn)
 
 
@@ -347,7 +347,7 @@ class StoppableGrant(Facade):
         stopped = self._note(self._stopped)
         self._facades.in_trio(self._portal, self._real.ensure)  # first, since it knows the reason of a loss
         if stopped and not even_if_ending:
-            raise self._facades.in_trio(self._portal, self._real.loss, "its function has to stop")
+            raise self._facades.in_trio(self._portal, self._real.loss, "the function was asked to stop")
 
     def verify(self, *, even_if_ending: bool = False, timeout: float | None = None) -> None:
         """Like `ensure`, and ask the server whether our znode still exists and is ours."""
@@ -420,4 +420,6 @@ class StartableClient(Facade):
 
     def _check(self) -> None:
         if not self._entered:
-            raise RuntimeError("the client is not connected yet: `with connect(…) as zk:`, or zk.start()")
+            raise RuntimeError(
+                "the client is not connected yet: use `with connect(…) as zk:` or call zk.start()"
+            )

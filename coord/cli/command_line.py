@@ -40,7 +40,7 @@ MODULES: Final = (
 """The modules with the commands' names, options and help texts. The commands that scripts run most come
 first."""
 SECTION = "Programs"
-SECTIONS: Final = ("Znodes", "Subtrees", "Holding and watching", "Servers", SECTION)
+SECTIONS: Final = ("Znodes", "Subtrees", "Locks, jobs and monitoring", "Servers", SECTION)
 """The order of the sections in the help. Other sections come last."""
 
 
@@ -78,7 +78,7 @@ def filled(ctx: click.Context, param: click.Parameter, value: str | None) -> str
     if value is None and os.environ.get(variable) == "":
         raise click.BadParameter(f"{variable} is empty", ctx, param)
     if value == "":
-        raise click.BadParameter("it is empty", ctx, param)
+        raise click.BadParameter("the value is empty", ctx, param)
     return value
 
 
@@ -200,17 +200,18 @@ watch_option = click.option(
     "-w",
     "with_watch",
     is_flag=True,
-    help="Also watch it once: wait for the event and print it. A shell prints it when it comes.",
+    help="Also set a one-time watch, wait for its event and print it. In a shell, the event is printed when "
+    "it arrives.",
 )
 file_option = click.option(
-    "-f", "--file", metavar="FILE", help="Read the data from this file; -: from standard input."
+    "-f", "--file", metavar="FILE", help="Read the data from this file (- for standard input)."
 )
 stat_option = click.option("-s", "with_stat", is_flag=True, help="Also print the Stat.")
 VERSION: Final = click.IntRange(-(1 << 31), (1 << 31) - 1)
 """The range of versions, with -1 for any."""
 
 version_option = click.option(
-    "-v", "version", type=VERSION, default=-1, help="Only if the znode has this version (-1: any)."
+    "-v", "version", type=VERSION, default=-1, help="Fail unless the znode has this version (-1 matches any)."
 )
 
 
@@ -232,7 +233,7 @@ class NamedAsForZkCli(click.Option):
     envvar="COORD_SERVER",
     show_default=True,
     metavar="HOST:PORT[,…][/CHROOT]",
-    help="The servers to try; local: starts one. Also: COORD_SERVER.",
+    help="Servers to connect to, or local: for an embedded server. Environment: COORD_SERVER.",
 )
 @click.option(
     "--timeout",
@@ -241,7 +242,7 @@ class NamedAsForZkCli(click.Option):
     default=10.0,
     show_default=True,
     metavar="SECONDS",
-    help="The time limit.",
+    help="Time limit for connecting and running the command.",
 )
 @click.option(
     "--auth",
@@ -249,21 +250,21 @@ class NamedAsForZkCli(click.Option):
     metavar="SCHEME:CREDENTIALS",
     multiple=True,
     envvar="COORD_AUTH",
-    help="Credentials, e.g. digest:user:password; repeatable. Also: COORD_AUTH (separated by blanks), "
+    help="Credentials, e.g. digest:user:password. Repeatable. Environment: COORD_AUTH (space-separated), "
     "which other users of the machine cannot see.",
 )
 @click.option(
     "--tls",
     is_flag=True,
     envvar="COORD_TLS",
-    help="Encrypt the connections. The next three options do it, too.",
+    help="Connect with TLS. Implied by the next three options.",
 )
 @click.option(
     "--tls-ca",
     callback=filled,
     envvar="COORD_TLS_CA",
     metavar="FILE",
-    help="The authorities whose certificates the servers have, if the system does not trust them. Also: "
+    help="CA bundle for verifying the servers (default: the system's trust store). Environment: "
     "COORD_TLS_CA.",
 )
 @click.option(
@@ -271,14 +272,15 @@ class NamedAsForZkCli(click.Option):
     callback=filled,
     envvar="COORD_TLS_CERT",
     metavar="FILE",
-    help="Your certificate, for servers that demand one. Also: COORD_TLS_CERT.",
+    help="Client certificate, for servers that require one. Environment: COORD_TLS_CERT.",
 )
 @click.option(
     "--tls-key",
     callback=filled,
     envvar="COORD_TLS_KEY",
     metavar="FILE",
-    help="Its private key, if that is in another file. Also: COORD_TLS_KEY. COORD_TLS_PASSWORD opens it.",
+    help="Private key of the client certificate, if it is in a separate file. Environment: COORD_TLS_KEY, "
+    "and COORD_TLS_PASSWORD for its password.",
 )
 @click.option(
     "--version",
@@ -286,15 +288,15 @@ class NamedAsForZkCli(click.Option):
     is_eager=True,
     expose_value=False,
     callback=show_version,
-    help="The same as `version`.",
+    help="Same as the `version` command.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print each result as one line of JSON, for scripts.")
 def cli(**_: object) -> None:
     """coord: ZooKeeper for people who write Python.
 
-    To begin, run a server with `coord serve`. The commands below talk to a server of coord or of Apache
-    ZooKeeper. Their names and options are those of zkCli. `coord help COMMAND` explains one. The options
-    here can stand before or after the command; before `lock`, `elect` and `once`.
+    To get started, run a server with `coord serve`. The commands below work with coord and Apache ZooKeeper
+    servers, and use the same names and options as zkCli. Run `coord help COMMAND` for details. Global options
+    can be given before or after the command, but must come before `lock`, `elect` and `once`.
     """
 
 

@@ -51,8 +51,8 @@ _IN_SHELL: Final = (
     "redo",
 )
 EXPLAINED: Final = {
-    **dict.fromkeys(_IN_SHELL, "only `coord shell` has this command"),
-    "stop": "a server stops on Ctrl-C, or on SIGTERM",
+    **dict.fromkeys(_IN_SHELL, "this command is only available in `coord shell`"),
+    "stop": "to stop a server, press Ctrl-C or send it SIGTERM",
 }
 """Commands that coord has no equivalent for."""
 
@@ -74,7 +74,7 @@ def unknown_command(name: str, known: Iterable[str], *, list_all: str = "`coord 
     if not meant:
         close = get_close_matches(word, by_lower, n=1)
         meant = by_lower[close[0]] if close else None
-    answer = f"did you mean {meant}?" if meant else f"{list_all} lists all"
+    answer = f"did you mean {meant}?" if meant else f"{list_all} lists all commands"
     return f"{name}: there is no such command; {answer}"
 
 

@@ -16,7 +16,7 @@ from datetime import datetime
 
 from coord.wire.records import ACL, LETTERS, Id, Stat, format_perms, in_hex
 
-ACL_FORM = "scheme:id:perms[,scheme:id:perms …], perms being letters of cdrwa"
+ACL_FORM = "scheme:id:perms[,scheme:id:perms …], where perms are letters from cdrwa"
 
 _SCHEMES = ("auth", "digest", "ip", "sasl", "world", "x509")
 _BETWEEN_ENTRIES = re.compile(r"(?<!\\),(?!\s*[\w.]+=)")
@@ -46,7 +46,7 @@ def _parse_entry(entry: str) -> ACL:
     perms = 0
     for letter in letters:
         if letter not in LETTERS:
-            raise ValueError(f"there is no permission {letter!r}: {ACL_FORM}")
+            raise ValueError(f"unknown permission {letter!r}; expected {ACL_FORM}")
         perms |= LETTERS[letter]
     return ACL(perms, Id(scheme, name))
 

@@ -57,7 +57,9 @@ def read_file(name: str) -> bytes:
         while piece := os.read(descriptor, 65536):
             content += piece
             if len(content) > CONTENT_BYTES_MAX:
-                raise InputUnreadable(f"{name}: more than any server takes ({CONTENT_BYTES_MAX} bytes)")
+                raise InputUnreadable(
+                    f"{name}: the data is larger than any server accepts ({CONTENT_BYTES_MAX} bytes)"
+                )
     except OSError as error:
         raise InputUnreadable(f"{name}: {error.strerror}") from None
     finally:

@@ -48,7 +48,7 @@ def _read(arguments: Sequence[str]) -> Callable[[], int]:
         with options_as_typed(arguments):
             found = cli.main(list(arguments) or ["--help"], prog_name="coord", standalone_mode=False)
     except OSError as error:
-        raise OutputFailed(f"the output cannot be written: {error.strerror}") from None
+        raise OutputFailed(f"cannot write the output: {error.strerror}") from None
     return found if callable(found) else lambda: int(found)
 
 

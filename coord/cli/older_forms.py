@@ -36,10 +36,12 @@ class OlderForm(click.Command):
             ctx.allow_extra_args = False
             return super().parse_args(ctx, given)  # which reports what is too much
         if ctx.get_parameter_source(self._option) is not ParameterSource.DEFAULT:
-            raise click.UsageError(f"{rest[0]} is too much: the option for it is there already", ctx=ctx)
+            raise click.UsageError(
+                f"unexpected argument {rest[0]}: its value was already given as an option", ctx=ctx
+            )
         ctx.params[self._option] = value
         ctx.args = []
-        click.echo(f"coord: an older form; the newer one is: {self._newer}", err=True)
+        click.echo(f"coord: this is the old syntax; use: {self._newer}", err=True)
         return ctx.args
 
     def _value(self, word: str) -> int | bool | None:

@@ -224,7 +224,7 @@ def write_bytes(found: bytes) -> None:
         raise OutputUnwanted from None
     except OSError as error:
         _discard_output()
-        raise OutputFailed(f"the output cannot be written: {error.strerror}") from None
+        raise OutputFailed(f"cannot write the output: {error.strerror}") from None
 
 
 def _discard_output() -> None:

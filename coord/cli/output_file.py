@@ -73,4 +73,4 @@ def _failing_as_output(name: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise OutputFailed(f"{name} cannot be written: {error.strerror}") from None
+        raise OutputFailed(f"cannot write {name}: {error.strerror}") from None

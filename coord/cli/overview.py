@@ -27,19 +27,19 @@ Examples:
 
 \b
 Exit codes:
-    0  done
-    1  the server refused: no such znode, another version, not empty, …
+    0  success
+    1  the request failed: no such znode, version mismatch, not empty, …
        (or the output could not be written)
-    2  the command line or an input file is wrong
+    2  the command line or an input file is invalid
     3  no server answered in time, or the connection was lost
-       (a write may or may not have happened)
-    4  the credentials or the ACL do not allow it
+       (a write may or may not have been applied)
+    4  authentication failed, or an ACL denied permission
   130  interrupted by Ctrl-C (143: by SIGTERM)
 
 \b
---timeout limits the connecting and the command. Work on whole subtrees
-(ls -R, tree, export, import, deleteall, setAcl -R) has no time limit, as
-long as there is a connection.
+--timeout covers both connecting and running the command. Commands on whole
+subtrees (ls -R, tree, export, import, deleteall, setAcl -R) have no time
+limit while the client is connected.
 """
 """The end of the help. ``\\b`` keeps click from wrapping the lines up to the next empty one."""
 
@@ -50,31 +50,34 @@ Usage: coord [OPTIONS] COMMAND [ARGS]...
 
   coord: ZooKeeper for people who write Python.
 
-  To begin, run a server with `coord serve`. The commands below talk to a server
-  of coord or of Apache ZooKeeper. Their names and options are those of zkCli.
-  `coord help COMMAND` explains one. The options here can stand before or after
-  the command; before `lock`, `elect` and `once`.
+  To get started, run a server with `coord serve`. The commands below work with
+  coord and Apache ZooKeeper servers, and use the same names and options as
+  zkCli. Run `coord help COMMAND` for details. Global options can be given
+  before or after the command, but must come before `lock`, `elect` and `once`.
 
 Options:
   --server HOST:PORT[,…][/CHROOT]
-                                  The servers to try; local: starts one. Also:
-                                  COORD_SERVER.  [default: 127.0.0.1:2181]
-  --timeout SECONDS               The time limit.  [default: 10.0; x>0]
-  --auth SCHEME:CREDENTIALS       Credentials, e.g. digest:user:password;
-                                  repeatable. Also: COORD_AUTH (separated by
-                                  blanks), which other users of the machine
+                                  Servers to connect to, or local: for an
+                                  embedded server. Environment: COORD_SERVER.
+                                  [default: 127.0.0.1:2181]
+  --timeout SECONDS               Time limit for connecting and running the
+                                  command.  [default: 10.0; x>0]
+  --auth SCHEME:CREDENTIALS       Credentials, e.g. digest:user:password.
+                                  Repeatable. Environment: COORD_AUTH (space-
+                                  separated), which other users of the machine
                                   cannot see.
-  --tls                           Encrypt the connections. The next three
-                                  options do it, too.
-  --tls-ca FILE                   The authorities whose certificates the servers
-                                  have, if the system does not trust them. Also:
+  --tls                           Connect with TLS. Implied by the next three
+                                  options.
+  --tls-ca FILE                   CA bundle for verifying the servers (default:
+                                  the system's trust store). Environment:
                                   COORD_TLS_CA.
-  --tls-cert FILE                 Your certificate, for servers that demand one.
-                                  Also: COORD_TLS_CERT.
-  --tls-key FILE                  Its private key, if that is in another file.
-                                  Also: COORD_TLS_KEY. COORD_TLS_PASSWORD opens
-                                  it.
-  --version                       The same as `version`.
+  --tls-cert FILE                 Client certificate, for servers that require
+                                  one. Environment: COORD_TLS_CERT.
+  --tls-key FILE                  Private key of the client certificate, if it
+                                  is in a separate file. Environment:
+                                  COORD_TLS_KEY, and COORD_TLS_PASSWORD for its
+                                  password.
+  --version                       Same as the `version` command.
   --json                          Print each result as one line of JSON, for
                                   scripts.
   -h, --help                      Show this message and exit.
@@ -90,59 +93,58 @@ Znodes:
   getAcl                Print a znode's ACL.
   setAcl                Set a znode's ACL.
   sync                  Wait until the server has caught up with the leader.
-  getEphemerals         List the ephemerals of this session.
+  getEphemerals         List the ephemeral znodes of this session.
   getAllChildrenNumber  Count the znodes below a path.
-  setquota              Limit what is below a path.
-  listquota             Print a path's limits, and what is used of them.
-  delquota              Remove a path's limits, or only those that are named.
+  setquota              Set a quota on a subtree.
+  listquota             Print a path's quota and its current usage.
+  delquota              Remove a path's quota, or only the given limits.
   whoami                Print the identities of this client.
   addauth               Add credentials: addauth digest user:password
-  multi                 Do several operations, all or nothing.
+  multi                 Run several operations in one transaction.
 
 Subtrees:
   tree                  Draw a subtree, with sizes, owners and watches.
-  export                Write a subtree to a file: data and ACLs.
-  import                Create the znodes of an export.
+  export                Export a subtree's data and ACLs to a file.
+  import                Import a subtree from an export file.
 
-Holding and watching:
+Locks, jobs and monitoring:
   lock                  Run a command while holding a lock.
-  elect                 Run a command while being the leader.
-  once                  Run a command on one of many machines.
-  jobs                  Print the jobs of a timetable, or one job's runs.
-  locks                 Print who holds a lock, and who waits.
-  leader                Print who leads, and who waits.
-  brokers               Print Kafka's brokers and what they lead.
-  watch                 Print what changes below a path, live.
-  top                   Show the servers, live.
+  elect                 Run a command as the elected leader.
+  once                  Run a cron job on only one of several machines.
+  jobs                  List scheduled jobs, or the runs of one job.
+  locks                 List the holders and waiters of a lock.
+  leader                List the leader and candidates of an election.
+  brokers               List Kafka brokers and their partition leaderships.
+  watch                 Print changes to a subtree as they happen.
+  top                   Show live server statistics.
 
 Servers:
-  members               Print the mode and the newest zxid of each server.
-  yield                 Make the leader hand over to another member.
+  members               Print the mode and the latest zxid of each server.
+  yield                 Transfer the leadership to another member.
   config                Print the members of the ensemble.
   reconfig              Change the members of the ensemble, and print them.
-  backup                Store the state of the ensemble in a file.
+  backup                Back up the ensemble's state to a file.
   version               Print the versions of coord and of the servers.
-  bench                 Measure the rates and latencies of servers.
+  bench                 Measure the throughput and latency of servers.
 
 Programs:
   serve                 Run a server: coord serve, or coord serve zoo.cfg
-  ensemble              Run an ensemble of servers on this machine: coord
-                        ensemble 3
-  init                  Found an ensemble of servers that were started with
-                        `coord serve --join`
-  leave                 Remove a server from its ensemble, and end it
-  restore               Make a new ensemble from a backup or an archive: coord
+  ensemble              Run a local ensemble of servers: coord ensemble 3
+  init                  Bootstrap an ensemble from servers started with `coord
+                        serve --join`.
+  leave                 Remove a server from its ensemble and stop it.
+  restore               Create an ensemble from a backup or an archive: coord
                         restore FILE zoo.cfg
-  inspect               Show what is in the files of a server or a backup, and
-                        check them.
-  migrate               Take over the data of Apache ZooKeeper: coord migrate
+  inspect               Show and verify the contents of a server's data files or
+                        of a backup.
+  migrate               Migrate the data of Apache ZooKeeper: coord migrate
                         DATADIR zoo.cfg
-  salvage               Recover what is left on a server's damaged disk: coord
-                        salvage zoo.cfg
+  salvage               Recover the readable data from a server's damaged disk:
+                        coord salvage zoo.cfg
   demo                  Watch a cluster of brokers elect a controller. `coord
-                        demo --list` shows more.
-  shell                 Type commands in one session, like in zkCli.
-  completion            Print the completion for bash, zsh or fish.
+                        demo --list` lists all demos.
+  shell                 Start an interactive shell, like zkCli.
+  completion            Print the completion script for bash, zsh or fish.
   console               Show znodes, locks and servers in a browser.
 
 {_INDENTED}

@@ -192,7 +192,7 @@ class Performance:
     def _too_slow(self) -> TimeoutError:
         target = self.target
         if self.job.needs is not Needs.CLIENT and not self.word.is_of_trouble:
-            return TimeoutError(f"not done within {target.seconds:g} s")
+            return TimeoutError(f"timed out after {target.seconds:g} s")
         why = f": {self.word.text}" if self.word.text else ""
         return TimeoutError(f"no answer from {target.servers} within {target.seconds:g} s{why}")
 

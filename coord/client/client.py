@@ -205,7 +205,10 @@ class Client(Operations):
         text = connect_string(hosts)
         addresses, chroot = parse_connect_string(text)
         if chroot not in ("", self.chroot):
-            raise BadArguments(f"the chroot stays {self.chroot or '/'}: {text!r} has another one")
+            raise BadArguments(
+                f"the chroot cannot be changed: expected {self.chroot or '/'}, but {text!r} has a different "
+                "one"
+            )
         self.hosts = text if chroot else text.rstrip("/") + self.chroot
         self._connector.set_hosts(addresses)
 
@@ -413,7 +416,7 @@ def connect(
     `AuthFailed`, `LocalServerFailed` or `trio.TooSlowError`.
     """
     if not 0 < timeout < 2**31 / 1000:
-        raise BadArguments(f"the session timeout must be above 0 s and below 24 days, not {timeout}")
+        raise BadArguments(f"the session timeout must be above 0 s and below 24 days, got {timeout}")
     hosts = connect_string(hosts)
     addresses, chroot = parse_connect_string(hosts)
     core, calls = _session(auth, sasl, timeout, read_only=read_only, handle=session)

@@ -99,20 +99,20 @@ class Connector:
     def open(self) -> None:
         """Accept calls from now on. Raises RuntimeError when called a second time, or outside of trio."""
         if not trio.lowlevel.in_trio_task():
-            raise RuntimeError("`coord.connect` is for trio; with asyncio use `coord.aio.connect`")
+            raise RuntimeError("`coord.connect` only works with trio; use `coord.aio.connect` with asyncio")
         if self.closed or self._taken_in is not None:
-            raise RuntimeError("a client can be entered only once: `connect` makes another one")
+            raise RuntimeError("a client can be entered only once: call `connect` again to get a new one")
         self._taken_in = this_process()
         self._call_soon = current_scheduler()
         if self._use.begin(self._core.id, self._core.password):
-            logger.info("session %s is continued by another client", in_hex(self._core.id))
+            logger.info("session %s was taken over by another client", in_hex(self._core.id))
 
     def _refuse(self, call: Call) -> NoReturn:
         """Raise the reason why `call` is not accepted."""
         if self.closed:
             raise self.closed_error(call.path, call.operation)
         if self._taken_in is None:
-            raise RuntimeError("the client is not connected yet: `async with connect(…) as zk:`")
+            raise RuntimeError("the client is not connected yet: use `async with connect(…) as zk:`")
         raise ForkedClient(path=call.path, operation=call.operation)
 
     def closed_error(self, path: str, operation: str) -> ClientClosed:
@@ -377,7 +377,7 @@ class Connector:
             warn(logger, "no connection to %s", text)
         if outage.all_lack_it(now, self._core.lease.timeout):
             logger.warning(
-                "no server has the data that this client has seen (zxid %s): continuing without it",
+                "no server has the data that this client has seen (zxid %s): continuing with older data",
                 in_hex(seen),
             )
             self._core.last_zxid = 0  # then a server reports that the session does not exist
@@ -436,7 +436,7 @@ class Connector:
                 except (CoordError, *BROKEN) as error:
                     self._log_end(_reason(error))
                 except trio.TooSlowError:
-                    self._log_end("the server accepts no more requests")
+                    self._log_end("timed out while sending to the server")
                 finally:
                     self._transport = None  # new requests wait for the next connection
                     nursery.cancel_scope.cancel(reason="the connection is over")
@@ -451,7 +451,7 @@ class Connector:
         """Return when a server with a quorum is found. This ends the connection to the read-only one."""
         address = await find(self._addresses, self._open_stream, self._connect_timeout)
         self._addresses.prefer(address)
-        self._log_end(f"{address} has a quorum")
+        self._log_end(f"switching to {address}, which has a quorum")
 
     def _log_end(self, why: str) -> None:
         if not self.closed:
@@ -475,11 +475,11 @@ class Connector:
         core = self._core
         while True:
             if self._use.lent:
-                raise ConnectionLost("another client of this process continues the session")
+                raise ConnectionLost("another client in this process took over the session")
             if self._hosts_changed:
                 self._hosts_changed = False
                 if not self._addresses.include(host):
-                    raise ConnectionLost("its server is not one of the new ones")
+                    raise ConnectionLost("the current server is not in the new list of hosts")
             with trio.move_on_at(core.next_tick):
                 await self._wake.wait()
             self._wake = trio.Event()
@@ -535,7 +535,7 @@ class Connector:
             for watcher in happened.lasting:
                 watcher.resynced()
         else:
-            logger.warning("session over: %s", self._core.state.name)
+            logger.warning("session ended: %s", self._core.state.name)
             self.session.end("the session has expired")
             for watcher in happened.watchers:
                 watcher.session_ended()

@@ -93,7 +93,9 @@ def connect_string(hosts: str | bytes | Iterable[str]) -> str:
         several = list(hosts)
         if all(isinstance(one, str) for one in several):
             return ",".join(several)
-    raise BadArguments(f"the hosts are text such as 'host:2181,host:2181', or a list of it, not {hosts!r}")
+    raise BadArguments(
+        f"hosts must be a string such as 'host:2181,host:2181' or a list of strings, got {hosts!r}"
+    )
 
 
 def parse_connect_string(text: str) -> tuple[list[Host], str]:
@@ -144,7 +146,7 @@ def _parse_srv(text: str) -> tuple[list[Host], str]:
         raise BadArguments(f"{text!r} needs dnspython: {how_to_install('dns')}")
     if not re.fullmatch(r"[\w-]+(\.[\w-]+)+\.?", name):
         example = f"{srv_records.PREFIX}_zookeeper._tcp.example.com"
-        raise BadArguments(f"the connect string {text!r} names no SRV record, unlike {example}")
+        raise BadArguments(f"the connect string must name an SRV record, as in {example}, got {text!r}")
     return [Host(name, IN_SRV_RECORDS)], (slash + chroot).rstrip("/")
 
 
@@ -168,13 +170,15 @@ def _parse_host(part: str, text: str) -> Host:
     match = _HOST.fullmatch(part)
     port = int(match["port"] or DEFAULT_PORT) if match else 0
     if match is None or not 0 < port < 65536:
-        why = "is not host:port (or [v6 address]:port)"
+        why = "must be host:port or [IPv6 address]:port"
         if part.startswith(local_server.PREFIX):
-            why += "; the server of a folder is local:/folder, with the whole path"
+            why += "; for an embedded server, use local:/directory with an absolute path"
         raise BadArguments(f"{part!r} in the connect string {text!r} {why}")
     name = match["v6"] or match["name"]
     if "" in name.removesuffix(".").split("."):
-        raise BadArguments(f"{part!r} in the connect string {text!r} is not a host: it has an empty label")
+        raise BadArguments(
+            f"{part!r} in the connect string {text!r} is not a valid host name: it has an empty label"
+        )
     return Host(name, port)
 
 
@@ -188,7 +192,7 @@ class _Lookup:
         """when the host loses its place in the order"""
         self.answered = False
         self.addresses: list[Address] = []
-        self.why = "its name is not resolved yet"
+        self.why = "the host name is not resolved yet"
         """the reason why there are no addresses"""
 
 
@@ -351,7 +355,7 @@ class Addresses:
             lookup.addresses = await self.resolve(host)
             self._nameless.discard(host)
         except (OSError, UnicodeError) as error:
-            lookup.why = f"its name is not resolved: {error}"
+            lookup.why = f"cannot resolve the host name: {error}"
             if host not in self._nameless:
                 self._nameless.add(host)
                 logger.warning("host not resolved: %s (%s)", host.name, error)

@@ -32,7 +32,7 @@ def folder_in(text: str) -> tuple[str, str] | None:
         return None
     folder, _, chroot = place.partition("#")
     if chroot[:1] not in ("", "/") or "," in folder or "\0" in folder:
-        raise BadArguments(f"{text!r} is not local:/folder or local:/folder#/chroot")
+        raise BadArguments(f"expected local:/directory or local:/directory#/chroot, got {text!r}")
     return os.path.abspath(folder) if folder else own_folder(), chroot.rstrip("/")
 
 
@@ -49,7 +49,9 @@ def own_folder() -> str:
     except KeyError:  # as in many containers
         home = ""
     if not os.path.isdir(home):
-        raise BadArguments("this user has no home folder, so `local:` needs the name of one: local:/folder")
+        raise BadArguments(
+            "`local:` has no default directory because this user has no home directory: use local:/directory"
+        )
     return os.path.join(home, ".local/share/coord")
 
 
@@ -71,5 +73,5 @@ async def open_stream(folder: str) -> trio.SocketStream:
         else:
             if peer_of(sock).user not in (0, os.geteuid()):
                 sock.close()
-                raise OSError(f"another user's program poses as the server of {folder}")
+                raise OSError(f"the server socket in {folder} belongs to another user's process")
             return trio.SocketStream(trio.socket.from_stdlib_socket(sock))

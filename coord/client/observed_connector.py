@@ -42,7 +42,7 @@ class ObservedConnector(Connector):
         """`args` and `kwargs` are those of `Connector`. Raises TypeError if `observer` is not an
         `Observer`."""
         if not isinstance(observer, Observer):
-            raise TypeError(f"an observer is derived from coord.Observer, which {observer!r} is not")
+            raise TypeError(f"observer must be an instance of coord.Observer, got {observer!r}")
         super().__init__(*args, **kwargs)
         self.telling = Telling(observer)
         self._asked: dict[Call, tuple[float, Context]] = {}

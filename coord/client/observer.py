@@ -93,7 +93,9 @@ class Telling:
         except KeyboardInterrupt:
             raise
         except BaseException:  # a `SystemExit` would end only the client's thread, not the program
-            logger.exception("the observer %r raised an exception, and is not called again", self.observer)
+            logger.exception(
+                "the observer %r raised an exception and will not be called again", self.observer
+            )
             self.observer = Observer()
 
 

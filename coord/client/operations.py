@@ -275,7 +275,7 @@ class Operations:
         `NoNode`, `NoAuth`. (Servers of Apache ZooKeeper send everything at once, in no particular order.)
         """
         if size < 1:
-            raise BadArguments(f"size={size!r} is not positive", path=path, operation="children_pages")
+            raise BadArguments(f"size must be positive, got {size!r}", path=path, operation="children_pages")
 
         async def ask(more: bytes, is_first: bool) -> bytes:
             heard = watch if is_first else None

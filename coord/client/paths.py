@@ -19,7 +19,7 @@ def check_path(path: str, operation: str, *, sequential: bool = False) -> None:
     """Raise `BadArguments` if the path is not valid. With `sequential`, it may end in a slash."""
     named = path + "0" if sequential else path
     if not is_valid(named):
-        raise BadArguments(f"not a path: {fault(named)}", path=path, operation=operation)
+        raise BadArguments(f"invalid path: {fault(named)}", path=path, operation=operation)
 
 
 class Chroot:

@@ -57,7 +57,9 @@ def named(chroot: Chroot, path: str, operation: str) -> str:
 def check_version(version: int, path: str, operation: str) -> None:
     """Raise `BadArguments` if the version is out of range."""
     if not -_INT_BOUND <= version < _INT_BOUND:
-        raise BadArguments(f"version={version!r} is out of range", path=path, operation=operation)
+        raise BadArguments(
+            f"version must be a signed 32-bit integer, got {version!r}", path=path, operation=operation
+        )
 
 
 def as_bytes(data: object, path: str, operation: str) -> bytes:
@@ -75,7 +77,7 @@ def check_acl(acl: Sequence[ACL], path: str, operation: str) -> None:
     """Raise `BadArguments` if permissions are out of range. The server checks the rest."""
     for one in acl:
         if not -_INT_BOUND <= one.perms < _INT_BOUND:
-            why = f"the permissions {one.perms!r} are out of range"
+            why = f"ACL permissions must be a signed 32-bit integer, got {one.perms!r}"
             raise BadArguments(why, path=path, operation=operation)
 
 
@@ -110,7 +112,10 @@ def _check_options(path: str, options: CreateOptions) -> None:
             ttl is not None and (options.ephemeral or options.container),
             "only a persistent znode can have a ttl",
         ),
-        (ttl is not None and not 0 < round(ttl * 1000) <= TTL_MS_MAX, f"ttl={ttl} is out of range"),
+        (
+            ttl is not None and not 0 < round(ttl * 1000) <= TTL_MS_MAX,
+            f"ttl must be from 0.001 to {TTL_MS_MAX // 1000} seconds, got {ttl}",
+        ),
     )
     for wrong, why in faults:
         if wrong:
@@ -123,10 +128,12 @@ def reconfig_request(
     """Return the record of a reconfig. Raises `BadArguments` for values that cannot be sent; the server
     checks the lines."""
     if not -_LONG_BOUND <= from_config < _LONG_BOUND:
-        raise BadArguments(f"from_config={from_config!r} is out of range", operation="reconfig")
+        raise BadArguments(
+            f"from_config must be a signed 64-bit integer, got {from_config!r}", operation="reconfig"
+        )
     for text in (joining, leaving, new_members):
         try:
             (text or "").encode()
         except UnicodeEncodeError:
-            raise BadArguments(f"{text!r} is not UTF-8", operation="reconfig") from None
+            raise BadArguments(f"{text!r} cannot be encoded as UTF-8", operation="reconfig") from None
     return ReconfigRequest(joining, leaving, new_members, from_config)

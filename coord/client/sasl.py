@@ -64,7 +64,9 @@ class SaslSession(Session):
             self._receive_reply(frame)  # the server is shutting down, or breaks the protocol
         elif header.err:
             closed = header.err == ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH
-            self._refuse("the server refused the credentials for SASL" + ", which it demands" * closed)
+            self._refuse(
+                "the server refused the SASL credentials" + ", and it requires authentication" * closed
+            )
         else:
             self._step(self._mechanism, Reader(frame, REPLY_HEADER_BYTES).read_buffer() or b"", now)
 

@@ -78,7 +78,7 @@ def check_owner(home: str) -> None:
             raise CannotServe(f"{home}: {error.strerror}") from None
         if found.st_uid == me:
             return
-        problem = f"{path} belongs to {_name_of(found.st_uid)}, and this program runs as {_name_of(me)}"
+        problem = f"{path} belongs to {_name_of(found.st_uid)}, but this program runs as {_name_of(me)}"
         if path == Path(home):
             raise CannotServe(
                 f"{problem}: run it as that user, use another directory, or change the owner with `chown -R`"
@@ -157,7 +157,7 @@ def _make_folder(home: str) -> None:
         with suppress(FileExistsError):
             os.mkdir(home, 0o700)
     except OSError as error:
-        raise CannotServe(f"the folder {folder} cannot be used: {error.strerror}") from None
+        raise CannotServe(f"cannot use the directory {folder}: {error.strerror}") from None
 
 
 def _claim(home: Path) -> None:
@@ -173,8 +173,8 @@ def _claim(home: Path) -> None:
     if has_data and (not was_local or another_server_has_run(home)):
         unmark_local(home)  # `coord serve` of an earlier version does not do it
         raise OSError(
-            "its server is `coord serve`, which does not run; to let programs start one of their own, create "
-            f"the file {home}/{OF_PROGRAMS}"
+            "this directory belongs to a `coord serve` server that is not running; start it, or create the "
+            f"file {home}/{OF_PROGRAMS} to let clients start a server automatically"
         )
     (home / OF_PROGRAMS).touch()
 
@@ -188,7 +188,7 @@ def _raise_failure(home: str, said: str) -> None:
     if said.startswith(BUSY):
         raise OSError(said.removeprefix(BUSY))
     if said and not said.startswith(SERVING):
-        raise CannotServe(f"no server can be started in {os.path.dirname(home)}: {said}")
+        raise CannotServe(f"cannot start a server in {os.path.dirname(home)}: {said}")
 
 
 @contextmanager
@@ -268,7 +268,7 @@ def _spawn(home: str, output: int) -> int:
     try:
         command = module_command("coord.operating.commands.local_server", home)
     except OSError as error:
-        raise CannotServe(f"no server can be started: {error}; run `coord serve` instead") from None
+        raise CannotServe(f"cannot start a server: {error}; run `coord serve` instead") from None
     # The number must not be one of the standard streams, or the new process would lose it.
     output = fcntl.fcntl(output, fcntl.F_DUPFD_CLOEXEC, 3)
     try:

@@ -369,7 +369,7 @@ class Session:
             raise SessionExpired
         if self.id not in (0, reply.session_id):
             self._end()  # some servers open a new session if they do not know the requested one
-            raise SessionExpired("the server answered with another session than the one asked for")
+            raise SessionExpired("the server answered with a different session than the one requested")
         new = self.id == 0
         self.generation += new
         self.id, self.password = reply.session_id, reply.password or NO_PASSWORD
@@ -388,7 +388,7 @@ class Session:
 
     def _receive_reply(self, frame: bytes) -> None:
         if len(frame) < REPLY_HEADER_BYTES:
-            raise ProtocolError(f"a reply of {len(frame)} bytes has no header")
+            raise ProtocolError(f"a reply of {len(frame)} bytes is too short to contain a header")
         xid, zxid, error = _REPLY_HEADER.unpack_from(frame)
         if xid == _NOTIFICATION:
             self._receive_event(frame, zxid)
@@ -398,7 +398,7 @@ class Session:
         if error == _CLOSED_REQUIRE_AUTH:
             if xid > 0:
                 self._receive_answer(xid, zxid, error, frame)
-            self._refuse("the server demands that clients authenticate")
+            self._refuse("the server requires clients to authenticate")
         if xid > 0:  # the most frequent case
             self._receive_answer(xid, zxid, error, frame)
         elif xid == Xid.PING and error == GOODBYE_ERROR:
@@ -423,7 +423,7 @@ class Session:
 
     def _receive_auth(self, error: int) -> None:
         if not self._auths:
-            raise ProtocolError("the server answered credentials that were not sent")
+            raise ProtocolError("the server replied to an authentication request that was never sent")
         credential = self._auths.popleft()
         if error:
             self._refuse(f"the server refused the credentials of scheme {credential.scheme!r}")
@@ -437,7 +437,7 @@ class Session:
         elif (outside := self.outside.take(xid)) is not None:
             call = outside
         else:
-            raise ProtocolError(f"a reply out of order: xid {xid}")
+            raise ProtocolError(f"received a reply out of order: xid {xid}")
         if error == ErrorCode.SESSION_EXPIRED:
             self._pending.appendleft(call)
             self._end()

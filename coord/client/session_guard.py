@@ -280,7 +280,7 @@ class LiveSession:
         if self.id == 0:
             guard.lose("there is no session")
         elif not lease.guarantees:
-            guard.lose("a server without a quorum guarantees nothing")
+            guard.lose("the server has no quorum, so it cannot guarantee that the session is alive")
         elif policy is Loss.IMMEDIATE and not self._core.connected:
             guard.lose("there is no connection")
         if not self._guards:

@@ -32,4 +32,6 @@ async def servers_of(name: str) -> list[tuple[str, int]]:
     servers = [(str(record.target).rstrip("."), record.port) for record in answer]
     if found := [(host, port) for host, port in servers if host and port]:
         return found
-    raise OSError("its SRV records name no server")  # by RFC 2782, the target "." means that there is none
+    raise OSError(
+        "the SRV records do not name any server"
+    )  # by RFC 2782, the target "." means that there is none

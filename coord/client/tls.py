@@ -39,7 +39,7 @@ def tls_opener(tls: TlsSettings | ssl.SSLContext) -> OpenStream:
         context = tls
         return partial(_open_tls_stream, lambda _: context)
     if not isinstance(tls, TlsSettings):
-        raise TypeError(f"tls is True, a coord.TlsSettings or an ssl.SSLContext, not {tls!r}")
+        raise TypeError(f"tls must be True, a coord.TlsSettings or an ssl.SSLContext, got {tls!r}")
     return partial(_open_tls_stream, RenewedContext(_connecting, tls).at)
 
 
@@ -77,7 +77,7 @@ async def _open_tls_stream(
     except trio.BrokenResourceError as error:
         await trio.aclose_forcefully(stream)
         why = tls_fault(error, established=False)
-        raise OSError(why or "it broke off the TLS handshake; is this port for TLS?") from None
+        raise OSError(why or "the server aborted the TLS handshake; is this a TLS port?") from None
     except BaseException:
         await trio.aclose_forcefully(stream)
         raise

@@ -23,7 +23,7 @@ def tls_fault(error: BaseException, *, established: bool) -> str:
     `established` says whether the handshake had succeeded."""
     cause = error if isinstance(error, ssl.SSLError) else error.__cause__
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return f"its certificate is not accepted: {cause.verify_message.rstrip('.')}"
+        return f"the server's certificate was rejected: {cause.verify_message.rstrip('.')}"
     if not isinstance(cause, ssl.SSLError) or isinstance(cause, ssl.SSLEOFError):
         return ""
     reason = reason_of(cause)
@@ -33,9 +33,9 @@ def tls_fault(error: BaseException, *, established: bool) -> str:
     if alert is None:
         return f"TLS failed: {_words(reason) or 'the connection broke'}"
     if "CERTIFICATE" in alert[1] or alert[1] == "UNKNOWN_CA":
-        return f"it demands a client certificate that it accepts ({_words(alert[1])})"
-    hint = "; perhaps it demands a client certificate" if alert[1] == "HANDSHAKE_FAILURE" else ""
-    return f"it refused the TLS connection: {_words(alert[1])}{hint}"
+        return f"the server requires a client certificate that it trusts ({_words(alert[1])})"
+    hint = "; it may require a client certificate" if alert[1] == "HANDSHAKE_FAILURE" else ""
+    return f"the server refused the TLS connection: {_words(alert[1])}{hint}"
 
 
 def _words(reason: str) -> str:

@@ -103,7 +103,7 @@ class Transaction:
         is `RolledBack` for the others. After `ConnectionLost`, either all operations were applied or none.
         """
         if self._committed:
-            raise RuntimeError("the transaction was committed already")
+            raise RuntimeError("the transaction was already committed")
         self._committed = True
         body = encode_multi([(o.op, o.request) for o in self._operations])
         frame = await self._ask(Call(Op.MULTI, body, operation="transaction"))
@@ -124,7 +124,7 @@ class Transaction:
 
     def _add(self, name: str, path: str, op: int, request: Record) -> None:
         if self._committed:
-            raise RuntimeError("the transaction was committed already")
+            raise RuntimeError("the transaction was already committed")
         self._operations.append(_Operation(name, path, op, request))
 
     def _result(self, reply: Any) -> Result:

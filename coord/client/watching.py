@@ -256,7 +256,10 @@ class Events(trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         other = WatchKind.PERSISTENT if self._kind is WatchKind.RECURSIVE else WatchKind.RECURSIVE
         if other in self._connector.watches.kinds(path):
             raise BadArguments(
-                "the path is already watched in the other mode", path=self._path, operation="addWatch"
+                "a path cannot have both a recursive and a non-recursive persistent watch; close the "
+                "existing watch first",
+                path=self._path,
+                operation="addWatch",
             )
         # Register it before the server arms it, so that no event is lost.
         self._connector.watches.add(self._kind, path, self)
@@ -303,7 +306,7 @@ class Events(trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         if self._connector.closed:
             raise self._connector.closed_error(self._path, "addWatch")
         if not self._entered:
-            raise RuntimeError("the watch is not armed yet: `async with zk.add_watch(…) as events:`")
+            raise RuntimeError("the watch is not registered yet: use `async with zk.add_watch(…) as events:`")
         raise trio.WouldBlock
 
     def _next(self) -> NextEvent[WatchEvent | Resynced]:

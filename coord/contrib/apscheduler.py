@@ -74,7 +74,7 @@ class OnceExecutor(BaseExecutor):
     def start(self, scheduler: Any, alias: str) -> None:
         """Begin to connect. Due times wait until there is a connection."""
         super().start(scheduler, alias)
-        self._connect_to = configured_server(self._server, "the server of OnceExecutor")
+        self._connect_to = configured_server(self._server, "the server argument of OnceExecutor")
         self._pool = ThreadPoolExecutor(self._max_workers, "coord job")
         self._submitted: set[Future[Events]] = set()
         """Event loops forget tasks that nobody refers to."""
@@ -98,7 +98,9 @@ class OnceExecutor(BaseExecutor):
     def _do_submit_job(self, job: Any, run_times: list[datetime]) -> None:
         due_times = [(run_time, due_time(job, run_time)) for run_time in run_times]
         if iscoroutinefunction_partial(job.func) and self._event_loop is None:
-            raise ValueError(f"the coroutine function of the job {job.name!r} needs an AsyncIOScheduler")
+            raise ValueError(
+                f"the job {job.name!r} is a coroutine function, which requires an AsyncIOScheduler"
+            )
 
         def report(done: Future[Events]) -> None:
             self._submitted.discard(done)

@@ -44,5 +44,5 @@ class BeatRecord(NamedTuple):
             unknown_since = fields.pop("unknown_since")
             since = unknown_since and datetime.fromisoformat(unknown_since)
         except (ValueError, KeyError, TypeError, AttributeError):
-            raise ValueError(f"{path} does not contain a record of Celery's beat: {data[:40]!r}") from None
+            raise ValueError(f"{path} does not contain a Celery beat record: {data[:40]!r}") from None
         return cls(**own, last_run_at=last_run_at, unknown_since=since, others=fields)

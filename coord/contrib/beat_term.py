@@ -63,8 +63,8 @@ class BeatTerm:
             if any_clock and abs(self._apart) > CLOCK_SECONDS_MAX:
                 self._accepted = self._apart
                 logger.error(
-                    "this beat leads although its clock and that of coord's server are %.0f seconds apart: "
-                    "no other beat has a better one",
+                    "this beat is the leader although its clock differs from the coord server's by %.0f "
+                    "seconds: no other beat has a more accurate clock",
                     abs(self._apart),
                 )
             self.ensure()
@@ -79,7 +79,7 @@ class BeatTerm:
         if abs(apart - self._accepted) > CLOCK_SECONDS_MAX:
             direction = "ahead of" if apart > 0 else "behind"
             raise ClockIsWrong(
-                f"the clock of this host is {abs(apart):.0f} seconds {direction} that of coord's server"
+                f"this host's clock is {abs(apart):.0f} seconds {direction} the coord server's"
             )
 
     @property

@@ -88,7 +88,7 @@ class Scheduler(beat.Scheduler):
         except (CoordError, TooSlowError, ClockIsWrong, BrokerIsAway) as error:
             if isinstance(error, ClockIsWrong):
                 self._gave_way_at = time.monotonic()
-            logger.warning("this beat does not lead %s: %s", self._path, error)
+            logger.warning("this beat is not the leader of %s: %s", self._path, error)
             self._step_down()
             return 0 if isinstance(error, LeadershipLost) else PAUSE_SECONDS
 
@@ -126,7 +126,7 @@ class Scheduler(beat.Scheduler):
     def _path(self) -> str:
         path = self.app.conf.get("coord_path") or (self.app.main and f"/celery/{self.app.main}")
         if not path:
-            raise ConfigError("this Celery app has no name: set coord_path, such as /celery/shop")
+            raise ConfigError("this Celery app has no name: set coord_path, for example to /celery/shop")
         return str(path)
 
     def _follow_configuration(self) -> None:
@@ -164,7 +164,7 @@ class Scheduler(beat.Scheduler):
         self._waits_for = b""
         self._term.begin(any_clock=time.monotonic() - self._gave_way_at < GIVE_WAY_SECONDS)
         self._continue(self._term)
-        logger.info("this beat leads %s", self._path)
+        logger.info("this beat is now the leader of %s", self._path)
         return True
 
     def _describe(self) -> dict[str, Any]:
@@ -183,13 +183,13 @@ class Scheduler(beat.Scheduler):
             return
         self._waits_for = leader.data
         other = json.loads(leader.data)
-        where = f"process {other['pid']} of {other['host']}"
-        logger.info("this beat waits while %s leads %s", where, self._path)
+        where = f"process {other['pid']} on {other['host']}"
+        logger.info("this beat is on standby while %s is the leader of %s", where, self._path)
         strange = other["entries"] and me["entries"] and not {*other["entries"]} & {*me["entries"]}
         if strange or other["brokers"] != me["brokers"]:
             logger.error(
-                "%s leads %s, and has other %s than this beat, which sends nothing meanwhile: each program "
-                "needs its own coord_path",
+                "%s is the leader of %s but has different %s, so this beat's tasks are not sent: give each "
+                "application its own coord_path",
                 where,
                 self._path,
                 "entries" if strange else "brokers",
@@ -217,7 +217,9 @@ class Scheduler(beat.Scheduler):
         too_late = deadline is not None and now - entry.last_run_at > timedelta(seconds=deadline)
         if too_late or entry.is_due()[0]:
             logger.info(
-                "the last task of %s, %s, may not have been sent, and is out of date", entry.name, task_id
+                "the last task of %s (%s) may not have been sent; it is out of date and will not be resent",
+                entry.name,
+                task_id,
             )
         else:
             self._send(entry, task_id, self.producer)
@@ -238,7 +240,7 @@ class Scheduler(beat.Scheduler):
             if isinstance(error.__context__, (OperationalError, OSError, *self.connection.connection_errors)):
                 self._disconnect()
                 raise BrokerIsAway(str(error)) from error
-            logger.exception("the task of the entry %s cannot be sent, and is given up", entry.name)
+            logger.exception("skipping the task of the entry %s because it cannot be sent", entry.name)
 
     def _disconnect(self) -> None:
         """From the broker. Celery connects again when it needs a producer."""

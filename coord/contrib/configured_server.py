@@ -12,5 +12,7 @@ def configured_server(given: str | None, setting: str) -> str:
     to give it."""
     server = given or os.environ.get("COORD_SERVER")
     if not server:
-        raise ConfigError(f"where is coord's server? Set {setting}, or COORD_SERVER in the environment")
+        raise ConfigError(
+            f"no coord server is configured: set {setting}, or the environment variable COORD_SERVER"
+        )
     return server

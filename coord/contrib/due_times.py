@@ -52,7 +52,9 @@ def _name_of(job: Any) -> str:
     arguments."""
     if not re.fullmatch(r"[0-9a-f]{32}", job.id):
         return str(job.id)
-    needs_id = f"no other scheduler knows the job {job.name!r} by the same name: add it with an id"
+    needs_id = (
+        f"the job {job.name!r} has no name that is the same in every scheduler: pass an id when you add it"
+    )
     if job.func_ref is None or (ismethod(job.func) and not isclass(job.func.__self__)):
         raise ValueError(needs_id)
     if not job.args and not job.kwargs:
@@ -78,7 +80,9 @@ def _interval(trigger: Any) -> float | None:
 def _without_jitter(trigger: Any, due: datetime) -> datetime:
     parts = trigger.triggers if isinstance(trigger, BaseCombiningTrigger) else []
     if any(isinstance(part, IntervalTrigger) for part in parts):
-        raise ValueError(f"each scheduler has other due times for {trigger}: leave out its intervals")
+        raise ValueError(
+            f"each scheduler would compute different run times for {trigger}: remove its interval triggers"
+        )
     jitter = timedelta(seconds=getattr(trigger, "jitter", None) or 0)
     if not jitter:
         return due
@@ -89,4 +93,6 @@ def _without_jitter(trigger: Any, due: datetime) -> datetime:
         following = time and exact.get_next_fire_time(time, time + jitter)
         if time is not None and (following is None or following > time + jitter):
             return time
-    raise ValueError(f"each scheduler has other due times for {trigger}: leave out its jitter, or shorten it")
+    raise ValueError(
+        f"each scheduler would compute different run times for {trigger}: remove or reduce its jitter"
+    )

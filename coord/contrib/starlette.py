@@ -115,6 +115,7 @@ def _clients(connection: HTTPConnection) -> Clients:
     found = getattr(connection.state, "coord", None)
     if not isinstance(found, Clients):
         raise RuntimeError(
-            "the application has no client: its lifespan must be, or yield the state of, coord's"
+            "the application has no coord client: use coord's lifespan, or yield its state from your own "
+            "lifespan"
         )
     return found

@@ -212,7 +212,8 @@ class BrokerRegistry:
             for one in other.info.endpoints:
                 if (one.host, one.port) in ours:
                     raise EndpointTaken(
-                        f"{one.host}:{one.port} is broker {other.id}'s", path=self._path(other.id)
+                        f"{one.host}:{one.port} is already used by broker {other.id}",
+                        path=self._path(other.id),
                     )
 
     def _path(self, broker_id: int) -> str:
@@ -241,7 +242,7 @@ class BrokerRegistry:
         seconds = takeover_seconds
         if seconds is None:
             seconds = TAKEOVER_TIMEOUTS * self._zk.session.timeout
-        taken = BrokerIdTaken(f"somebody else is registered as broker {me.id}", path=path)
+        taken = BrokerIdTaken(f"another client is already registered as broker {me.id}", path=path)
         return await ours_or_gone(self._zk, path, me.sessions, seconds=seconds, taken=taken, mark=me._mark)
 
     # -- reading the brokers ------------------------------------------------------------------------

@@ -218,7 +218,7 @@ class CachedTree(Mapping[str, Node]):
         await trio.lowlevel.checkpoint()
         while not holds(self):
             if self._ended:
-                raise trio.ClosedResourceError("the cache's block has ended")
+                raise trio.ClosedResourceError("the cache is closed because its block has ended")
             await self._changed.wait()
 
     # -- for the task that reads --------------------------------------------------------------------
@@ -256,7 +256,7 @@ class Cache(Enterable[CachedTree]):
 
     def __init__(self, zk: Client, path: str, *, depth: int | None = None) -> None:
         if depth is not None and depth < 0:
-            raise ValueError(f"the depth of a cache of {path} is {depth}: it must be at least 0, or None")
+            raise ValueError(f"depth must be at least 0 or None, got {depth} (cache {path})")
         super().__init__()
         self._zk = zk
         self.path = path
@@ -410,7 +410,7 @@ class _Upkeep:
             if isinstance(answer, NoAuth) and path == self._tree.root:
                 raise answer
             if not isinstance(answer, NoNode):
-                logger.warning("left out of the cache of %s: %s", self._tree.root, answer)
+                logger.warning("skipping a znode in the cache of %s: %s", self._tree.root, answer)
             return self._tree.gone(path)
         assert isinstance(answer, tuple)
         old, node = self._tree.nodes.get(path), Node(*answer)

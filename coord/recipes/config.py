@@ -93,7 +93,7 @@ class LiveConfig(Generic[T]):
 
     def refuse(self, error: Exception) -> None:
         self.error = error
-        logger.warning("%s keeps its last good value: %r", self.path, error)
+        logger.warning("%s could not be parsed; keeping the last valid value: %r", self.path, error)
 
 
 class _Asked:

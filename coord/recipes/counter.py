@@ -91,7 +91,7 @@ class _Binary:
 
     def decode(self, data: bytes, kind: type[N]) -> N:
         if len(data) != self._struct.size:
-            raise ValueError(f"{len(data)} bytes are not a {self._bits}-bit number")
+            raise ValueError(f"expected a {self._bits}-bit number, got {len(data)} bytes")
         return kind(self._struct.unpack(data)[0])
 
 
@@ -127,7 +127,7 @@ class Counter(Generic[N]):
         self._kind: type[float] = float if isinstance(default, float) else int
         self._codec = codec
         if codec is not TEXT and self._kind is float:
-            raise TypeError(f"{codec!r} writes integers; the default is {default!r}")
+            raise TypeError(f"default must be an integer for {codec!r}, got {default!r}")
         self._encode(default)
 
     def __repr__(self) -> str:
@@ -270,7 +270,9 @@ class Counter(Generic[N]):
 
     def _encode(self, value: float) -> bytes:
         if not isinstance(value, (int, float) if self._kind is float else int):
-            raise TypeError(f"{self!r} counts in {self._kind.__name__}, not in {type(value).__name__}")
+            raise TypeError(
+                f"{self!r} requires a value of type {self._kind.__name__}, got {type(value).__name__}"
+            )
         return self._codec.encode(self._kind(value))
 
     def _decode(self, data: bytes) -> N:

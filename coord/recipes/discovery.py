@@ -118,7 +118,9 @@ class Discovery:
 
     def _party(self, name: str) -> Party:
         if not name or "/" in name:
-            raise BadArguments(f"a service's name is part of a path (without a slash), not {name!r}")
+            raise BadArguments(
+                f"a service name must be a single path component without a slash, got {name!r}"
+            )
         return Party(self._zk, f"{self.path.rstrip('/')}/{name}", layout=SERVICES, acl=self._acl)
 
 
@@ -152,7 +154,7 @@ def _read(path: str, member: Member) -> ServiceInstance | None:
     try:
         return decode_instance(member.data)
     except BadInstance as error:
-        logger.warning("left out of the instances of %s: %s is %s", path, member.name, error)
+        logger.warning("skipping an invalid service instance in %s: %s: %s", path, member.name, error)
         return None
 
 

@@ -110,7 +110,7 @@ class DoubleBarrier(Enterable[Grant]):
     ) -> None:
         """Raises ValueError if `count` is less than 1."""
         if count < 1:
-            raise ValueError(f"the double barrier at {path} needs a count of at least 1, not {count}")
+            raise ValueError(f"count must be at least 1, got {count} (double barrier {path})")
         super().__init__()
         self._zk = zk
         self.path = path.rstrip("/") or "/"
@@ -140,10 +140,10 @@ class DoubleBarrier(Enterable[Grant]):
         """
         task = trio.lowlevel.current_task()
         if task in self._inside:
-            raise RuntimeError(f"this task is in {self!r} already")
+            raise RuntimeError(f"this task is already inside {self!r}")
         self._inside.add(task)
         try:
-            missing = f"did not have {self.count} members"
+            missing = f"did not reach {self.count} members"
             async with told_limit(self._zk, self.path, missing, timeout=timeout, wait=True):
                 mine, horizon = await self._enter(self.data if data is None else data)
             what = f"place in the double barrier {self.path}"

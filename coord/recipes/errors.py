@@ -33,7 +33,7 @@ class LeadershipLost(GrantLost):
 class ControllerMoved(GrantLost):
     """This controller's term is over: another one was elected, or may have been."""
 
-    explanation = "the controller has moved"
+    explanation = "the broker is no longer the controller"
 
 
 class PermitLost(GrantLost):
@@ -45,7 +45,7 @@ class PermitLost(GrantLost):
 class SemaphoreMismatch(CoordError):
     """The limit stored for the semaphore differs from the one this client was given."""
 
-    explanation = "the semaphore has another limit"
+    explanation = "the semaphore has a different limit"
 
 
 class ItemLost(GrantLost):
@@ -60,7 +60,7 @@ class OutcomeUnknown(ConnectionLost):
     Repeating the change may make it twice. Recipes repeat it by themselves with `at_least_once`.
     """
 
-    explanation = "the reply was lost, and nothing shows whether the change was made"
+    explanation = "the reply was lost, and it cannot be determined whether the change was applied"
 
 
 class BarrierLost(GrantLost):
@@ -81,7 +81,7 @@ class LayoutConflict(CoordError):
     Nothing was granted, and this client has left no znode behind.
     """
 
-    explanation = "contenders of another layout are in the same line"
+    explanation = "the path has contenders that use an incompatible layout"
 
 
 class BrokerIdTaken(CoordError):

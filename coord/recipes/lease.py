@@ -69,12 +69,12 @@ def decode_lease(data: bytes) -> Held | None:
     malformed."""
     record = json_in(data)
     if not isinstance(record, dict) or not isinstance(record.get("version"), int):
-        raise ValueError(f"not a lease: {data[:80]!r}")
+        raise ValueError(f"expected a lease record, got {data[:80]!r}")
     if record["version"] != VERSION:
         return None
     holder, end = record.get("holder"), record.get("end")
     if not isinstance(holder, str) or not isinstance(end, str):
-        raise ValueError(f"not a lease: {data[:80]!r}")
+        raise ValueError(f"expected a lease record, got {data[:80]!r}")
     return Held(holder, datetime.strptime(end, _TIME).replace(tzinfo=UTC))
 
 
@@ -99,7 +99,7 @@ class Lease:
     ) -> None:
         """Raises ValueError for `seconds` below 1, or beyond a hundred years."""
         if not 1 <= seconds <= SECONDS_MAX:
-            raise ValueError(f"a lease lasts from 1 to {SECONDS_MAX} seconds, not {seconds}")
+            raise ValueError(f"a lease must last from 1 to {SECONDS_MAX} seconds, got {seconds}")
         self._zk = zk
         self.path = path
         self.holder = holder or socket.gethostname()
@@ -197,7 +197,7 @@ class MultiLease:
     ) -> None:
         """Raises ValueError for a `count` or `seconds` below 1."""
         if count < 1:
-            raise ValueError(f"a MultiLease needs at least one lease, not {count}")
+            raise ValueError(f"count must be at least 1 for a MultiLease, got {count}")
         self.path = path
         self._leases = [
             Lease(zk, f"{path.rstrip('/')}/{number}", seconds, holder, clock=clock) for number in range(count)

@@ -208,13 +208,14 @@ class Lock(Acquirable[Grant]):
                 for one in inside:
                     if blocks(one.lock._kind, self._kind) and _is_endless(one.grant):
                         raise RuntimeError(
-                            f"another task of this event loop holds {one.lock!r}, and cannot release it "
-                            "while `coord.blocking` waits here: asynchronous functions need `coord.aio`"
+                            f"another task in this event loop holds {one.lock!r} and cannot release it "
+                            "while `coord.blocking` blocks the loop: use `coord.aio` in asynchronous "
+                            "functions"
                         )
 
     def _refusal(self, held: Lock) -> str:
         """The message for a task that is inside `held` and wants this lock, too."""
-        return f"this task holds, or waits for, {held!r} already"
+        return f"this task already holds or is waiting for {held!r}"
 
     async def contenders(self) -> list[Contender]:
         """All contenders in order: the holder first, then those that wait."""

@@ -36,7 +36,7 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
         self._in_order = sorted(locks, key=lambda lock: (lock.path, lock._where))
         for one, other in zip(self._in_order, self._in_order[1:], strict=False):
             if one._where == other._where:
-                raise ValueError(f"two locks have the path {one.path}: they would wait for each other")
+                raise ValueError(f"the locks must have different paths, got {one.path} twice")
 
     def __repr__(self) -> str:
         return f"<MultiLock {' '.join(lock.path for lock in self._in_order)}>"

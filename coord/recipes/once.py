@@ -77,10 +77,11 @@ class Once:
         """Raises ValueError if `path` is not a path, and for a `remember` of nothing or above a hundred
         years."""
         if not path.startswith("/"):
-            raise ValueError(f"a path begins with a slash, not as {path!r}")
+            raise ValueError(f"path must start with '/', got {path!r}")
         if not 0 < remember <= SECONDS_MAX:
             raise ValueError(
-                f"turns of {path} are remembered for up to {SECONDS_MAX} seconds, not {remember}"
+                f"remember must be greater than 0 and at most {SECONDS_MAX} seconds, got {remember} "
+                f"(job {path})"
             )
         self._zk = zk
         self.path = path.rstrip("/")
@@ -137,7 +138,9 @@ class Once:
     def _name(self, name: object) -> str | None:
         if name is None or (name == "" and self._within is not None):
             if self._within is None:
-                raise ValueError(f"a turn of {self.path} needs a name, or Once(…, within=seconds)")
+                raise ValueError(
+                    f"a turn of {self.path} needs a name: pass one, or use Once(…, within=seconds)"
+                )
             return None
         return name_of(name, self.path)
 
@@ -176,7 +179,7 @@ class Once:
         """Raise RuntimeError if this task would wait for itself. (A lock that is not shared does so, too.)"""
         owner, turn = owner_of_waits(), (self._zk.hosts, self._zk.chroot, self._line, mark)
         if any((around, *turn) in _inside for around in owners_around(owner)):
-            raise RuntimeError(f"this task is inside the same turn of {self.path} already")
+            raise RuntimeError(f"this task is already inside the same turn of {self.path}")
         mine = (owner, *turn)
         _inside.add(mine)
         stack.callback(_inside.discard, mine)
@@ -195,7 +198,9 @@ class Once:
             await self._zk.janitor.idle()
             marks = [place.name.partition("-")[0] for place in at_front(places(await self._names()))]
         if marks and mark not in marks:
-            raise trio.WouldBlock(f"{self.path} is busy with another turn, and this one is not done")
+            raise trio.WouldBlock(
+                f"{self.path} is busy with another turn, and the requested turn has not run yet"
+            )
         return bool(marks)
 
     async def _ahead(self, grant: Grant, mark: str) -> str | None:

@@ -81,14 +81,19 @@ class Partitioner:
         policy: Loss = Loss.DEADLINE,
     ) -> None:
         if isinstance(items, str):
-            raise ValueError(f"the items of partitioner {path} are one string, {items!r}, not a collection")
+            raise ValueError(
+                f"items must be a collection of strings, got the single string {items!r} (partitioner {path})"
+            )
         for name in items:
             if not isinstance(name, str) or not name or "/" in name or name in (".", ".."):
-                raise ValueError(f"{name!r} of partitioner {path} cannot be the name of a znode")
+                raise ValueError(f"each item must be a valid znode name, got {name!r} (partitioner {path})")
         if identifier is not None and (not identifier or "/" in identifier):
-            raise ValueError(f"{identifier!r} of partitioner {path} cannot be part of a znode's name")
+            raise ValueError(
+                f"identifier must be a non-empty string without a slash, got {identifier!r} "
+                f"(partitioner {path})"
+            )
         if not settle >= 0:
-            raise ValueError(f"partitioner {path} cannot settle in {settle} seconds")
+            raise ValueError(f"settle must be at least 0 seconds, got {settle} (partitioner {path})")
         self._zk = zk
         self.path = path.rstrip("/")
         self.items = frozenset(items)

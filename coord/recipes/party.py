@@ -103,7 +103,7 @@ class Membership:
         """
         if self._updates is None:
             raise BadArguments(
-                f"{self.path}: a name cannot be changed, and this layout's data are in the name"
+                f"{self.path}: the data cannot be updated because this layout stores it in the znode's name"
             )
         await self._updates.make(lambda _: data)
 
@@ -121,7 +121,9 @@ class Party:
     ) -> None:
         """Raises ValueError for a layout without parties."""
         if layout not in (*PARTY_LAYOUTS, SERVICES):
-            raise ValueError(f"{path}: parties are KAZOO, KAZOO_SHALLOW or CURATOR, not {layout.name}")
+            raise ValueError(
+                f"layout must be KAZOO, KAZOO_SHALLOW or CURATOR, got {layout.name} (party {path})"
+            )
         self._zk = zk
         self.path = path.rstrip("/") or "/"
         self.layout = layout
@@ -143,7 +145,7 @@ class Party:
         """
         znode = self._below + znode_name(self.layout, uuid4().hex, data, name)
         if (self._zk, znode) in _here:
-            raise MemberNameTaken("this client is a member under this name already", path=znode)
+            raise MemberNameTaken("this client is already a member under this name", path=znode)
         me = Membership(znode, data)
         updates = Updates(self._zk, me)
         if self.layout != KAZOO_SHALLOW:
@@ -241,7 +243,7 @@ class Party:
 
 
 def _log_unreadable(path: str) -> None:
-    logger.warning("%s is left out of the party: it may not be read", path)
+    logger.warning("skipping the party member %s: its ACL does not allow reading", path)
 
 
 class PartyChanges(trio.abc.ReceiveChannel[PartyView]):

@@ -112,7 +112,7 @@ class Queue:
         """Raises ValueError for a layout without queues, a `lock_path` for a layout that has none, or `tries`
         below 1."""
         if tries is not None and tries < 1:
-            raise ValueError(f"an item of {path} is tried at least once, not {tries} times")
+            raise ValueError(f"tries must be at least 1, got {tries} (queue {path})")
         self._zk = zk
         self.path = path
         self._entries = entries_of(layout, path, lock_path)
@@ -257,13 +257,13 @@ class Queue:
                 try:
                     await item.set_aside()
                 except CoordError as error:
-                    logger.warning("item %s of %s was not set aside: %s", item.name, self.path, error)
+                    logger.warning("could not dead-letter item %s of %s: %s", item.name, self.path, error)
 
     async def _next(self, *, wait: bool) -> Claim:
         """Take an item. Keeps waiting across reconnects and new sessions."""
         taken, line = self._entries.taken, self._entries.waiting
         if taken is None or line is None:
-            raise ValueError(f"taking from the queue {self.path} needs its consumers' lock_path")
+            raise ValueError(f"lock_path is required to take items from the queue {self.path}")
         beaten = 0
         with Turn(self._zk, line, self._acl) as turn:
             while True:

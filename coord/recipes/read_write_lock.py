@@ -44,7 +44,7 @@ class Reading(Lock):
     def _refusal(self, held: Lock) -> str:
         if held is self:
             return super()._refusal(held)
-        return f"this task holds, or waits for, {held!r}: to go on as a reader, use `downgrade`"
+        return f"this task already holds or is waiting for {held!r}: use `downgrade` to continue as a reader"
 
 
 class Writing(Lock):
@@ -56,7 +56,10 @@ class Writing(Lock):
     def _refusal(self, held: Lock) -> str:
         if held is self:
             return super()._refusal(held)
-        return f"this task holds, or waits for, {held!r}, and a reader cannot become a writer: leave it first"
+        return (
+            f"this task already holds or is waiting for {held!r}, and a read lock cannot be upgraded: "
+            "release it first"
+        )
 
 
 class ReadWriteLock:
@@ -125,7 +128,7 @@ class ReadWriteLock:
         """Replace the writer's znode by a reader's at `path`."""
         refused = False
         grant.ensure()
-        grant.give_up("it was given up for a downgrade")  # whether it still holds is unknown now
+        grant.give_up("it was released by a downgrade")  # whether it still holds is unknown now
         try:
             while not grant.lost:
                 try:

@@ -80,7 +80,7 @@ class Updates:
                 except Exception as error:  # raised in the task that waits for the update
                     update.error = error
                     if not update.is_waited_for:
-                        logger.warning("%s keeps its old data: %s", self._me.path, error)
+                        logger.warning("could not update the data of %s: %s", self._me.path, error)
                 self._pending.popleft()
                 update.done.set()
             self._more = trio.Event()

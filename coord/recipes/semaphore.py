@@ -98,13 +98,13 @@ class Semaphore(Acquirable[Grant]):
         semaphores, or none at the root."""
         super().__init__()
         if limit is not None:
-            limit = whole_number(limit, "a semaphore's limit", path)
+            limit = whole_number(limit, "limit", path)
             if limit < 1:
-                raise ValueError(f"a semaphore's limit is 1 or more, not {limit}: {path}")
+                raise ValueError(f"limit must be at least 1, got {limit} (semaphore {path})")
         self._places = places_of(layout, path, shared_count)
         self._layout = layout
         if limit is None and self._places.limit is None:
-            raise ValueError(f"the layout {layout.name} stores no limit, so it must be given")
+            raise ValueError(f"limit is required because the layout {layout.name} does not store one")
         if limit is not None and self._places.limit is not None:
             self._places.encode(limit)
         self._zk = zk
@@ -144,9 +144,9 @@ class Semaphore(Acquirable[Grant]):
         the limit (also if it is lowered meanwhile), and `LayoutConflict` for contenders of another layout in
         the queue.
         """
-        permits = whole_number(permits, "a number of permits", self.path)
+        permits = whole_number(permits, "permits", self.path)
         if permits < 1:
-            raise ValueError(f"1 permit or more can be acquired, not {permits}: {self.path}")
+            raise ValueError(f"permits must be at least 1, got {permits} (semaphore {self.path})")
         async with told_limit(
             self._zk, self.path, "was not granted", timeout=timeout, wait=wait, holders=self._holders
         ):
@@ -171,12 +171,14 @@ class Semaphore(Acquirable[Grant]):
         Raises ValueError if the layout stores no limit (Curator's without `shared_count`), or none this
         large.
         """
-        limit = whole_number(limit, "a semaphore's limit", self.path)
+        limit = whole_number(limit, "limit", self.path)
         if limit < 0:
-            raise ValueError(f"a semaphore's limit is 0 or more, not {limit}: {self.path}")
+            raise ValueError(f"limit must be at least 0, got {limit} (semaphore {self.path})")
         place = self._places.limit
         if place is None:
-            raise ValueError(f"{self!r} stores no limit: Curator does so in a SharedCount (`shared_count`)")
+            raise ValueError(
+                f"{self!r} has no stored limit: pass `shared_count`, the path of Curator's SharedCount"
+            )
         data = self._places.encode(limit)
         while True:
             try:
@@ -244,7 +246,11 @@ class Semaphore(Acquirable[Grant]):
             return _Limit(self._limit)
         stored = await self._stored(self._places.limit, self._limit, watch)
         if not self._agreed and self._limit not in (None, stored.value):
-            raise SemaphoreMismatch(f"its limit is {stored.value}, not {self._limit}", path=self.path)
+            raise SemaphoreMismatch(
+                f"the stored limit is {stored.value}, but {self._limit} was given: omit the limit, or "
+                "change it with `set_limit`",
+                path=self.path,
+            )
         self._limit, self._agreed = stored.value, True
         return stored
 
@@ -257,7 +263,7 @@ class Semaphore(Acquirable[Grant]):
                     return _Limit(self._places.decode(data), stat.version, data)
                 await self._zk.set(path, self._encoded(initial), version=stat.version)
             except ValueError as error:
-                raise SemaphoreMismatch(f"its limit cannot be read ({error})", path=path) from error
+                raise SemaphoreMismatch(f"the stored limit cannot be read ({error})", path=path) from error
             except NoNode:
                 await self._create_limit(path, self._encoded(initial))
             except (BadVersion, ConnectionLost):
@@ -299,7 +305,7 @@ class Semaphore(Acquirable[Grant]):
             limit = await self._agree()
             self._refuse_too_many(permits, max(limit.value, 1))
             if not wait and await self._is_full(limit.value, permits):
-                raise trio.WouldBlock(f"{self.path} has fewer free permits than {permits}")
+                raise trio.WouldBlock(f"{self.path} does not have enough free permits ({permits} requested)")
 
     def _refuse_too_many(self, permits: int, limit: int) -> None:
         if permits > limit:
@@ -320,7 +326,9 @@ class Semaphore(Acquirable[Grant]):
                         self._refuse_too_many(permits, limit.value)
                     if await self._is_full(limit.value, permits, watch):
                         if not wait:
-                            raise trio.WouldBlock(f"{self.path} has fewer free permits than {permits}")
+                            raise trio.WouldBlock(
+                                f"{self.path} does not have enough free permits ({permits} requested)"
+                            )
                         place = await wait_at(place, watch, self._zk, self._tell_holder)
                         if place.presence and place.presence.gone:
                             return None

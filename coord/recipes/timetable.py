@@ -113,9 +113,9 @@ class Timetable:
         clock: Callable[[], datetime] = time_of_day,
     ) -> None:
         """Raises ValueError if `path` is not a path."""
-        check_client(zk, "a Timetable")
+        check_client(zk, "Timetable")
         if not path.startswith("/"):
-            raise ValueError(f"a path begins with a slash, not as {path!r}")
+            raise ValueError(f"path must start with '/', got {path!r}")
         self._zk = zk
         self._below = path.rstrip("/")
         self.path = self._below or "/"
@@ -153,12 +153,12 @@ class Timetable:
         Raises ValueError, and ModuleNotFoundError for a cron line without `cronsim`.
         """
         if name in self._jobs:
-            raise ValueError(f"{self.path} has a job {name!r} already")
+            raise ValueError(f"{self.path} already has a job named {name!r}")
         if tries < 1:
-            raise ValueError(f"a due time of {name} is tried at least once, not {tries} times")
+            raise ValueError(f"tries must be at least 1, got {tries} (job {name})")
         for option, count in (("overrun", overrun), ("missed", missed)):
             if not 0 <= count <= WAITING_MAX:
-                raise ValueError(f"{option}= of {name} is from 0 to {WAITING_MAX}, not {count}")
+                raise ValueError(f"{option} must be from 0 to {WAITING_MAX}, got {count} (job {name})")
         schedule = schedule_from(every=every, at=at, cron=cron, zone=zone)
         job = Job(name, schedule, tries=tries, overrun=overrun, missed=missed)
         self._jobs[name] = JobWorker(self._zk, self._path_of(name), job, work, self._worker)
@@ -170,7 +170,7 @@ class Timetable:
         Raises ValueError if there is no job.
         """
         if not self._jobs:
-            raise ValueError(f"{self.path} has no jobs yet: add() one")
+            raise ValueError(f"{self.path} has no jobs yet: call add() first")
         try:
             async with trio.open_nursery() as nursery:
                 for job in self._jobs.values():
@@ -286,7 +286,7 @@ class Timetable:
     def _path_of(self, name: str) -> str:
         """Raises ValueError if a job cannot have this name."""
         if not name or "/" in name or name in (".", "..", ORDERS):
-            raise ValueError(f"{name!r} cannot be the name of a job")
+            raise ValueError(f"a job name must be a valid znode name other than {ORDERS!r}, got {name!r}")
         return f"{self._below}/{name}"
 
 

@@ -260,7 +260,8 @@ class Topics:
             now = None if found is None else found[0]
             if now is None or (now.leader, now.leader_epoch) != (leader, leader_epoch) or found is None:
                 raise NotLeader(
-                    f"broker {leader} does not lead {which} in epoch {leader_epoch}: {now}",
+                    f"broker {leader} is not the leader of {which} in epoch {leader_epoch}; the current "
+                    f"state is {now}",
                     path=self.chroot + state_path(*which),
                 )
             replicas = () if assigned is None else assigned[0].replicas.get(which.partition, ())
@@ -454,7 +455,7 @@ def _checked(assignment: Mapping[int, Sequence[int]], first: int) -> dict[int, R
     """The assignment of partitions numbered from `first`. Raises ValueError if Kafka would refuse it."""
     numbers = sorted(assignment)
     if not numbers or numbers != list(range(first, first + len(numbers))):
-        raise ValueError(f"partitions have to be numbered from {first} on without gaps, not {numbers}")
+        raise ValueError(f"partitions must be numbered consecutively from {first}, got {numbers}")
     for number, replicas in assignment.items():
         _check_replicas(f"partition {number}", replicas)
     if len({len(replicas) for replicas in assignment.values()}) > 1:
@@ -464,7 +465,7 @@ def _checked(assignment: Mapping[int, Sequence[int]], first: int) -> dict[int, R
 
 def _check_replicas(what: str, replicas: Sequence[int]) -> None:
     if not replicas or len(set(replicas)) < len(replicas) or min(replicas) < 0:
-        raise ValueError(f"{what}: {list(replicas)} must be one or more different brokers")
+        raise ValueError(f"{what}: replicas must be one or more distinct broker ids, got {list(replicas)}")
 
 
 def _new_topic_id() -> str:

@@ -28,8 +28,8 @@ async def advance(seconds: float) -> None:
     clock = trio.lowlevel.current_clock()
     if not isinstance(clock, MockClock):
         raise RuntimeError(
-            "this loop runs in real time, which cannot be advanced: run it with "
-            "clock=trio.testing.MockClock(rate=1), or use pytest-trio's mock_clock or autojump_clock"
+            "cannot advance a real-time clock: run trio with clock=trio.testing.MockClock(rate=1), or use "
+            "pytest-trio's mock_clock or autojump_clock"
         )
     move = _moves.get(None) or _Move()
     _moves.set(move)

@@ -178,9 +178,11 @@ class EmbeddedServer:
         session_id = session_id_of(client)
         if not await self._running_server().expire_session(session_id):
             if session_id in self.sessions():
-                raise RuntimeError(f"{self!r} does not lead: use expire_session of the ensemble")
+                raise RuntimeError(f"{self!r} is not the leader: call expire_session on the ensemble instead")
             known = ", ".join(map(in_hex, self.sessions())) or "none"
-            raise LookupError(f"there is no session {in_hex(session_id)} on this server; there are: {known}")
+            raise LookupError(
+                f"there is no session {in_hex(session_id)} on this server; existing sessions: {known}"
+            )
 
     def drop_connections(self) -> None:
         """Break all client connections. Clients can reconnect at once, and their sessions are kept."""
@@ -193,7 +195,7 @@ class EmbeddedServer:
 
     def _running_server(self) -> Server:
         if self.server is None:
-            raise RuntimeError("the server is down: start() it first")
+            raise RuntimeError("the server is down: call start() first")
         return self.server
 
     # -- the network and time -------------------------------------------------------------------------
@@ -276,5 +278,5 @@ def config_of(*, tick_time: float, **settings: Any) -> Config:
         if name not in known:
             close = get_close_matches(name, {*known, *_OURS}, 1)
             hint = f"; did you mean {close[0]}?" if close else ""
-            raise TypeError(f"a server has no setting {name!r}{hint}")
+            raise TypeError(f"unknown server setting {name!r}{hint}")
     return Config(**(options | settings))

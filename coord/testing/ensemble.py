@@ -129,7 +129,7 @@ class EmbeddedEnsemble:
     def sessions(self) -> tuple[int, ...]:
         """The ids of all sessions. Raises `RuntimeError` while there is no leader."""
         if self.leader is None:
-            raise RuntimeError("the ensemble has no leader now: wait_leader() first")
+            raise RuntimeError("the ensemble currently has no leader: call wait_leader() first")
         return self.leader.sessions()
 
     async def expire_session(self, client: object) -> None:
@@ -155,7 +155,7 @@ class EmbeddedEnsemble:
         unknown = apart - {one.id for one in self.members}
         if unknown or not apart:
             named = ", ".join(map(str, sorted(unknown))) or "nobody"
-            raise ValueError(f"the ensemble has members 1 to {len(self.members)}, not {named}")
+            raise ValueError(f"member ids must be from 1 to {len(self.members)}, got {named}")
         for pair, gate in self._gates.items():
             if len(pair & apart) == 1:
                 gate.shut()
@@ -184,7 +184,7 @@ async def embedded_ensemble(
     `ValueError` for a size below 2.
     """
     if size < 2:
-        raise ValueError(f"an ensemble has at least two members, not {size}")
+        raise ValueError(f"an ensemble must have at least 2 members, got {size}")
     ports = {my_id: (Port(), Port()) for my_id in range(1, size + 1)}
     for pair in ports.values():
         for port in pair:

@@ -49,7 +49,7 @@ class LocalServer:
 
     async def start(self) -> None:
         """Start it, or start it again with the same ports and data. Returns before it is ready."""
-        assert not self.alive, "it runs already"
+        assert not self.alive, "the server is already running"
         self._process = await start_process(self._member)
 
     async def kill(self) -> None:
@@ -90,7 +90,7 @@ class LocalEnsemble:
                 return
             for server in self.servers:
                 if not server.alive:
-                    raise OSError(f"server {server.id} has ended: {server.last_words()}")
+                    raise OSError(f"server {server.id} has exited: {server.last_words()}")
             await trio.sleep(POLL_SECONDS)
 
 

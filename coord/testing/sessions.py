@@ -16,9 +16,9 @@ def session_id_of(client: object) -> int:
     session, and `ValueError` for a client that has none at the moment."""
     found = _id_in(client)
     if found is None:
-        raise TypeError(f"expected a session id, or a client of kazoo's or coord's, not {client!r}")
+        raise TypeError(f"expected a session id, a kazoo client or a coord client, got {client!r}")
     if found == 0:
-        raise ValueError(f"{client!r} has no session now: it is not connected, or its session has ended")
+        raise ValueError(f"{client!r} has no session: it is not connected, or its session has ended")
     found &= (1 << 64) - 1
     return found - (1 << 64) if found >= 1 << 63 else found
 

@@ -67,7 +67,9 @@ class _Controls:
         except coord.ForkedClient:
             raise
         except coord.ClientClosed:
-            raise RuntimeError(f"{self!r} has ended: its block was left, or it has failed") from None
+            raise RuntimeError(
+                f"{self!r} has stopped: its `with` block has ended, or it has failed"
+            ) from None
 
     @property
     def connect_string(self) -> str:
@@ -219,7 +221,7 @@ class EnsembleHandle(_Controls):
         async def bounded() -> T:
             with trio.move_on_after(timeout):
                 return await fn()
-            raise TimeoutError(f"no member of the ensemble leads after {timeout:g} s")
+            raise TimeoutError(f"the ensemble has no leader after {timeout:g} s")
 
         return self._await(bounded)
 
@@ -230,7 +232,7 @@ async def _create(connect_string: str, prefix: str) -> str:
             return await zk.create(prefix, sequential=True)
     except trio.TooSlowError:
         raise TimeoutError(
-            f"no server at {connect_string} answers: call restore() if it is down or cut off"
+            f"no server answers at {connect_string}: call restore() if it is stopped or partitioned"
         ) from None
 
 

@@ -7,7 +7,7 @@ U+FFFF are refused too: Java sees them as two surrogates, which are in the third
 Synopsis::
 
     is_valid("/jobs/7")  # True
-    fault("/jobs/")  # "it has an empty component (a double or a trailing slash)"
+    fault("/jobs/")  # "it must not have an empty component (a double or trailing slash)"
     parent_of("/jobs/7")  # "/jobs"
 """
 
@@ -39,17 +39,17 @@ def is_valid_name(name: str) -> bool:
 def fault(path: str) -> str:
     """What is wrong with `path`; "" if it is valid."""
     if not path.startswith("/"):
-        return "it must begin with a slash"
+        return "it must start with '/'"
     if path == ROOT:
         return ""
     found = re.search(_FORBIDDEN, path)
     if found:
-        return f"it has the character U+{ord(found[0]):04X}, which is not allowed"
+        return f"it must not contain the character U+{ord(found[0]):04X}"
     for part in path[1:].split("/"):
         if part == "":
-            return "it has an empty component (a double or a trailing slash)"
+            return "it must not have an empty component (a double or trailing slash)"
         if part in (".", ".."):
-            return f"it has the component {part!r}"
+            return f"it must not have the component {part!r}"
     return ""
 
 

@@ -253,7 +253,7 @@ async def test_the_limit_of_a_semaphore_that_kazoo_made(hosts: str, path: str, z
     async with trio.open_nursery() as nursery:
         nursery.start_soon(trio.to_thread.run_sync, theirs)
         await trio.to_thread.run_sync(held.wait, 10)
-        with pytest.raises(SemaphoreMismatch, match="its limit is 2, not 3"):
+        with pytest.raises(SemaphoreMismatch, match="the stored limit is 2, but 3 was given"):
             async with Semaphore(zk, path, 3):
                 pytest.fail("granted")
         semaphore = Semaphore(zk, path, None)

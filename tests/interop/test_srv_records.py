@@ -116,10 +116,10 @@ async def test_a_name_without_records(records: Records, caplog: pytest.LogCaptur
     with pytest.raises(trio.TooSlowError):
         async with coord.connect("dns-srv://other.example.test", patience=0.3):
             pass
-    assert "no connection to other.example.test: its name is not resolved: no SRV records" in caplog.text
+    assert "no connection to other.example.test: cannot resolve the host name: no SRV records" in caplog.text
 
 
 @pytest.mark.parametrize("text", ["dns-srv://", "dns-srv:///app", "dns-srv://a:1,b:1", "dns-srv://a b.c"])
 def test_what_is_no_name(text: str) -> None:
-    with pytest.raises(coord.BadArguments, match="names no SRV record"):
+    with pytest.raises(coord.BadArguments, match="must name an SRV record"):
         parse_connect_string(text)

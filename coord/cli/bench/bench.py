@@ -72,7 +72,7 @@ async def bench(
     finally:
         left = ours and not await _clear(zk, out, root)
     if left:
-        raise ConnectionLost("the znodes could not be deleted", path=root, operation="bench")
+        raise ConnectionLost("could not delete the benchmark's znodes", path=root, operation="bench")
 
 
 # -- znodes -------------------------------------------------------------------------------------------
@@ -106,7 +106,7 @@ async def _clear(zk: Client, out: Output, root: str) -> bool:
                 done = True
             nursery.cancel_scope.cancel(reason="it is done")
     if not done:
-        out(Note(f"{zk.chroot}{root} may be left behind, to be deleted: coord deleteall {zk.chroot}{root}"))
+        out(Note(f"{zk.chroot}{root} may still exist; delete it with: coord deleteall {zk.chroot}{root}"))
     return done
 
 

@@ -74,7 +74,7 @@ class Histogram:
         else:
             bucket = (shift << PRECISION_BITS) + (duration >> shift)
         if duration < 0:
-            raise IndexError(f"a duration of {duration} ns")
+            raise IndexError(f"a duration of {duration} ns is out of range")
         self._counts[bucket if bucket < BUCKETS else BUCKETS - 1] += times
         if duration > self.most:
             self.most = duration

@@ -25,7 +25,7 @@ class Finite(click.FloatRange):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         found = float(super().convert(value, param, ctx))
         if not isfinite(found):
-            self.fail(f"{value!r} is no finite number.", param, ctx)
+            self.fail(f"{value!r} is not a finite number.", param, ctx)
         return found
 
 
@@ -36,14 +36,15 @@ class Finite(click.FloatRange):
     metavar="HOST:PORT[,…][/CHROOT]",
     expose_value=False,
     callback=store_for_all,
-    help="The servers. Clients are distributed over them. Can also stand before the command.",
+    help="Servers to measure; the clients are spread across them. Can also be given before the command.",
 )
 @click.option(
     "--op",
     "operations",
     type=click.Choice(OPERATIONS),
     multiple=True,
-    help=f"The operations, one after the other. Repeatable.  [default: {', '.join(DEFAULT_OPERATIONS)}]",
+    help="Operation to measure. Repeat the option to measure several in sequence.  [default: "
+    f"{', '.join(DEFAULT_OPERATIONS)}]",
 )
 @click.option(
     "-c",
@@ -61,12 +62,12 @@ class Finite(click.FloatRange):
     show_default=True,
     help="Requests in flight on each connection.",
 )
-@click.option("-n", "--requests", type=click.IntRange(min=1), help="Requests for each operation.")
+@click.option("-n", "--requests", type=click.IntRange(min=1), help="Number of requests per operation.")
 @click.option(
     "-t",
     "--seconds",
     type=Finite(min=0, min_open=True),
-    help=f"The time for each operation.  [default: {SECONDS:g}]",
+    help=f"Duration of each operation's measurement.  [default: {SECONDS:g}]",
 )
 @click.option(
     "--warm-up",
@@ -74,7 +75,7 @@ class Finite(click.FloatRange):
     default=1.0,
     show_default=True,
     metavar="SECONDS",
-    help="The time before each operation that is not counted.",
+    help="Unmeasured warm-up time before each operation.",
 )
 @click.option(
     "--size",
@@ -95,13 +96,13 @@ class Finite(click.FloatRange):
     type=click.IntRange(0, 100),
     default=90,
     show_default=True,
-    help="The share of get in mixed; the rest is set.",
+    help="Percentage of reads in the mixed workload; the rest are writes.",
 )
 @click.option(
     "--rate",
     type=Finite(min=0.001, max=1e9),  # more than one in a nanosecond has no due time
     metavar="PER_SECOND",
-    help="Open loop: send at this rate, for all clients together.",
+    help="Use an open loop: send this many requests per second across all clients.",
 )
 @click.option(
     "--json",
@@ -112,19 +113,21 @@ class Finite(click.FloatRange):
     help="Print one line of JSON for each operation.",
 )
 def bench(operations: tuple[str, ...], requests: int | None, seconds: float | None, **options: Any) -> Job:
-    """Measure the rates and latencies of servers.
+    """Measure the throughput and latency of servers.
 
-    Works with any server that has ZooKeeper's protocol. All znodes are below a new one, /coord-bench-…, which
-    is deleted at the end, also after Ctrl-C and errors. What will be written is printed first. The znodes
-    only remain after kill -9, or if the server is gone.
+    Works with any server that speaks the ZooKeeper protocol. The benchmark first prints what it will write.
+    It writes only below a new znode, /coord-bench-…, which it deletes at the end, even after Ctrl-C or an
+    error. The znodes remain only after kill -9 or if the server is unavailable.
 
-    This is a closed loop: each client sends its next request when a reply has arrived. A server that pauses
-    gets fewer requests, so the percentiles are better than for clients that do not wait (coordinated
-    omission). With --rate, requests are due at fixed times, and latencies count from these, even if requests
-    are sent late because --outstanding are in flight on all connections.
+    By default the load is a closed loop: each client sends its next request when a reply arrives. A server
+    that pauses receives fewer requests, so the percentiles look better than they would for clients that do
+    not wait (coordinated omission). With --rate, requests are scheduled at fixed times and latency is
+    measured from those times, even if a request is sent late because every connection has reached
+    --outstanding.
 
-    Percentiles are exact to 0.8 %. The load generator uses one core. If it reports that it used nearly all of
-    it, the server may be faster: then start several at once. About 10 µs of each latency are its own.
+    Percentiles are accurate to 0.8 %. The load generator uses one core and adds about 10 µs to each latency.
+    If it reports that it used nearly the whole core, the server may be faster than measured: run several
+    benchmarks at once.
 
     \b
     Examples:
@@ -135,7 +138,7 @@ def bench(operations: tuple[str, ...], requests: int | None, seconds: float | No
     from coord.cli.bench.bench import bench as load
 
     if requests is not None and seconds is not None:
-        raise click.UsageError("--requests and --seconds exclude each other", click.get_current_context())
+        raise click.UsageError("--requests cannot be combined with --seconds", click.get_current_context())
     if requests is None and seconds is None:
         seconds = SECONDS
     chosen = tuple(dict.fromkeys(operations)) or DEFAULT_OPERATIONS

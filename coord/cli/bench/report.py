@@ -96,14 +96,14 @@ class Measured:
         replies = f"{whole.latencies.count:,} replies in {self.seconds:.2f} s{ended}"
         yield f"{self.operation}: {replies}; load generator: {self.cpu:.0%} of a core", "bold"
         if self.cpu > BUSY:
-            yield "  the load generator may be what is slow here: the server may be faster", "yellow"
+            yield "  the load generator may be the bottleneck: the server may be faster", "yellow"
         yield heading(), ""
         for name, count in self.rows():
             yield row(name, count, self.seconds, ascii_only=self.ascii_only), ""
         for kind, times in whole.errors.most_common():
             yield f"  {times:,} x {kind}", "red"
         if self.backlog:
-            yield f"  {self.backlog:,} requests were due, and never sent: the rate is too high", "red"
+            yield f"  {self.backlog:,} scheduled requests were never sent: the rate is too high", "red"
         for line in drawn(whole.latencies, ascii_only=self.ascii_only):
             yield line, ""
         yield "", ""

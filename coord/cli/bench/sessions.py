@@ -107,7 +107,7 @@ async def _open(host: Host, auth: Credentials, path: str) -> socket.socket:
         raise ConnectionLost(f"{host}{text}") from None
     except ProtocolError as error:
         sock.close()
-        raise ConnectionLost(f"{host} greets as no ZooKeeper does: {error}") from error
+        raise ConnectionLost(f"{host} sent an invalid ZooKeeper handshake: {error}") from error
     except BaseException:
         sock.close()
         raise
@@ -150,7 +150,7 @@ async def _receive(sock: socket.socket) -> bytes:
     """Receive one frame, and nothing after it."""
     (length,) = INT.unpack(await _exactly(sock, INT.size))
     if not 0 <= length <= GREETING_BYTES_MAX:
-        raise ProtocolError(f"a frame announces {length} bytes")
+        raise ProtocolError(f"invalid frame length: {length} bytes")
     return await _exactly(sock, length)
 
 

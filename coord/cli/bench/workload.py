@@ -77,7 +77,7 @@ class Plan:
         """Return a note about what the run will write."""
         lasting = f"{self.seconds:g} s" if self.requests is None else f"{self.requests:,} requests"
         warm_up = f" and {self.warm_up:g} s of warm-up" if self.warm_up else ""
-        loop = "" if self.rate is None else f", {self.rate:g} requests a second"
+        loop = "" if self.rate is None else f", {self.rate:g} requests per second"
         keys = f"{self.keys:,} znodes of {self.size:,} bytes" if self.has_keys else f"{FOLDERS} empty znodes"
         writes = [operation for operation in self.operations if operation in WRITING]
         each = " each" if len(writes) > 1 else ""

@@ -26,22 +26,27 @@ EVERYWHERE: Final = ("0.0.0.0", "::")
 
 @cli.command()
 @click.option(
-    "--port", type=click.IntRange(0, 65535), default=8090, show_default=True, help="0: any free one."
+    "--port",
+    type=click.IntRange(0, 65535),
+    default=8090,
+    show_default=True,
+    help="Port to listen on (0 picks a free port).",
 )
 @click.option(
     "--address",
     callback=filled,
     default="127.0.0.1",
     show_default=True,
-    help="The address to listen on; 0.0.0.0: all of them.",
+    help="Address to listen on (0.0.0.0 for all interfaces).",
 )
-@click.option("--writable", is_flag=True, help="Also let visitors create, change and delete znodes.")
+@click.option("--writable", is_flag=True, help="Allow visitors to create, change and delete znodes.")
 @click.option(
     "--host",
     "names",
     multiple=True,
     metavar="NAME",
-    help="A name under which the console may be opened, besides its address and localhost. Repeatable.",
+    help="Host name under which the console may be opened, in addition to its address and localhost. "
+    "Repeatable.",
 )
 @click.option(
     "--archive",
@@ -49,15 +54,15 @@ EVERYWHERE: Final = ("0.0.0.0", "::")
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     multiple=True,
     metavar="FOLDER",
-    help="A server's archiveDir or dataDir: shows what znodes were earlier. Repeatable.",
+    help="A server's archiveDir or dataDir, used to show earlier versions of znodes. Repeatable.",
 )
 def console(
     port: int, address: str, names: tuple[str, ...], kept: tuple[Path, ...], *, writable: bool
 ) -> Job:
     """Show znodes, locks and servers in a browser.
 
-    Prints the address to open, and serves it until Ctrl-C. Visitors can only read, unless --writable is
-    given. They have the credentials of --auth, until they log in as another user.
+    Prints the URL to open, and serves the web console until Ctrl-C. The console is read-only unless
+    --writable is given. Visitors use the credentials of --auth until they log in as another user.
     """
     options = {"port": port, "address": address, "names": names, "kept": kept, "writable": writable}
     return Job(Needs.TARGET, _serve, (), options)

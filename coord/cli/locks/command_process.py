@@ -75,8 +75,8 @@ def check_program(name: str) -> None:
     if shutil.which(name):
         return
     if os.path.dirname(name) and os.path.exists(name):
-        raise ExitWith(NOT_EXECUTABLE, f"{name}: it cannot be executed")
-    raise ExitWith(NOT_FOUND, f"{name}: there is no such command")
+        raise ExitWith(NOT_EXECUTABLE, f"{name}: not executable")
+    raise ExitWith(NOT_FOUND, f"{name}: command not found")
 
 
 def _hear_nothing() -> None:
@@ -140,7 +140,7 @@ class Supervisor:
             self._tell("done")
             self._end_watchdog()
             code = NOT_FOUND if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE
-            raise ExitWith(code, f"{self._argv[0]}: it cannot be executed: {error}") from None
+            raise ExitWith(code, f"{self._argv[0]}: cannot execute: {error}") from None
         return self
 
     def __exit__(
@@ -276,7 +276,10 @@ class Supervisor:
             say_at = trio.current_time() + QUIET_SECONDS
             while watchdog.anybody(self._process.pid):
                 if trio.current_time() > say_at:
-                    complain("the command has ended, but some of its processes have not: waiting for them")
+                    complain(
+                        "the command has exited, but some of its child processes are still running: waiting "
+                        "for them"
+                    )
                     say_at = inf
                 await trio.sleep(LOOK_SECONDS)
         code = self._process.returncode

@@ -46,8 +46,8 @@ def grace_of(timeout: float, asked: float | None) -> float:
         return timeout * GRACE
     if not asked <= timeout * GRACE_MAX:  # nor is it a NaN
         raise ValueError(
-            f"a grace of {asked:g} s needs a session timeout of {asked / GRACE_MAX:g} s at least, "
-            f"and the server grants {timeout:g} s"
+            f"a grace period of {asked:g} s requires a session timeout of at least {asked / GRACE_MAX:g} s, "
+            f"but the server granted {timeout:g} s"
         )
     return asked
 

@@ -23,25 +23,25 @@ from coord.recipes import CURATOR, CURATOR_LATCH, KAZOO, Layout
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-SECTION = "Holding and watching"
+SECTION = "Locks, jobs and monitoring"
 
 SECONDS = click.FloatRange(min=0)
 LAYOUTS = {layout.name: layout for layout in (KAZOO, CURATOR, CURATOR_LATCH)}
 
 ENDINGS = """\b
-Exit codes, besides the command's own:
-  123      lost, or no longer guaranteed: the command was ended
-  124      not acquired in time (-E sets another code)
+Exit codes, in addition to the command's own:
+  123      lost or no longer guaranteed; the command was stopped
+  124      not acquired in time (-E changes this code)
   125      no connection, no permission, or any other error
   126 127  the command cannot be executed, or does not exist
-  128+N    signal N ended the command, or the wait for the lock
+  128+N    signal N killed the command or interrupted the wait
 """
 
 
 def held(command: F) -> F:
     """Add the options that lock and elect share."""
     options = [
-        click.option("--data", help="How others see the holder.  [default: HOST:PID]"),
+        click.option("--data", help="Text that identifies this holder to others.  [default: HOST:PID]"),
         click.option(
             "-E",
             "--conflict-exit-code",
@@ -50,24 +50,27 @@ def held(command: F) -> F:
             default=run_locked.NOT_ACQUIRED,
             show_default=True,
             metavar="N",
-            help="The exit code if it was not acquired in time.",
+            help="Exit code if the lock or leadership is not acquired in time.",
         ),
         click.option(
             "--grace",
             type=SECONDS,
             metavar="SECONDS",
-            help="From SIGTERM to SIGKILL; at most a quarter of the session timeout.  [default: a twelfth]",
+            help="Time between SIGTERM and SIGKILL, at most 1/4 of the session timeout.  [default: 1/12 of "
+            "it]",
         ),
-        click.option("--revocable", is_flag=True, help="End the command when others ask for a release."),
+        click.option(
+            "--revocable", is_flag=True, help="Stop the command when another client requests a release."
+        ),
         click.option(
             "--session-timeout",
             type=click.FloatRange(min=0, min_open=True),
             default=10.0,
             show_default=True,
             metavar="SECONDS",
-            help="It is lost after this time without a server.",
+            help="Session timeout: the lock or leadership is lost after this long without a connection.",
         ),
-        click.option("--verbose", is_flag=True, help="Report on standard error what happens."),
+        click.option("--verbose", is_flag=True, help="Report progress on standard error."),
         path_argument,
         click.argument(
             "command", nargs=-1, type=click.UNPROCESSED, required=True, metavar="-- COMMAND [ARGUMENTS]"
@@ -84,27 +87,33 @@ def layout_option(*layouts: Layout) -> Callable[[F], F]:
         type=click.Choice([layout.name for layout in layouts]),
         default=KAZOO.name,
         show_default=True,
-        help="The naming scheme of the znodes. All contenders must use the same.",
+        help="Naming scheme of the znodes. All contenders must use the same one.",
     )
 
 
 @cli.command(epilog=ENDINGS)
-@click.option("-s", "--shared", is_flag=True, help="Share it with other holders that use -s.")
-@click.option("-n", "--nonblock", is_flag=True, help="Do not wait.")
+@click.option(
+    "-s",
+    "--shared",
+    is_flag=True,
+    help="Take a shared (read) lock, which other holders with -s can hold at the same time.",
+)
+@click.option("-n", "--nonblock", is_flag=True, help="Fail instead of waiting if the lock is held.")
 @click.option("-w", "--wait", type=SECONDS, metavar="SECONDS", help="Wait at most this long.")
 @layout_option(KAZOO, CURATOR)
 @held
 def lock(shared: bool, nonblock: bool, **options: Any) -> Job:
     """Run a command while holding a lock.
 
-    As in: coord lock /jobs/nightly -- make report
+    Example: coord lock /jobs/nightly -- make report
 
-    The command is ended before anyone else can get the lock: by SIGTERM when the lock can no longer be
-    guaranteed, and by SIGKILL after a grace period. This also works if coord itself is killed or frozen.
-    If someone deletes the lock's znode, the command gets SIGKILL as soon as the server reports it.
+    The command is stopped before anyone else can acquire the lock: it receives SIGTERM when the lock can no
+    longer be guaranteed, and SIGKILL after a grace period. This works even if coord itself is killed or
+    frozen. If the lock's znode is deleted, the command receives SIGKILL as soon as the server reports it.
 
-    The command's environment has COORD_LOCK_PATH, COORD_ZNODE, COORD_SESSION, COORD_SERVER, and COORD_TOKEN,
-    a number that rises with each holder, so that other systems can refuse older holders.
+    The command's environment contains COORD_LOCK_PATH, COORD_ZNODE, COORD_SESSION, COORD_SERVER and
+    COORD_TOKEN. COORD_TOKEN is a fencing token: it increases with each holder, so other systems can reject
+    earlier holders.
     """
     return _job(run_locked.lock, shared=shared, nonblock=nonblock, **options)
 
@@ -114,18 +123,18 @@ def lock(shared: bool, nonblock: bool, **options: Any) -> Job:
 @click.option(
     "--keep-standing",
     is_flag=True,
-    help="After losing the leadership, take part again, and run the command again.",
+    help="After losing the leadership, rejoin the election and rerun the command when elected.",
 )
 @layout_option(KAZOO, CURATOR, CURATOR_LATCH)
 @held
 def elect(keep_standing: bool, **options: Any) -> Job:
-    """Run a command while being the leader.
+    """Run a command as the elected leader.
 
-    As in: coord elect /service/leader -- ./serve
+    Example: coord elect /service/leader -- ./serve
 
-    One process leads, and the others wait. The leadership ends with the command. If it can no longer be
-    guaranteed, the command is ended as for `lock`. The environment has COORD_ELECTION_PATH, and the other
-    variables of `lock`.
+    One process becomes the leader and the others wait. The leadership ends when the command exits. If the
+    leadership can no longer be guaranteed, the command is stopped as with `lock`. Its environment contains
+    COORD_ELECTION_PATH and the other variables of `lock`.
     """
     return _job(run_locked.elect, keep_standing=keep_standing, **options)
 

@@ -150,7 +150,7 @@ async def _whose(contenders: Callable[[], Awaitable[list[Contender]]]) -> str:
     """Return the current holder for an error message, or "" if the server does not answer soon."""
     with trio.move_on_after(WHOSE_SECONDS):
         for holder in await contenders():
-            return f": {holder.data.decode(errors='replace') or holder.path.rpartition('/')[2]} has it"
+            return f": held by {holder.data.decode(errors='replace') or holder.path.rpartition('/')[2]}"
     return ""
 
 
@@ -191,13 +191,15 @@ class HeldCommand:
             async with hold() as grant:
                 if limit is not None:
                     limit.deadline = inf
-                self._terms.say(f"holding, token {grant.token}")
+                self._terms.say(f"acquired, token {grant.token}")
                 ended = await self.under(grant)
         except (LockLost, LeadershipLost) as loss:
             why = str(loss).removeprefix(f"{loss.path}: ")
-            raise ExitWith(LOST, f"{why}; the command was ended") from None
+            raise ExitWith(LOST, f"{why}; the command was stopped") from None
         if not ended.in_time and not self.revoked:
-            raise ExitWith(LOST, "it could no longer be guaranteed; the command was ended")
+            raise ExitWith(
+                LOST, "the lock or leadership could no longer be guaranteed; the command was stopped"
+            )
         return ended
 
     async def under(self, grant: Grant) -> Ended:
@@ -215,7 +217,7 @@ class HeldCommand:
         async def consent() -> None:
             if self._terms.revocable:
                 await grant.wait_revoked()
-                self._terms.say("asked to let go")
+                self._terms.say("another client requested a release")
                 self.revoked = True
                 now, latest = trio.current_time(), bounds().kill_at
                 command.end(Moments(now, min(now + self._grace, latest)))

@@ -30,13 +30,13 @@ from coord.storage.backup_file import BackupReader
 from coord.wire.records import QuickDataclass
 
 _EXPLANATIONS: Final[dict[type[CoordError], str]] = {
-    NoAuth: "a backup needs READ for every znode, and ADMIN where an ACL has passwords: use the super user's "
-    "--auth",
-    ThrottledOp: "the server is making another backup; try later, or name another server",
-    OperationTimeout: "the server has ended the backup (its log says why); begin again",
-    ConnectionLost: "the connection was lost; begin again",
-    Unimplemented: "the server cannot do this: it is Apache ZooKeeper, or an older coord; `coord export` "
-    "copies a subtree of any server",
+    NoAuth: "a backup requires READ permission on every znode, and ADMIN where an ACL contains passwords: "
+    "pass the super user's credentials with --auth",
+    ThrottledOp: "the server is making another backup; try again later or use another server",
+    OperationTimeout: "the server aborted the backup (see its log); try again",
+    ConnectionLost: "the connection was lost; try again",
+    Unimplemented: "the server does not support backups: it is Apache ZooKeeper or an older coord; use "
+    "`coord export` to copy a subtree from any server",
 }
 
 
@@ -69,7 +69,7 @@ class BackupMade(QuickDataclass):
 async def check_free(file: str | None) -> None:
     """Raise `ValueError` if there is such a file."""
     if file is not None and await trio.Path(file).is_file():
-        raise ValueError(f"{file} exists already (--force replaces it)")
+        raise ValueError(f"{file} already exists (use --force to replace it)")
 
 
 async def back_up(zk: Client, out: Output, *, file: str | None) -> None:

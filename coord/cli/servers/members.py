@@ -98,14 +98,14 @@ async def yield_leadership(servers: str, out: Output) -> None:
     """Make the leader hand over to another member, and print the new leader. Raises `NotDone`."""
     old = _leader(await look(servers))
     if old is None:
-        raise NotDone(f"none of {servers} leads an ensemble")
+        raise NotDone(f"none of {servers} is the leader of an ensemble")
     answer = (await ask_host(old.host, "ydld")).strip()
     if not answer.startswith("Sent"):
-        raise NotDone(f"{old.name} does not hand over: {answer or 'it closed the connection'}")
+        raise NotDone(f"{old.name} did not transfer the leadership: {answer or 'it closed the connection'}")
     while True:
         new = _leader(await look(servers))
         if new is not None and new != old and new.host != old.host:
-            out(Said(f"{new.name} leads; it was {old.name}"))
+            out(Said(f"{new.name} is now the leader (previously {old.name})"))
             return
         await trio.sleep(POLL_SECONDS)
 
@@ -188,7 +188,7 @@ def client_addresses(config: str) -> str:
     version = re.search(r"^version=(.*)$", config, re.MULTILINE)
     addresses = re.findall(r"^server\.\d+=[^;\n]*;(.+)$", config, re.MULTILINE)
     if not addresses:
-        raise NotDone("the configuration has no addresses for clients, only those of the members")
+        raise NotDone("the configuration lists no client addresses")
     return f"{version[1] if version else 0} {','.join(addresses)}"
 
 

@@ -35,7 +35,7 @@ def read_joining(ctx: click.Context, param: click.Parameter, values: tuple[str, 
 def read_leaving(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> str | None:
     """``2,3``"""
     if not all(re.fullmatch(r"[0-9]+(,[0-9]+)*", one) for one in values):
-        raise click.BadParameter("expected the number of a server line, e.g. 4", ctx, param)
+        raise click.BadParameter("expected a server id, e.g. 4", ctx, param)
     return ",".join(values) or None
 
 
@@ -50,34 +50,34 @@ def read_version(ctx: click.Context, param: click.Parameter, value: str | None) 
 
 @cli.command("members")
 def list_members() -> Job:
-    """Print the mode and the newest zxid of each server.
+    """Print the mode and the latest zxid of each server.
 
-    If a server does not serve, its line ends with the reason. On a terminal, the last line says how many
-    members vote, how many of them may fail now, and the id of the ensemble, as far as the servers tell it:
-    for that, their 4lw.commands.whitelist must allow the word mntr.
+    If a server is not serving, its line ends with the reason. On a terminal, the last line shows the number
+    of voters, how many of them can currently fail without losing the quorum, and the ensemble's id. That line
+    requires mntr in the servers' 4lw.commands.whitelist.
     """
     return with_servers(members.members, for_people=sys.stdout.isatty() and not wants_json())
 
 
 @cli.command("yield")
 def yield_leadership() -> Job:
-    """Make the leader hand over to another member.
+    """Transfer the leadership to another member.
 
-    Use this before the maintenance of a machine, for example. The leader's 4lw.commands.whitelist must allow
-    the word ydld.
+    Use this before maintenance on the leader's machine, for example. The leader's 4lw.commands.whitelist must
+    include ydld.
     """
     return with_servers(members.yield_leadership)
 
 
 @cli.command()
 @click.option("-s", "with_stat", is_flag=True, help="Print the Stat of /zookeeper/config as well.")
-@click.option("-c", "for_clients", is_flag=True, help="Only the version and the addresses for clients.")
+@click.option("-c", "for_clients", is_flag=True, help="Print only the version and the client addresses.")
 @watch_option
 def config(*, with_watch: bool, **options: bool) -> Job:
     """Print the members of the ensemble.
 
-    They are read from /zookeeper/config, or from the servers' answers to the word conf. A standalone server
-    has none.
+    The members are read from /zookeeper/config, or with the four-letter word conf. A standalone server has no
+    members.
     """
     if with_watch:
         return patient(with_client(members.watch_config, **options))
@@ -92,7 +92,8 @@ def config(*, with_watch: bool, **options: bool) -> Job:
     multiple=True,
     callback=read_joining,
     metavar="SERVER-LINE",
-    help="E.g. 'server.4=host:2888:3888;2181'. Replaces a member with the same number. Repeatable.",
+    help="Add a member, e.g. 'server.4=host:2888:3888;2181', or replace the one with the same id. "
+    "Repeatable.",
 )
 @click.option(
     "--remove",
@@ -101,7 +102,7 @@ def config(*, with_watch: bool, **options: bool) -> Job:
     multiple=True,
     callback=read_leaving,
     metavar="NUMBER",
-    help="The number of a member's server line. Repeatable.",
+    help="Remove the member with this server id. Repeatable.",
 )
 @click.option(
     "--members",
@@ -109,7 +110,8 @@ def config(*, with_watch: bool, **options: bool) -> Job:
     "-file",
     "file",
     metavar="SERVER-LINES|FILE",
-    help="Instead: all members, or a file with their lines, such as a zoo.cfg; -: standard input.",
+    help="Replace all members with these server lines, or with those in a file such as zoo.cfg (- for "
+    "standard input).",
 )
 @click.option(
     "--version",
@@ -117,7 +119,7 @@ def config(*, with_watch: bool, **options: bool) -> Job:
     "version",
     callback=read_version,
     metavar="HEX",
-    help="Only if the members have this version, as printed by `config`.",
+    help="Fail unless the configuration has this version, as printed by `config`.",
 )
 @stat_option
 def change_members(
@@ -125,12 +127,12 @@ def change_members(
 ) -> Job:
     """Change the members of the ensemble, and print them.
 
-    The zoo.cfg of each server must have reconfigEnabled=true. Only the super user may do this, unless the ACL
-    of /zookeeper/config says otherwise. Start new servers first, with a zoo.cfg that lists the current
-    members and themselves. They follow the leader, and can vote once they are added.
+    Every server's zoo.cfg must have reconfigEnabled=true. Only the super user may do this, unless the ACL of
+    /zookeeper/config allows others. Start new servers first, each with a zoo.cfg that lists the current
+    members and itself. They follow the leader, and can vote once they are added.
     """
     if (joining is None and leaving is None) == (file is None):
-        raise click.UsageError("either --add and --remove, or --members is needed")
+        raise click.UsageError("specify either --add and/or --remove, or --members")
     if file is None:
         return with_client(reconfig, joining=joining, leaving=leaving, version=version, with_stat=with_stat)
     content = given(file, None) if ABOUT_MEMBERS.match(file) else given(None, file)
@@ -142,13 +144,13 @@ def change_members(
 @click.option("--force", is_flag=True, help="Replace the file if it exists.")
 @click.argument("file")
 def make_backup(file: str, *, force: bool) -> Job:
-    """Store the state of the ensemble in a file.
+    """Back up the ensemble's state to a file.
 
-    The file (-: standard output) has all znodes, ACLs and sessions as they were at one moment, whatever is
-    written meanwhile. All of it is checked. `coord restore` makes a new ensemble of it.
+    The file (- for standard output) is a consistent snapshot of all znodes, ACLs and sessions, even while
+    clients are writing. The whole backup is verified. `coord restore` creates a new ensemble from it.
 
-    You need READ for every znode, and ADMIN where an ACL has passwords. Servers of Apache ZooKeeper cannot do
-    this.
+    You need READ permission on every znode, and ADMIN where an ACL contains passwords. Apache ZooKeeper
+    servers do not support this command.
     """
     from coord.cli.servers.backup import back_up, check_free  # reads snapshots, which takes a while to import
 

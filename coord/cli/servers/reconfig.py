@@ -28,22 +28,22 @@ from coord.cli.servers.members import CONFIG
 from coord.saved_text import as_text
 
 REMEDIES: Final[dict[type[CoordError], str]] = {
-    ReconfigDisabled: "the servers do not allow it: put reconfigEnabled=true into each zoo.cfg, "
-    "and restart them",
-    Unimplemented: "this is a standalone server: an ensemble that can grow starts with one server line and "
-    "standaloneEnabled=false in zoo.cfg",
+    ReconfigDisabled: "reconfiguration is disabled: set reconfigEnabled=true in each zoo.cfg and restart "
+    "the servers",
+    Unimplemented: "a standalone server cannot be reconfigured: to let it grow into an ensemble, give its "
+    "zoo.cfg one server line and standaloneEnabled=false",
     NoAuth: "only the super user may do this, unless the ACL of /zookeeper/config allows others: put --auth "
     "digest:super:PASSWORD before the command's name, or use `addauth` in a shell (the super user's password "
     "is set by DigestAuthenticationProvider.superDigest in zoo.cfg)",
-    BadVersion: "the members have changed since that version; `config` prints them",
-    NewConfigNoQuorum: "a majority of the new voters does not follow the leader yet: start new servers "
-    "first, with a zoo.cfg that lists the current members and themselves, and try again when they have "
+    BadVersion: "the configuration has changed since that version; `config` prints the current one",
+    NewConfigNoQuorum: "a majority of the new voters is not following the leader yet: start the new servers "
+    "first, each with a zoo.cfg that lists the current members and itself, and try again when they have "
     "caught up",
-    BadArguments: "the servers refuse these members: each new one needs an address for clients "
-    "(server.4=host:2888:3888;2181, quoted because of the semicolon), no two may share an address, and two "
-    "voters must remain (one with standaloneEnabled=false)",
-    ConnectionLost: "the connection was lost before the reply came; `config` shows whether the members have "
-    "changed",
+    BadArguments: "the servers rejected this configuration: each new member needs a client address "
+    "(server.4=host:2888:3888;2181, quoted because of the semicolon), no two may share an address, and "
+    "two voters must remain (one with standaloneEnabled=false)",
+    ConnectionLost: "the connection was lost before the reply arrived; run `config` to see whether the "
+    "members have changed",
 }
 """The messages that replace those of the errors."""
 
@@ -77,8 +77,8 @@ async def reconfig(
     if named := _CLIENTS_ADDRESS.findall(joining or everybody or ""):
         out(
             Note(
-                f"{', '.join(named)}: its zoo.cfg decides where its port for clients is open, so write "
-                "the line above into it and restart the server"
+                f"{', '.join(named)}: a server takes its client address from its zoo.cfg, so write the line "
+                "above into that file and restart the server"
             )
         )
 

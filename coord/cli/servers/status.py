@@ -146,7 +146,7 @@ class Overview:
         if leaders:
             text = f"{text}; {' and '.join(leaders)} lead{'s'[: len(leaders) == 1]}"
         elif modes != ["standalone"]:
-            text = f"{text}; nobody leads"
+            text = f"{text}; no leader"
         about = about_ensemble(self.statuses.values())
         return f"{text}; {about}" if about else text
 
@@ -183,7 +183,7 @@ def about_strangers(servers: Mapping[str, ServerStatus]) -> str:
     if len(ids) < 2:
         return ""
     parts = "; ".join(f"{one} has {', '.join(names)}" for one, names in ids.items())
-    return f"WARNING: these are {len(ids)} ensembles, each with data of its own: {parts}"
+    return f"WARNING: these servers form {len(ids)} separate ensembles, each with its own data: {parts}"
 
 
 def ensemble_json(status: ServerStatus) -> dict[str, Any]:

@@ -153,7 +153,7 @@ class Connection:
         while state is not SessionState.AUTH_FAILED:
             self.changed()
             if state is SessionState.SUSPENDED:
-                self._tell(f"connection lost; session {name} may live on", Tone.BAD)
+                self._tell(f"connection lost; session {name} may still be alive", Tone.BAD)
                 lost = True
             elif state in CONNECTED and session.generation != generation:
                 gone = "its ephemeral znodes and one-shot watches are gone"

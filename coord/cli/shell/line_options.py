@@ -30,7 +30,7 @@ from coord.cli.znodes.multi_options import multi as multi_command
 if TYPE_CHECKING:
     from coord.cli.shell.shell import Shell
 
-SECTION = "The session, in a shell"
+SECTION = "Session commands (shell only)"
 
 Rest = ParamSpec("Rest")
 
@@ -70,7 +70,9 @@ def parse(words: Sequence[str], group: click.Group, *, takes_input: bool = False
     try:
         with options_as_typed(words), command.make_context(name, arguments, parent=root) as context:
             if takes_input and name in READING and context.params.get("file") == STANDARD_INPUT:
-                raise click.UsageError("lines come from standard input: there is no file `-`", context)
+                raise click.UsageError(
+                    "the file cannot be `-` because the shell reads its commands from standard input", context
+                )
             job = command.invoke(context)
     except click.exceptions.Exit:
         return None
@@ -107,7 +109,7 @@ def with_shell(command: ShellCommand[Rest], *arguments: Rest.args, **options: Re
     type=click.Choice(["PERSISTENT", "PERSISTENT_RECURSIVE"], case_sensitive=False),
     default="PERSISTENT_RECURSIVE",
     show_default=True,
-    help="Watch the znode and its children, or everything below it.",
+    help="Watch only the znode and its children, or the whole subtree.",
 )
 @path_argument
 def add_watch(path: str, mode: str) -> Job:
@@ -116,14 +118,14 @@ def add_watch(path: str, mode: str) -> Job:
 
 
 @COMMANDS.command("removewatches")
-@click.option("-d", "kinds", flag_value="data", help="The watches of get -w and stat -w.")
-@click.option("-c", "kinds", flag_value="children", help="The watches of ls -w.")
+@click.option("-d", "kinds", flag_value="data", help="Remove the data watches (get -w, stat -w).")
+@click.option("-c", "kinds", flag_value="children", help="Remove the child watches (ls -w).")
 @click.option(
     "-a",
     "kinds",
     flag_value="any",
     default=True,
-    help="All watches, even persistent ones (the default).",
+    help="Remove all watches, including persistent ones (the default).",
 )
 @path_argument
 def remove_watches(path: str, kinds: str) -> Job:
@@ -154,20 +156,20 @@ def connect(servers: str | None) -> Job:
 def add_auth(scheme: str, credentials: str) -> Job:
     """Add credentials: addauth digest user:password
 
-    They apply to the session, and to those that `lock` and `elect` open for themselves.
+    The credentials apply to the shell's session and to the sessions that `lock` and `elect` open.
     """
     return with_shell(commands.add_auth, scheme, as_bytes(credentials))
 
 
 @COMMANDS.command()
 def close() -> Job:
-    """Close the session, which deletes its ephemerals."""
+    """Close the session, which deletes its ephemeral znodes."""
     return with_shell(commands.close)
 
 
 @COMMANDS.command(name="quit")
 def leave() -> Job:
-    """Close the session and leave the shell. Also: Ctrl-D."""
+    """Close the session and exit the shell (or press Ctrl-D)."""
     return with_shell(commands.leave)
 
 
@@ -200,7 +202,7 @@ def _complete_command(
 @COMMANDS.command("help")
 @click.argument("command", required=False, shell_complete=_complete_command)
 def show_help(command: str | None) -> Job:
-    """List the commands, or explain one. Also: ?"""
+    """List the commands, or explain one. Alias: ?"""
     root = _root_of(COMMANDS)
     if command is None:
         return Job(Needs.NOTHING, _print, (_overview(root),), {})
@@ -214,7 +216,7 @@ def show_help(command: str | None) -> Job:
 def _overview(root: click.Context) -> str:
     formatter = root.make_formatter()
     COMMANDS.format_commands(root, formatter)
-    return formatter.getvalue().strip("\n") + "\n\nCOMMAND --help explains one of them."
+    return formatter.getvalue().strip("\n") + "\n\nRun COMMAND --help for details."
 
 
 async def _print(_: object, out: Output, text: str) -> None:
@@ -237,13 +239,13 @@ COMMANDS.add_command(_also(leave), "exit")
 
 
 @COMMANDS.command("multi")
-@click.option("-f", "--file", metavar="FILE", help="Take the operations from this file.")
+@click.option("-f", "--file", metavar="FILE", help="Read the operations from this file.")
 @click.argument("operations", nargs=-1)
 def multi(operations: tuple[str, ...], file: str | None) -> Job:
-    """Do several operations, all or nothing.
+    """Run several operations in one transaction.
 
-    Without arguments, the following lines are the operations, up to `commit` or `abort`. Operations are
-    create, set, delete and check -v VERSION PATH, with the arguments of these commands.
+    Without arguments, the operations are read from the following lines, up to `commit` or `abort`. The
+    operations are create, set and delete, with their usual arguments, and check -v VERSION PATH.
     """
     if not operations and file is None:
         return with_shell(commands.begin)
@@ -255,7 +257,7 @@ def multi(operations: tuple[str, ...], file: str | None) -> Job:
 
 @BLOCK.command()
 def commit() -> Job:
-    """Do all operations, or none if any of them fails."""
+    """Apply all operations, or none if any of them fails."""
     return with_shell(commands.commit)
 
 

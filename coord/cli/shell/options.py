@@ -27,11 +27,11 @@ SECTION = "Programs"
 )
 @click.option("--keep-going", is_flag=True, help="Continue after a line that failed.")
 def shell(lines: tuple[str, ...], *, keep_going: bool) -> Job:
-    """Type commands in one session, like in zkCli.
+    """Start an interactive shell, like zkCli.
 
-    Has a history, completes commands and paths, and prints the events of watches as they come. `help` lists
-    the commands. If standard input is not a terminal, its lines are run up to the first that fails, whose
-    exit code is the shell's.
+    The shell runs all commands in one session. It keeps a history, completes commands and paths, and prints
+    watch events as they arrive. `help` lists the commands. If standard input is not a terminal, the shell
+    runs its lines until one fails, and exits with that line's exit code.
     """
     return Job(Needs.TARGET, _run_shell, (lines or None,), {"keep_going": keep_going})
 
@@ -46,7 +46,7 @@ async def _run_shell(target: Target, out: Output, lines: tuple[str, ...] | None,
 @cli.command()
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> Job:
-    """Print the completion for bash, zsh or fish.
+    """Print the completion script for bash, zsh or fish.
 
     \b
     bash, in ~/.bashrc:   eval "$(coord completion bash)"

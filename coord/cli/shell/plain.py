@@ -98,7 +98,7 @@ class StandardInput(Speaker):
         if self._number == 1:
             text = as_text(line, "standard input")
         if is_foreign(text):
-            self.complain(f"{NOT_UTF_8}, and its bytes are taken as they are")
+            self.complain(f"{NOT_UTF_8}; using its bytes unchanged")
         return text
 
     async def _wait_readable(self) -> None:

@@ -139,7 +139,7 @@ class Shell:
             return 0
         self.block = None
         self._over = not self.reader.person
-        return self._failed(USAGE, "the transaction has no `commit`; nothing of it was done")
+        return self._failed(USAGE, "the transaction has no `commit`; none of its operations were applied")
 
     def _failed(self, code: int, message: str) -> int:
         if message:
@@ -152,7 +152,7 @@ class Shell:
         another `redo`."""
         words = split_lines(text, semicolons=self.reader.semicolons)[0].words
         if words[words[0] == "--json" :][:1] == ["redo"]:
-            raise BadArguments("the line is a redo itself", operation="redo")
+            raise BadArguments("cannot redo a line that is itself a redo", operation="redo")
         self.done[-1] = text
         return await self._do(words)
 

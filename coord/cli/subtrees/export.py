@@ -33,12 +33,12 @@ async def export_subtree(
         with out.progress("exporting") as advance:
             await exported.run(path, write, advance)
     if exported.ephemerals:
-        out(Note(f"ephemeral znodes left out: {exported.ephemerals} (--with-ephemerals keeps them)"))
+        out(Note(f"ephemeral znodes skipped: {exported.ephemerals} (use --with-ephemerals to include them)"))
     if exported.hidden:
         out(
             Note(
-                f"ACLs whose password hashes the server hides from this client: {exported.hidden}; imported, "
-                "they would lock their owners out (export with --auth of who may change them)"
+                f"ACLs with password hashes hidden from this client: {exported.hidden}; importing them "
+                "would lock their owners out (export with the --auth of a user who has ADMIN permission)"
             )
         )
     if file is not None:

@@ -51,8 +51,8 @@ LINE_BYTES_MAX: Final = 128 * 1024 * 1024
 """The longest line that is read. No znode needs more."""
 CBOR_MAP: Final = 5
 """the first three bits of a map"""
-_NO_HEADER: Final = "{}: not the header of an export of coord"
-_LAID_OUT_ANEW: Final = "each record needs a line of its own; `jq -c .` writes them so"
+_NO_HEADER: Final = "{}: expected the header of a coord export"
+_LAID_OUT_ANEW: Final = "each record must be on its own line; reformat the file with `jq -c .`"
 
 
 class Damaged(ValueError):
@@ -131,7 +131,7 @@ class Reader:
         if not isinstance(record, dict) or record.get("export") != "coord":
             raise Damaged(_NO_HEADER.format(where))
         if record.get("version") != VERSION:
-            raise Damaged(f"{where}: version {record.get('version')} of the format, expected {VERSION}")
+            raise Damaged(f"{where}: unsupported format version {record.get('version')}, expected {VERSION}")
         self.root = _field(where, record, "path", str)
 
     def znodes(self) -> Iterator[Znode]:
@@ -160,10 +160,12 @@ class Reader:
 
     def _check_end(self, where: str, record: dict[str, Any], count: int) -> None:
         if record.get("znodes") != count:
-            raise Damaged(f"{where}: the end counts {record.get('znodes')} znodes, not {count}")
+            raise Damaged(
+                f"{where}: the end record counts {record.get('znodes')} znodes, but the file contains {count}"
+            )
         after = next(self._records, None)
         if after is not None:
-            raise Damaged(f"{after[0]}: something follows the end of the export")
+            raise Damaged(f"{after[0]}: unexpected data after the end of the export")
 
 
 def _json_records(file: BinaryIO) -> Iterator[tuple[str, Any]]:
@@ -233,7 +235,7 @@ def _entry(where: str, entry: Any) -> ACL:
         raise Damaged(f"{where}: acl: expected maps of scheme, id and perms")
     letters = _field(where, entry, "perms", str)
     if unknown := set(letters) - set(LETTERS):
-        raise Damaged(f"{where}: acl: there is no permission {min(unknown)!r}")
+        raise Damaged(f"{where}: acl: unknown permission {min(unknown)!r}")
     perms = sum(LETTERS[letter] for letter in set(letters))
     return ACL(perms, Id(_field(where, entry, "scheme", str), _field(where, entry, "id", str)))
 

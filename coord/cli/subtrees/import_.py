@@ -98,7 +98,7 @@ async def import_subtree(
                 for portion in portions(map(place, source.read()), size=lambda znode: znode.size):
                     await pipeline.do(partial(importing.write, portion, advance))
     if source.ephemerals:
-        out(Note(f"ephemeral znodes of the export, imported as persistent ones: {source.ephemerals}"))
+        out(Note(f"ephemeral znodes imported as persistent: {source.ephemerals}"))
     out(Imported(root, importing.created, importing.replaced, importing.skipped, dry_run))
 
 
@@ -109,7 +109,7 @@ async def _is_fresh(zk: Client, root: str) -> bool:
         return False
     parent = parent_of(root)
     if await zk.exists(parent) is None:
-        raise NoNode(f"there is no {parent} to create it in", path=root, operation="import")
+        raise NoNode(f"its parent {parent} does not exist", path=root, operation="import")
     return True
 
 
@@ -149,9 +149,9 @@ class Import:
             found += [znode.path for znode in portion if znode.path in there and znode.path != "/"]
             advance(len(portion))
         if found:
-            others = f", and {len(found) - 1} others" if len(found) > 1 else ""
+            others = f" (and {len(found) - 1} more)" if len(found) > 1 else ""
             raise NodeExists(
-                f"the znode exists already{others}; nothing was written (see --on-conflict)",
+                f"the znode already exists{others}; nothing was written (see --on-conflict)",
                 path=found[0],
                 operation="import",
             )

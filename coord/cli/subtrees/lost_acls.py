@@ -29,7 +29,8 @@ async def refuse_losses(zk: Client, out: Output, paths: Sequence[str], acl: Sequ
             advance(len(some))
     if own:
         raise BadArguments(
-            f"znodes with an ACL of their own: {len(own)}, such as {own[0]}; --force replaces it for good",
+            f"znodes with a custom ACL: {len(own)}, such as {own[0]}; use --force to overwrite their ACLs "
+            "permanently",
             path="/",
             operation="setAcl",
         )

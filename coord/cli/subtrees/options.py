@@ -27,8 +27,8 @@ SECTION = "Subtrees"
 def draw_tree(**options: Any) -> Job:
     """Draw a subtree, with sizes, owners and watches.
 
-    Shows the size of each znode's data, what is below it, the owner of an ephemeral znode, and the number of
-    watches. Watches are only shown if the 4lw.commands.whitelist of all servers allows wchp.
+    Shows each znode's data size, the number and size of its descendants, the owner of an ephemeral znode, and
+    the number of watches. Watch counts require wchp in the 4lw.commands.whitelist of every server.
     """
     return patient(with_client(tree, **options))
 
@@ -41,16 +41,18 @@ def draw_tree(**options: Any) -> Job:
     type=click.Choice(FORMATS),
     default="json",
     show_default=True,
-    help="Lines of JSON objects, or a sequence of CBOR maps.",
+    help="Output format: JSON Lines, or a sequence of CBOR maps.",
 )
-@click.option("--with-ephemerals", is_flag=True, help="Include ephemerals. Imported, they are persistent.")
+@click.option(
+    "--with-ephemerals", is_flag=True, help="Include ephemeral znodes. They become persistent when imported."
+)
 @path_argument
 def export(**options: Any) -> Job:
-    """Write a subtree to a file: data and ACLs.
+    """Export a subtree's data and ACLs to a file.
 
-    Each znode is one line, parents first. Znodes that change meanwhile have the state in which they were
-    read. Servers do not tell which znodes are containers or have a TTL: these are imported as plain znodes.
-    Null data is imported as empty data. The counters of sequential znodes are not exported.
+    Writes one line per znode, parents first. The export is not a consistent snapshot: each znode is recorded
+    as it was when it was read. Servers do not report which znodes are containers or have a TTL, so these are
+    imported as plain znodes. Null data is imported as empty data. Sequence counters are not exported.
     """
     return patient(with_client(export_subtree, **options))
 
@@ -61,18 +63,19 @@ def export(**options: Any) -> Job:
     type=click.Choice(ON_CONFLICT),
     default="fail",
     show_default=True,
-    help="If a znode exists already: write nothing at all, skip it, or replace its data and ACL.",
+    help="What to do if a znode already exists: fail without writing anything, skip the znode, or replace "
+    "its data and ACL.",
 )
 @click.option("--open-acl", is_flag=True, help="Give all znodes an open ACL instead of their own.")
 @click.option("-n", "--dry-run", is_flag=True, help="Check everything, but write nothing.")
 @click.argument("file")
 @click.argument("path", required=False, shell_complete=complete_path)
 def import_(file: str, **options: Any) -> Job:
-    """Create the znodes of an export.
+    """Import a subtree from an export file.
 
-    Reads FILE (-: standard input), and creates the znodes at PATH, or at their original path. The whole file
-    is checked first. This is not atomic: if it ends early, it says how many znodes are done, and
-    --on-conflict skip continues from there.
+    Reads FILE (- for standard input) and creates the znodes at PATH, or at their original path. The whole
+    file is validated first. The import is not atomic: if it stops early, it reports how many znodes were
+    imported, and you can resume it with --on-conflict skip.
     """
     source = Source(file)
     job = with_client(import_subtree, source, **options)

@@ -21,7 +21,7 @@ from coord.cli.timetables import list_jobs, run_once
 from coord.cli.timetables.local_zone import local_zone
 from coord.recipes.timetables.schedules import Schedule, schedule_from
 
-SECTION = "Holding and watching"
+SECTION = "Locks, jobs and monitoring"
 
 UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 EVERY_MAX: Final = 3600
@@ -34,11 +34,11 @@ def read_every(ctx: click.Context, param: click.Parameter, value: str | None) ->
     match = re.fullmatch(r"(\d{1,9})([smhd])", value)
     seconds = int(match[1]) * UNITS[match[2]] if match else 0
     if not seconds:
-        raise click.BadParameter(f"expected e.g. 5m, 30s or 1h, not {value}", ctx, param)
+        raise click.BadParameter(f"expected an interval such as 5m, 30s or 1h, got {value}", ctx, param)
     if seconds > EVERY_MAX:
         raise click.BadParameter(
-            "an interval is up to 1h, since crontab follows daylight saving: use --cron with the same times "
-            "as in the crontab",
+            "the interval must be at most 1h because crontab follows daylight saving time: use --cron with "
+            "the same schedule as in the crontab",
             ctx,
             param,
         )
@@ -50,27 +50,27 @@ def _schedule(every: int | None, cron: str | None, zone: str | None) -> Schedule
         return schedule_from(every=every, cron=cron, zone=zone or ("UTC" if cron is None else local_zone()))
     except ValueError as error:
         if every is None and cron is None:
-            raise click.UsageError("--every or --cron is needed") from None
+            raise click.UsageError("either --every or --cron is required") from None
         if every is not None and cron is not None:
-            raise click.UsageError("--every and --cron exclude each other") from None
+            raise click.UsageError("--every cannot be combined with --cron") from None
         raise click.UsageError(str(error)) from None
     except ModuleNotFoundError as error:
         raise click.UsageError(str(error)) from None
 
 
 @cli.command(epilog=ENDINGS)
+@click.option("--every", callback=read_every, metavar="5m", help="Interval of the crontab entry, at most 1h.")
+@click.option("--cron", metavar='"*/5 * * * *"', help="Cron expression of the crontab entry.")
+@click.option("--zone", metavar="NAME", help="Time zone of --cron.  [default: this machine's]")
 @click.option(
-    "--every", callback=read_every, metavar="5m", help="The interval of the crontab line: up to 1h."
+    "-q", "--quiet", is_flag=True, help="Print nothing if the command does not run on this machine."
 )
-@click.option("--cron", metavar='"*/5 * * * *"', help="The times, as in the crontab line.")
-@click.option("--zone", metavar="NAME", help="The time zone of --cron.  [default: that of this machine]")
-@click.option("-q", "--quiet", is_flag=True, help="Do not say who runs it, if it is not run here.")
-@click.option("--data", help="How others see this machine.  [default: HOST:PID]")
+@click.option("--data", help="Text that identifies this machine to others.  [default: HOST:PID]")
 @click.option(
     "--grace",
     type=SECONDS,
     metavar="SECONDS",
-    help="From SIGTERM to SIGKILL; at most a quarter of the session timeout.  [default: a twelfth]",
+    help="Time between SIGTERM and SIGKILL, at most 1/4 of the session timeout.  [default: 1/12 of it]",
 )
 @click.option(
     "--session-timeout",
@@ -78,7 +78,7 @@ def _schedule(every: int | None, cron: str | None, zone: str | None) -> Schedule
     default=10.0,
     show_default=True,
     metavar="SECONDS",
-    help="Another machine takes over after this time without a server.",
+    help="Session timeout: another machine takes over after this long without a connection.",
 )
 @path_argument
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, required=True, metavar="-- COMMAND [ARGUMENTS]")
@@ -93,15 +93,15 @@ def once(
     grace: float | None,
     session_timeout: float,
 ) -> Job:
-    """Run a command on one of many machines.
+    """Run a cron job on only one of several machines.
 
-    As in: coord once /jobs/report --every 5m -- ./report.sh
+    Example: coord once /jobs/report --every 5m -- ./report.sh
 
-    The same line stands in the crontabs of all machines. For each due time, one of them runs the command,
-    however short it is. The others exit with 0. If that machine dies, another one runs the command again. A
-    command that fails is not repeated.
+    Put the same line in the crontab of every machine. At each scheduled time, only one machine runs the
+    command, even if it finishes quickly, and the others exit with 0. If that machine dies, another one reruns
+    the command. A command that fails is not retried.
 
-    The command's environment has COORD_JOB_PATH, and the other variables of `lock`.
+    The command's environment contains COORD_JOB_PATH and the other variables of `lock`.
     """
     name = f"{socket.gethostname()}:{os.getpid()}" if data is None else data
     terms = Terms(as_bytes(name), grace=grace)
@@ -110,18 +110,27 @@ def once(
 
 
 @cli.command()
-@click.option("--start", "order", flag_value="start", help="Have the job at PATH done now.")
-@click.option("--pause", "order", flag_value="pause", help="Let nobody begin it, until --resume.")
-@click.option("--resume", "order", flag_value="resume", help="Go on with it. It has missed nothing.")
-@click.option("--skip", "order", flag_value="skip", help="Give up the run that is under way or repeated.")
-@click.option("--remove", "order", flag_value="remove", help="Forget a job that no worker has any more.")
+@click.option("--start", "order", flag_value="start", help="Run the job at PATH now.")
+@click.option("--pause", "order", flag_value="pause", help="Pause the job: no run starts until --resume.")
+@click.option(
+    "--resume",
+    "order",
+    flag_value="resume",
+    help="Resume the job. Runs missed while it was paused are skipped.",
+)
+@click.option(
+    "--skip", "order", flag_value="skip", help="Abandon the run that is in progress or being retried."
+)
+@click.option(
+    "--remove", "order", flag_value="remove", help="Remove a job that no worker registers any more."
+)
 @path_argument
 def jobs(path: str, order: str | None) -> Job:
-    """Print the jobs of a timetable, or one job's runs.
+    """List scheduled jobs, or the runs of one job.
 
-    As in: coord jobs /jobs, or coord jobs /jobs/report
+    Examples: coord jobs /jobs, or coord jobs /jobs/report
 
-    Exit code 1 if there is no job.
+    The exit code is 1 if there is no job.
     """
     if order is None:
         return with_client(list_jobs.jobs, path)

@@ -62,10 +62,10 @@ async def once(
         patience.deadline = inf
         ended = await command.under(run.grant)
         if not ended.in_time:
-            raise run.grant.loss("the command was ended, since the right to run it could not be guaranteed")
+            raise run.grant.loss("the command was stopped because its lock could no longer be guaranteed")
         result = ended.status
         if _is_signal(result):
-            raise run.grant.loss("the command was ended by a signal")
+            raise run.grant.loss("the command was killed by a signal")
         raise SystemExit(result)  # so it is recorded
 
     job = Job(path.rpartition("/")[2], schedule, late=0, since=due - 1)
@@ -82,7 +82,7 @@ async def once(
                         break
                     await worker.step()
             except WrongClock as wrong:
-                raise ExitWith(FAILED, f"{path} is not started: {wrong}") from None
+                raise ExitWith(FAILED, f"cannot start {path}: {wrong}") from None
     if result is None and not quiet:
         await _again_if_expired(worker.znode.read)
         complain(f"{path}: {_who(worker.znode.state, due)}")
@@ -109,12 +109,12 @@ def _who(state: JobState, due: int) -> str:
     if state.paused is not None:
         return f"paused by {state.paused.by}"
     if state.run is not None:
-        return f"{state.run.worker} is at it since {_time(state.run.began_ms / 1000)}"
+        return f"running on {state.run.worker} since {_time(state.run.began_ms / 1000)}"
     last = state.last
     if last is None or last.due_s < due:
-        return f"nobody is to run it for {_time(due)}"
-    how = f", with {last.error}" if last.error else ""
-    return f"{last.worker} did it at {_time(last.began_ms / 1000)}{how}"
+        return f"no run is scheduled for {_time(due)}"
+    how = f", and failed: {last.error}" if last.error else ""
+    return f"ran on {last.worker} at {_time(last.began_ms / 1000)}{how}"
 
 
 def _time(seconds: float) -> str:

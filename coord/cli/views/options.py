@@ -18,19 +18,19 @@ from coord.cli.views import holders
 from coord.cli.views.brokers import list_brokers
 from coord.cli.views.watch import watch_subtree
 
-SECTION = "Holding and watching"
+SECTION = "Locks, jobs and monitoring"
 
-watch_option = click.option("--watch", is_flag=True, help="Print it again after each change.")
+watch_option = click.option("--watch", is_flag=True, help="Print again after each change.")
 
 
 @cli.command()
 @watch_option
 @path_argument
 def locks(path: str, watch: bool) -> Job:
-    """Print who holds a lock, and who waits.
+    """List the holders and waiters of a lock.
 
-    Works for locks, read/write locks and semaphores of coord, kazoo and Curator. The time shown is when each
-    joined the queue. Exit code 1 if nobody holds the lock.
+    Works with the locks, read/write locks and semaphores of coord, kazoo and Curator. The time shown is when
+    each contender joined the wait queue. The exit code is 1 if the lock has no holder.
     """
     job = with_client(holders.locks, path, watch=watch)
     return patient(job) if watch else job
@@ -40,35 +40,36 @@ def locks(path: str, watch: bool) -> Job:
 @watch_option
 @path_argument
 def leader(path: str, watch: bool) -> Job:
-    """Print who leads, and who waits.
+    """List the leader and candidates of an election.
 
-    Exit code 1 if nobody leads.
+    The exit code is 1 if there is no leader.
     """
     job = with_client(holders.leader, path, watch=watch)
     return patient(job) if watch else job
 
 
 @cli.command()
-@click.option("--chroot", default="", metavar="PATH", help="Where Kafka's znodes are, e.g. /kafka.")
+@click.option("--chroot", default="", metavar="PATH", help="Path that contains Kafka's znodes, e.g. /kafka.")
 def brokers(chroot: str) -> Job:
-    """Print Kafka's brokers and what they lead.
+    """List Kafka brokers and their partition leaderships.
 
-    Exit code 1 if there is no controller, or a partition without a leader.
+    The exit code is 1 if there is no controller, or if a partition has no leader.
     """
     return with_client(list_brokers, chroot)
 
 
 @cli.command()
 @click.option("--data", "with_data", is_flag=True, help="Also print the data.")
-@click.option("--count", type=click.IntRange(min=1), metavar="N", help="End after N changes.")
-@click.option("--tree", "as_tree", is_flag=True, help="On a terminal: draw the current tree. q ends this.")
+@click.option("--count", type=click.IntRange(min=1), metavar="N", help="Exit after N changes.")
+@click.option(
+    "--tree", "as_tree", is_flag=True, help="Draw a live tree instead (terminal only). Press q to quit."
+)
 @path_argument
 def watch(path: str, with_data: bool, count: int | None, as_tree: bool) -> Job:
-    """Print what changes below a path, live.
+    """Print changes to a subtree as they happen.
 
-    Prints a line for each change of the znode and of everything below it.
-    Ctrl-C ends this (exit code 130). It continues after a lost connection, and reports where changes may
-    have been missed.
+    Prints one line for each change to the znode or its descendants, until you press Ctrl-C (exit code 130).
+    The command continues after a connection loss, and reports when changes may have been missed.
     """
     if as_tree:
         from coord.cli.views.screen import is_terminal
@@ -92,16 +93,16 @@ def watch(path: str, with_data: bool, count: int | None, as_tree: bool) -> Job:
     default=1.0,
     show_default=True,
     metavar="SECONDS",
-    help="How often to ask the servers.",
+    help="Interval between polls of the servers.",
 )
 @click.option("--sort", "order", type=click.Choice(list(ORDERS)), default="server", show_default=True)
-@click.option("--once", is_flag=True, help="Print once. Exit code 1 if no server serves.")
+@click.option("--once", is_flag=True, help="Print once and exit, with code 1 if no server is serving.")
 def top(**options: Any) -> Job:
-    """Show the servers, live.
+    """Show live server statistics.
 
-    Shows each server's mode, newest zxid and load. On a terminal this is a live picture, which q ends;
-    otherwise, and with --json, lines are printed. "-" stands for values that a server does not report:
-    sessions and watches need the word mntr in its 4lw.commands.whitelist. Rates are packets per second.
+    Shows each server's mode, latest zxid and load. On a terminal, the display refreshes until you press q;
+    otherwise, and with --json, the command prints lines. "-" marks a value that a server does not report: the
+    session and watch counts require mntr in its 4lw.commands.whitelist. Rates are in packets per second.
     """
     from coord.cli.views import top as tops
     from coord.cli.views.screen import is_terminal

@@ -47,7 +47,7 @@ from coord.wire.server_status import READ_ONLY, SILENT, WAITING, ServerStatus
 COLOURS: Final = {"leader": "bold green", SILENT: "bold red", WAITING: "yellow", READ_ONLY: "yellow"}
 FIRST_SECONDS: Final = 0.5
 """How long the first picture waits for servers that have not answered yet."""
-HINT: Final = "q: end   s: sort by "
+HINT: Final = "q: quit   s: sort by "
 
 
 @dataclass(frozen=True)

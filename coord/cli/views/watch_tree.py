@@ -80,7 +80,7 @@ def picture(tree: CachedTree, fresh: set[str], height: int, *, with_data: bool) 
         prefix = path.rstrip("/")
         waiting += [(f"{prefix}/{name}", depth + 1) for name in reversed(tree.children(path))]
     more = len(tree) - len(shown)
-    foot = f"{more} more below   q: end" if more > 0 else "q: end"
+    foot = f"{more} more below   q: quit" if more > 0 else "q: quit"
     return Group(Text(head, "bold", no_wrap=True), *shown, Text(foot, "dim"))
 
 

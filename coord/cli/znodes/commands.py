@@ -32,7 +32,7 @@ from coord.cli.results import (
 from coord.wire.paths import parent_of
 from coord.wire.records import ACL
 
-NO_TTL: Final = "the server has no znodes with a TTL; extendedTypesEnabled=true in its zoo.cfg allows them"
+NO_TTL: Final = "TTL znodes are disabled on the server; set extendedTypesEnabled=true in its zoo.cfg"
 
 
 async def create(

@@ -87,7 +87,7 @@ def _tell_failure(out: Output, operations: Sequence[Operation], error: RequestFa
         out(Outcome(number, operation.name, operation.path, what))
     if fault is None:
         raise error
-    raise TransactionFailed(f"nothing was done: {fault}") from error
+    raise TransactionFailed(f"the transaction was rolled back: {fault}") from error
 
 
 # -- operations, noted down ---------------------------------------------------------------------------
@@ -104,7 +104,7 @@ async def _create(
     **flags: bool,
 ) -> Operation:
     if make_parents:
-        raise BadArguments("-p cannot be in a transaction", path=path, operation="create")
+        raise BadArguments("-p cannot be used in a transaction", path=path, operation="create")
     ttl = None if ttl_ms is None else ttl_ms / 1000
     transaction.create(path, await content.read(), acl=acl, ttl=ttl, **flags)
     return Operation("create", path)

@@ -49,21 +49,23 @@ OPERATIONS = click.Group(
 
 
 @cli.command()
-@click.option("-f", "--file", metavar="FILE", help="Take the operations from this file; -: standard input.")
+@click.option(
+    "-f", "--file", metavar="FILE", help="Read the operations from this file (- for standard input)."
+)
 @click.argument("operations", nargs=-1)
 def multi(operations: tuple[str, ...], file: str | None) -> Job:
-    """Do several operations, all or nothing.
+    """Run several operations in one transaction.
 
     \b
-    Operations are create, set, delete and check -v VERSION PATH, with the
-    arguments of these commands. Each ends at a semicolon or at a line's end:
+    The operations are create, set and delete, with their usual arguments, and
+    check -v VERSION PATH. Separate them with semicolons or newlines:
       coord multi "check -v 3 /lock; set /state 'on duty'; delete /todo/7"
     Quoting works as in zkCli; # starts a comment.
 
-    The outcome of each operation is printed. The exit code is 1 if nothing was done.
+    The outcome of each operation is printed. The exit code is 1 if the transaction was rolled back.
     """
     if bool(operations) == (file is not None):
-        raise click.UsageError("either OPERATIONS or --file is needed")
+        raise click.UsageError("either OPERATIONS or --file is required")
     if file is None:
         return transaction_job("\n".join(operations))
     script = Script(Content(file=file))
@@ -111,7 +113,7 @@ class Script:
     async def do(self, zk: Client, out: Output) -> None:
         await self.load()
         if self._is_foreign:
-            out(Note(f"{_name(self._text.file or '')}: {NOT_UTF_8}, and its bytes are taken as they are"))
+            out(Note(f"{_name(self._text.file or '')}: {NOT_UTF_8}; using its bytes unchanged"))
         await do_together(zk, out, self.parse())
 
 
@@ -133,7 +135,7 @@ def _operation(number: int, command: Command) -> Job:
 
 
 def not_in_a_transaction(name: str, known: Iterable[str]) -> str:
-    return f"{name}: cannot be in a transaction; there are {', '.join(known)}"
+    return f"{name}: not allowed in a transaction; expected one of {', '.join(known)}"
 
 
 def _name(file: str) -> str:

@@ -36,22 +36,31 @@ SECTION = "Znodes"
 
 
 @cli.command()
-@click.option("-s", "sequential", is_flag=True, help="Sequential: a number of ten digits is appended.")
+@click.option(
+    "-s", "sequential", is_flag=True, help="Sequential: append a ten-digit sequence number to the name."
+)
 @click.option(
     "-e",
     "ephemeral",
     is_flag=True,
-    help="Ephemeral: deleted when its session ends. For a single command, that is at its end.",
+    help="Ephemeral: delete the znode when the session ends. Outside a shell, that is when this command "
+    "exits.",
 )
-@click.option("-c", "container", is_flag=True, help="Container: deleted some time after its last child.")
+@click.option(
+    "-c",
+    "container",
+    is_flag=True,
+    help="Container: delete the znode some time after its last child is deleted.",
+)
 @click.option(
     "-t",
     "ttl_ms",
     type=click.IntRange(min=1),
     metavar="MS",
-    help="TTL: deleted when unchanged and childless for that long (if the server has extendedTypesEnabled).",
+    help="TTL: delete the znode when it has been unchanged and childless for this long (requires "
+    "extendedTypesEnabled on the server).",
 )
-@click.option("-p", "make_parents", is_flag=True, help="Also create the missing znodes above it.")
+@click.option("-p", "make_parents", is_flag=True, help="Also create missing parent znodes.")
 @file_option
 @path_argument
 @click.argument("data", required=False)
@@ -67,9 +76,7 @@ def create(path: str, data: str | None, file: str | None, **options: Any) -> Job
             raise click.UsageError("DATA and --file cannot be combined")
         data, options["acl"] = None, read_acl(click.get_current_context(), None, data)
     if data is not None and options["acl"] is None and formats.is_acl(data):
-        raise click.UsageError(
-            "the ACL needs DATA before it, which may be ''; without that it would be the data"
-        )
+        raise click.UsageError("DATA looks like an ACL; to set an ACL, put DATA (which may be '') before it")
     if options["container"] and (options["ephemeral"] or options["sequential"]):
         raise click.UsageError("-c cannot be combined with -s or -e")
     if options["ttl_ms"] and (options["ephemeral"] or options["container"]):
@@ -80,7 +87,7 @@ def create(path: str, data: str | None, file: str | None, **options: Any) -> Job
 @cli.command(cls=OlderForm, option="with_watch", newer="get -w PATH")
 @stat_option
 @watch_option
-@click.option("--raw", is_flag=True, help="Only the data, without a newline at the end.")
+@click.option("--raw", is_flag=True, help="Print only the data, without a trailing newline.")
 @path_argument
 def get(**options: Any) -> Job:
     """Print a znode's data."""
@@ -101,14 +108,14 @@ def set_data(data: str | None, file: str | None, **options: Any) -> Job:
     The new data is DATA, or the content of a file.
     """
     if (data is None) == (file is None):
-        raise click.UsageError("either DATA or --file is needed")
+        raise click.UsageError("either DATA or --file is required")
     return _giving(given(data, file), commands.set_data, **options)
 
 
 @cli.command(cls=OlderForm, option="with_watch", newer="ls -w PATH")
 @stat_option
 @watch_option
-@click.option("-R", "recursive", is_flag=True, help="All paths from here down, one in each line.")
+@click.option("-R", "recursive", is_flag=True, help="List all paths in the subtree, one per line.")
 @click.argument("path", default="/", shell_complete=complete_path)
 def ls(*, recursive: bool, **options: Any) -> Job:
     """List a znode's children."""
@@ -123,7 +130,7 @@ def ls(*, recursive: bool, **options: Any) -> Job:
 @watch_option
 @path_argument
 def stat(**options: Any) -> Job:
-    """Print a znode's Stat. With -w, it need not exist yet."""
+    """Print a znode's Stat. With -w, the znode need not exist yet."""
     return _watching(with_client(commands.stat, **options), options)
 
 
@@ -142,7 +149,7 @@ def delete(**options: Any) -> Job:
     type=click.IntRange(1, 10_000),
     default=PORTION,
     show_default=True,
-    help="Znodes in each transaction.",
+    help="Number of znodes to delete per transaction.",
 )
 @path_argument
 def delete_all(**options: Any) -> Job:
@@ -160,16 +167,20 @@ def get_acl(**options: Any) -> Job:
 
 @cli.command("setAcl")
 @stat_option
-@click.option("-v", "version", type=VERSION, default=-1, help="Only if the ACL has this version (-1: any).")
-@click.option("-R", "recursive", is_flag=True, help="Also for everything below, whose ACLs are lost.")
-@click.option("--force", is_flag=True, help="With -R /, on a terminal: also where others have set an ACL.")
+@click.option(
+    "-v", "version", type=VERSION, default=-1, help="Fail unless the ACL has this version (-1 matches any)."
+)
+@click.option("-R", "recursive", is_flag=True, help="Also replace the ACLs of all descendants.")
+@click.option(
+    "--force", is_flag=True, help="Allow -R / on a terminal even if it would overwrite custom ACLs."
+)
 @path_argument
 @click.argument("acl", callback=read_acl)
 def set_acl(*, recursive: bool, force: bool, **options: Any) -> Job:
     """Set a znode's ACL.
 
-    ACL is scheme:id:perms[,…]; perms are letters of cdrwa: create and delete children, read, write, admin.
-    New znodes do not inherit it: without an ACL of its own, each is open to everybody.
+    ACL is scheme:id:perms[,…], where perms are letters from cdrwa: create children, delete children, read,
+    write, admin. ACLs are not inherited: a new znode is open to everyone unless it is given its own ACL.
     """
     if recursive:
         force = force or not sys.stdin.isatty()  # a script means it, and must go on as it always did
@@ -187,9 +198,10 @@ def sync(path: str) -> Job:
 @cli.command("getEphemerals")
 @click.argument("path", default="/", shell_complete=complete_path)
 def get_ephemerals(path: str) -> Job:
-    """List the ephemerals of this session.
+    """List the ephemeral znodes of this session.
 
-    Lists those whose paths start with PATH. A single command has a session of its own, which has none.
+    Lists only those whose paths start with PATH. Outside a shell, each command has a new session, so the list
+    is empty.
     """
     return with_client(commands.get_ephemerals, path)
 
@@ -207,10 +219,10 @@ def _limits(what: str) -> Callable[[Callable[..., Job]], Callable[..., Job]]:
     if what == "remove":
         number = {"flag_value": 0, "default": -1, "type": int}
     options = [
-        click.option("-n", "znodes", help="The number of znodes.", **number),
-        click.option("-b", "size", help="The bytes of data.", **number),
-        click.option("-N", "hard_znodes", help="The number of znodes, as a hard limit.", **number),
-        click.option("-B", "hard_size", help="The bytes of data, as a hard limit.", **number),
+        click.option("-n", "znodes", help="Soft limit on the number of znodes.", **number),
+        click.option("-b", "size", help="Soft limit on the bytes of data.", **number),
+        click.option("-N", "hard_znodes", help="Hard limit on the number of znodes.", **number),
+        click.option("-B", "hard_size", help="Hard limit on the bytes of data.", **number),
     ]
 
     def add(command: Callable[..., Job]) -> Callable[..., Job]:
@@ -225,20 +237,20 @@ def _limits(what: str) -> Callable[[Callable[..., Job]], Callable[..., Job]]:
 @_limits("set")
 @path_argument
 def set_quota(path: str, **limits: int) -> Job:
-    """Limit what is below a path.
+    """Set a quota on a subtree.
 
-    A soft limit only makes the server log a warning. A hard one (-N, -B) refuses what would exceed it if the
-    servers have enforceQuota=true in zoo.cfg; without that it refuses nothing.
+    Exceeding a soft limit only makes the server log a warning. A hard limit (-N, -B) rejects writes that
+    would exceed it, but only if the servers have enforceQuota=true in zoo.cfg.
     """
     if quotas.Quota(**limits) == quotas.Quota():
-        raise click.UsageError("at least one limit is needed: -n, -b, -N or -B")
+        raise click.UsageError("at least one limit is required: -n, -b, -N or -B")
     return with_client(quotas.set_quota, path, quotas.Quota(**limits))
 
 
 @cli.command("listquota")
 @path_argument
 def list_quota(path: str) -> Job:
-    """Print a path's limits, and what is used of them."""
+    """Print a path's quota and its current usage."""
     return with_client(quotas.list_quota, path)
 
 
@@ -246,7 +258,7 @@ def list_quota(path: str) -> Job:
 @_limits("remove")
 @path_argument
 def delete_quota(path: str, **limits: int) -> Job:
-    """Remove a path's limits, or only those that are named."""
+    """Remove a path's quota, or only the given limits."""
     return with_client(quotas.delete_quota, path, quotas.Quota(**limits))
 
 
@@ -262,8 +274,8 @@ def who_am_i() -> Job:
 def add_auth(scheme: str, credentials: str) -> Job:
     """Add credentials: addauth digest user:password
 
-    They apply to the session. A single command has its own session: use --auth before the command's name
-    there, or COORD_AUTH.
+    The credentials apply to the current session. Outside a shell, each command has a new session, so use
+    --auth before the command's name, or COORD_AUTH.
     """
     return with_client(commands.add_auth, scheme, as_bytes(credentials))
 

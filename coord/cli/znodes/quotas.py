@@ -93,7 +93,7 @@ async def set_quota(zk: Client, out: Output, path: str, limits: Quota) -> None:
     used = await _used(zk, path)
     for what, limit, number in ("znodes", limits.znodes, used.znodes), ("bytes", limits.size, used.size):
         if NONE < limit < number:
-            out(Note(f"{path} has {number} {what} already"))
+            out(Note(f"{path} already has {number} {what}"))
 
 
 async def list_quota(zk: Client, out: Output, path: str) -> None:
@@ -101,7 +101,7 @@ async def list_quota(zk: Client, out: Output, path: str) -> None:
     try:
         data, _ = await zk.get(f"{ROOT}{path}/{LIMITS}")
     except NoNode:
-        raise NoNode("it has no quota", path=path, operation="listquota") from None
+        raise NoNode("the path has no quota", path=path, operation="listquota") from None
     out(Listed(path, Quota.parse(data), await _used(zk, path)))
 
 
@@ -127,17 +127,20 @@ def _changing(path: str, operation: str) -> Iterator[None]:
     try:
         yield
     except NoNode:
-        raise NoNode("it has no quota", path=path, operation=operation) from None
+        raise NoNode("the path has no quota", path=path, operation=operation) from None
     except NoAuth:
-        why = "with enforceQuota, only the super user may do this, and whom the ACL of /zookeeper/quota names"
+        why = (
+            "with enforceQuota, only the super user and those named in the ACL of /zookeeper/quota may do "
+            "this"
+        )
         raise NoAuth(why, path=path, operation=operation) from None
 
 
 def _check(zk: Client, path: str) -> None:
     if zk.chroot:
-        raise BadArguments("quotas are set by full path: leave the chroot out of --server", path=path)
+        raise BadArguments("quotas require full paths: remove the chroot from --server", path=path)
     if path == "/" or f"{path}/".startswith("/zookeeper/"):
-        raise BadArguments("there are no quotas for / and /zookeeper", path=path)
+        raise BadArguments("quotas cannot be set on / or /zookeeper", path=path)
 
 
 async def _refuse_nesting(zk: Client, path: str) -> None:
@@ -145,7 +148,11 @@ async def _refuse_nesting(zk: Client, path: str) -> None:
     above = path
     while above := above.rpartition("/")[0]:
         if await zk.exists(f"{ROOT}{above}/{LIMITS}") is not None:
-            raise BadArguments(f"{above}, which is above it, has a quota", path=path, operation="setquota")
+            raise BadArguments(
+                f"quotas cannot be nested: the ancestor {above} already has one",
+                path=path,
+                operation="setquota",
+            )
     below = [f"{ROOT}{path}"]
     while below:
         place = below.pop()
@@ -155,7 +162,11 @@ async def _refuse_nesting(zk: Client, path: str) -> None:
             continue
         if LIMITS in children and place != f"{ROOT}{path}":
             inner = place.removeprefix(ROOT)
-            raise BadArguments(f"{inner}, which is below it, has a quota", path=path, operation="setquota")
+            raise BadArguments(
+                f"quotas cannot be nested: the descendant {inner} already has one",
+                path=path,
+                operation="setquota",
+            )
         below += [f"{place}/{name}" for name in children if name not in (LIMITS, STATS)]
 
 

@@ -127,8 +127,9 @@ class Enterable(InTrio, ABC, Generic[T]):
         a generator that was not closed."""
         if len(self._entries) != 1:
             raise RuntimeError(
-                f"{self!r} was entered in {len(self._entries)} other tasks, but not in this one, so it is "
-                "not clear which block ends here: use `async with contextlib.aclosing(generator)`"
+                f"cannot tell which block is ending: {self!r} was entered in {len(self._entries)} other "
+                "tasks, but not in this one; close generators with `async with "
+                "contextlib.aclosing(generator)`"
             )
         return next(iter(self._entries))
 

@@ -36,7 +36,7 @@ class InTrio:
     if not TYPE_CHECKING:  # type checkers say it before the program runs
 
         def __enter__(self) -> NoReturn:
-            raise TypeError(f"{self!r} is entered by `async with`; for threads there is `coord.blocking`")
+            raise TypeError(f"{self!r} requires `async with`; in threads, use `coord.blocking`")
 
         def __exit__(self, *_: object) -> None:
             """Python looks for this method before it calls `__enter__`."""
@@ -94,11 +94,11 @@ class Entry(InTrio, AbstractAsyncContextManager[T_co], Generic[T_co]):
 
     def __bool__(self) -> NoReturn:
         self._told = True
-        raise TypeError(f"{self._name}() holds nothing until it is entered: {self._advice}")
+        raise TypeError(f"{self._name}() holds nothing until it is entered: use {self._advice}")
 
     def __await__(self) -> NoReturn:
         self._told = True
-        raise TypeError(f"{self._name}() is not awaited: {self._advice}")
+        raise TypeError(f"{self._name}() cannot be awaited: use {self._advice}")
 
     @property
     def _advice(self) -> str:
@@ -120,7 +120,10 @@ def check_client(zk: object, what: str) -> None:
     """Raise TypeError if `zk` is a client of `coord.blocking` or `coord.aio`; `what` needs one for trio."""
     world = type(zk).__module__
     if world in ("coord.aio", "coord.blocking"):
-        raise TypeError(f"{what} of `recipes` is for trio, its client is not: take both from `{world}`")
+        raise TypeError(
+            f"{what} from `recipes` only works with trio, but the client is from `{world}`: import both "
+            f"from `{world}`"
+        )
 
 
 def entry(acquire: Callable[P, AbstractAsyncContextManager[T]]) -> Callable[P, Entry[T]]:

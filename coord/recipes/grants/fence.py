@@ -66,7 +66,9 @@ class FencedTransaction:
             results = await self._transaction.commit()
         except (NoNode, BadVersion) as error:
             if _fence_failed(error):
-                raise self._lost("the server refused a write of a grant that is gone") from error
+                raise self._lost(
+                    "the server rejected a fenced write because the grant is no longer valid"
+                ) from error
             raise
         self.results = results[1:]
         return self.results

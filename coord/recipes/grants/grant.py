@@ -100,7 +100,7 @@ class Grant:
         """whether it belongs to no block, so that another thread may release it"""
         self._asked = Acquisition.granted()
         if client.session.id != standing.session_id:
-            guard.lose("its session is over")
+            guard.lose("its session has ended")
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._what} token={self.token:#x}{' lost' if self.lost else ''}>"
@@ -129,7 +129,7 @@ class Grant:
         try:
             stat = await self._client.exists(self.path, linearizable=True)
         except SessionExpired as error:
-            raise self._found_gone("its session is over") from error
+            raise self._found_gone("its session has ended") from error
         if stat is None or stat.czxid != self._czxid or stat.ephemeral_owner != self.session_id:
             raise self._found_gone("its znode is gone")
         self.ensure()
@@ -201,7 +201,7 @@ class Grant:
         self._presences = [one.presence or ZnodePresence(self._client, one.path, one.czxid) for one in proofs]
         for presence in self._presences:
             presence.tell(
-                lambda: self._guard.lose("its znode is gone: somebody deleted it, or its session has expired")
+                lambda: self._guard.lose("its znode is gone: it was deleted, or its session has expired")
             )
 
     def end(self) -> None:
@@ -222,7 +222,7 @@ async def confirmed_guard(client: Client, policy: Loss) -> AsyncIterator[Guard]:
     sure = policy is Loss.EXPIRED or await client.session.confirm()
     with client.session.guard(policy) as guard:
         if not sure:
-            guard.lose("no server has confirmed in time that the session is alive")
+            guard.lose("no server confirmed in time that the session is alive")
         yield guard
 
 
@@ -257,7 +257,7 @@ async def holding(
             confirmed_guard(client, policy) as guard,
         ):
             grant = Grant(client, own_znode, guard, error, what)
-            guard.end_at(ends, f"it was held for {at_most:g} seconds, the longest time that was asked for")
+            guard.end_at(ends, f"it reached its maximum hold time of {at_most:g} seconds")
             grant.watch_over(proofs)
             yield grant
     except BaseException as failure:
@@ -322,7 +322,7 @@ def _report_refusal(refused: object, own_znode: OwnZnode, what: str) -> None:
 def _check_left_by(task: trio.lowlevel.Task, what: str) -> None:
     if trio.lowlevel.current_task() is not task:
         logger.error(
-            "%s was entered by one task and left by another, which trio does not allow: close a generator "
+            "%s was entered by one task and exited by another, which trio does not allow: close generators "
             "with `async with contextlib.aclosing(generator)`",
             what,
         )

@@ -110,7 +110,7 @@ class WaitingLine:
         Raises ValueError if the layout has no names for this kind of contender, or if `path` is not a
         path."""
         if not path.startswith("/"):
-            raise ValueError(f"a path begins with a slash, not as {path!r}")
+            raise ValueError(f"path must start with '/', got {path!r}")
         self._client = client
         self.path = path.rstrip("/")
         self._parent = self.path or "/"
@@ -234,8 +234,8 @@ class WaitingLine:
         if others:
             one = others[0]
             raise LayoutConflict(
-                f"{one.name} ({one.family}) and the {self._family} names of the layout {self._layout.name} "
-                "do not exclude each other",
+                f"the contender {one.name} ({one.family}) is incompatible with this client's layout "
+                f"{self._layout.name} ({self._family}): use the same layout in all clients",
                 path=self.path,
             )
 

@@ -101,7 +101,7 @@ def _changes(
         if old is None and version >= 0:
             continue  # the state cannot be read, so it is not overwritten
         if old is not None and old.controller_epoch > term.epoch:
-            raise term.loss(f"{which} was settled by the controller of epoch {old.controller_epoch}")
+            raise term.loss(f"{which} was updated by a newer controller (epoch {old.controller_epoch})")
         may_prefer = preferred if isinstance(preferred, bool) else which in preferred
         new = decide(ids, old, situation, term.epoch, preferred=may_prefer)
         if new is not None and new is not old:

@@ -45,7 +45,9 @@ def assign(
     """
     ids = sorted(set(brokers))
     if not 1 <= replication <= len(ids):
-        raise ValueError(f"a replication of {replication} needs 1 to {len(ids)} brokers")
+        raise ValueError(
+            f"the replication factor must be from 1 to the number of brokers ({len(ids)}), got {replication}"
+        )
     known = {broker: rack for broker in ids if (rack := (racks or {}).get(broker)) is not None}
     if known:
         return _assign_by_rack(ids, known, range(first, first + partitions), replication, start)
@@ -63,7 +65,7 @@ def _assign_by_rack(
 ) -> dict[int, Replicas]:
     unknown = [broker for broker in ids if broker not in racks]
     if unknown:
-        raise ValueError(f"the racks of brokers {unknown} are not known")
+        raise ValueError(f"brokers {unknown} have no rack, but other brokers do")
     order, numbers, assignment = _alternate(ids, racks), list(partitions), {}
     count = len(order)
     load = Counter(order[(partition + start) % count] for partition in numbers)  # at first, only of leaders

@@ -150,7 +150,7 @@ def decode_broker(broker_id: int, data: bytes) -> BrokerInfo:
         }
         return BrokerInfo(broker_id, listeners, record.get("rack"), features, int(record.get("jmx_port", -1)))
     except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise BadRecord(f"{where}: not a broker's registration: {error!r}") from error
+        raise BadRecord(f"{where}: invalid broker registration: {error!r}") from error
 
 
 def _listeners(record: Mapping[str, Any]) -> list[Listener]:
@@ -164,7 +164,7 @@ def _listeners(record: Mapping[str, Any]) -> list[Listener]:
 def _listener(text: str, protocols: Mapping[str, str]) -> Listener:
     match = _ENDPOINT.match(text)
     if match is None:
-        raise ValueError(f"{text!r} is not NAME://host:port")
+        raise ValueError(f"expected NAME://host:port, got {text!r}")
     name = match["name"]
     host = match["v6"] if match["v6"] is not None else match["host"]
     return Listener(name, host, int(match["port"]), protocols.get(name, name))
@@ -201,7 +201,9 @@ class TopicRecord:
 def check_topic(topic: str) -> None:
     """Raise ValueError unless Kafka accepts this name."""
     if topic in (".", "..") or not _TOPIC.match(topic):
-        raise ValueError(f"{topic!r} is no topic's name: 1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-'")
+        raise ValueError(
+            f"a topic name must have 1 to 249 characters from a-z, A-Z, 0-9, '.', '_' and '-', got {topic!r}"
+        )
 
 
 def encode_topic(record: TopicRecord) -> bytes:
@@ -234,7 +236,7 @@ def decode_topic(topic: str, data: bytes) -> TopicRecord:
             None if topic_id is None else str(topic_id),
         )
     except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise BadRecord(f"{where}: not a topic's assignment: {error!r}") from error
+        raise BadRecord(f"{where}: invalid topic assignment: {error!r}") from error
 
 
 def _by_number(fields: Mapping[str, Any]) -> dict[int, Replicas]:
@@ -276,7 +278,7 @@ def decode_state(topic: str, partition: int, data: bytes) -> PartitionState:
         isr = tuple(int(broker) for broker in record["isr"])
         return PartitionState(leader, leader_epoch, int(record["controller_epoch"]), isr)
     except (KeyError, TypeError, ValueError) as error:
-        raise BadRecord(f"{where}: not a partition's state: {error!r}") from error
+        raise BadRecord(f"{where}: invalid partition state: {error!r}") from error
 
 
 def encode_controller(broker_id: int, *, timestamp_ms: int, mark: bytes = b"") -> bytes:
@@ -289,7 +291,7 @@ def decode_controller(data: bytes) -> int:
     try:
         return int(record["brokerid"])
     except (KeyError, TypeError, ValueError) as error:
-        raise BadRecord(f"{CONTROLLER}: not a controller's record: {error!r}") from error
+        raise BadRecord(f"{CONTROLLER}: invalid controller record: {error!r}") from error
 
 
 def decode_epoch(data: bytes) -> int:

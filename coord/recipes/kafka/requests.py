@@ -44,7 +44,7 @@ def decode_reassignment(data: bytes) -> dict[TopicPartition, Replicas]:
             for one in load(data, REASSIGN_PARTITIONS)["partitions"]
         }
     except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise BadRecord(f"{REASSIGN_PARTITIONS}: not a reassignment: {error!r}") from error
+        raise BadRecord(f"{REASSIGN_PARTITIONS}: invalid reassignment: {error!r}") from error
 
 
 def encode_partitions(partitions: Collection[TopicPartition]) -> bytes:
@@ -58,7 +58,7 @@ def decode_partitions(where: str, data: bytes) -> frozenset[TopicPartition]:
     try:
         return frozenset(_which(one) for one in load(data, where)["partitions"])
     except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise BadRecord(f"{where}: not a list of partitions: {error!r}") from error
+        raise BadRecord(f"{where}: invalid list of partitions: {error!r}") from error
 
 
 def _partitions(records: Iterable[Mapping[str, Any]]) -> bytes:
@@ -105,4 +105,4 @@ def decode_leave(where: str, data: bytes) -> Leave:
             int(record["brokerid"]), int(record["broker_epoch"]), None if granted is None else int(granted)
         )
     except (KeyError, TypeError, ValueError) as error:
-        raise BadRecord(f"{where}: not a request to leave: {error!r}") from error
+        raise BadRecord(f"{where}: invalid shutdown request: {error!r}") from error

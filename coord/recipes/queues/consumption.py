@@ -73,7 +73,7 @@ class Consumption(CollectedWrites):
                 await self._attempt()
         except SessionExpired as error:
             raise self._loss(
-                "its session has expired: it will be taken again unless it was consumed"
+                "its session has expired; the item will be redelivered unless it was consumed"
             ) from error
         finally:
             if not self.done:
@@ -83,7 +83,7 @@ class Consumption(CollectedWrites):
     async def _attempt(self) -> None:
         transaction = self._transaction()
         if self._zk.session.id != self._held.session_id:
-            raise self._loss("its session is over")
+            raise self._loss("its session has ended")
         self._grant.ensure()  # else the mark may be that of the next consumer
         try:
             results = await transaction.commit()
@@ -118,7 +118,9 @@ class Consumption(CollectedWrites):
             mark = b""
         gone = not mark and await self._zk.exists(self._entry, linearizable=True) is None
         if self._zk.session.id != self._held.session_id:
-            raise self._loss("its session is over: it will be taken again unless it was consumed") from lost
+            raise self._loss(
+                "its session has ended; the item will be redelivered unless it was consumed"
+            ) from lost
         assert self._held.mark is not None
         if mark == self._held.mark:
             return False
@@ -126,4 +128,4 @@ class Consumption(CollectedWrites):
             return True
         if self._writes:
             raise OutcomeUnknown(path=self._entry, operation="consume") from lost
-        raise self._loss("another client has deleted its mark") from lost
+        raise self._loss("another client has deleted its lock znode") from lost

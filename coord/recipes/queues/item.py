@@ -47,7 +47,9 @@ class Item:
         than exactly one message there."""
         messages = self.messages
         if len(messages) != 1:
-            raise ValueError(f"{self.name} holds {len(messages)} messages: see `Item.messages`")
+            raise ValueError(
+                f"{self.name} contains {len(messages)} messages, not exactly one: use `Item.messages`"
+            )
         return messages[0]
 
     @property

@@ -52,7 +52,7 @@ class Aside:
         aside."""
         if self._entries.aside is None:
             raise ValueError(
-                f"to set aside items of {self._entries.entries} its consumers' lock_path is needed"
+                f"lock_path is required to set aside (dead-letter) items of {self._entries.entries}"
             )
         return self._entries.aside
 
@@ -92,7 +92,7 @@ class Aside:
             if isinstance(error.results[2], NoNode):
                 await self.make()
         except (NoAuth, RequestTooLarge) as error:
-            logger.warning("%s cannot be set aside: %s", below(self._entries.entries, name), error)
+            logger.warning("could not dead-letter %s: %s", below(self._entries.entries, name), error)
             return False
         except (NodeExists, BadVersion, ConnectionLost):
             pass  # the caller reads the queue again

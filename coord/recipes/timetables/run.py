@@ -58,7 +58,8 @@ class Run:
         """
         if any(one.done for one in self._transactions):
             raise RuntimeError(
-                f"this run of {self.job} has had its transaction: put what belongs together into one"
+                f"this run of {self.job} has already committed its transaction: put all of its writes into "
+                "a single transaction"
             )
         transaction = RunTransaction(self._number, self.grant, self._znode)
         self._transactions.append(transaction)

@@ -101,16 +101,16 @@ class CronLine(Schedule):
         try:
             is_due = self.after(0) != NEVER
         except self._cronsim.CronSimError as error:
-            raise ValueError(f"{line!r} is not a cron line: {error}") from None
+            raise ValueError(f"invalid cron expression {line!r}: {error}") from None
         if not is_due:
-            raise ValueError(f"{line!r} is never due")
+            raise ValueError(f"the cron expression {line!r} never matches")
 
     @cached_property
     def _cronsim(self) -> ModuleType:
         try:
             import cronsim
         except ModuleNotFoundError as error:
-            why = f"cron lines need cronsim: {how_to_install('cron')}"
+            why = f"cron expressions require cronsim: {how_to_install('cron')}"
             raise ModuleNotFoundError(why, name=error.name) from None
         return cronsim
 
@@ -135,16 +135,18 @@ def schedule_from(
     """The schedule with exactly one of `every` (seconds), `at` and `cron`. Raises ValueError."""
     given = [name for name, value in (("every", every), ("at", at), ("cron", cron)) if value is not None]
     if len(given) != 1:
-        raise ValueError(f"a job has one of every=, at= and cron=, not {' and '.join(given) or 'none'}")
+        raise ValueError(
+            f"a job needs exactly one of every=, at= and cron=, got {' and '.join(given) or 'none'}"
+        )
     if every is not None:
         if not isinstance(every, (int, float)) or not (1 <= every < NEVER and every == int(every)):
-            raise ValueError(f"an interval is a whole number of seconds, not {every!r}")
+            raise ValueError(f"every= must be a positive whole number of seconds, got {every!r}")
         return Interval(int(every))
     if cron is not None:
         return CronLine(cron, _zone(zone))
     times = [at] if isinstance(at, (str, time)) else at or ()
     if not times:
-        raise ValueError("at= names no time of day")
+        raise ValueError("at= must contain at least one time of day")
     return TimesOfDay([_time(one) for one in times], _zone(zone))
 
 
@@ -152,8 +154,8 @@ def _zone(name: str) -> ZoneInfo:
     try:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        hint = "(without the system's list of time zones, pip install tzdata)"
-        raise ValueError(f"there is no time zone {name!r} {hint}") from None
+        hint = "(if the system has no time zone database, run pip install tzdata)"
+        raise ValueError(f"unknown time zone {name!r} {hint}") from None
 
 
 def _time(at: str | time) -> time:
@@ -164,7 +166,7 @@ def _time(at: str | time) -> time:
             pass
     elif isinstance(at, time) and at.tzinfo is None and not at.microsecond:
         return at.replace(fold=0)
-    raise ValueError(f"a time of day is written as 02:30, not as {at!r}, and its time zone is zone=")
+    raise ValueError(f"at= must be a time of day such as '02:30', got {at!r}; pass the time zone as zone=")
 
 
 def schedule_of(text: str) -> Schedule | None:

@@ -135,7 +135,7 @@ class JobWorker:
             except (WrongClock, ValueError, RequestFailed) as error:
                 # What is wrong with one job does not stop the others.
                 if not self._complained:
-                    logger.warning("%s is not started here: %s", self.znode.job, error)
+                    logger.warning("this worker cannot start %s: %s", self.znode.job, error)
                 self._complained = True
                 await trio.sleep(LOOK_SECONDS)
 
@@ -176,7 +176,8 @@ class JobWorker:
         waits = waits_for_clock(self.znode.state, self._job, self._worker.clock.now_ms())
         if waits and not self._waits_for_clock:
             logger.warning(
-                "%s has been done for a time to come, since a clock was ahead: `resume` lets it go on now",
+                "the last recorded run of %s is in the future because a clock was ahead: use `coord jobs "
+                "--resume` to continue from now",
                 self.znode.job,
             )
         self._waits_for_clock = waits
@@ -329,7 +330,7 @@ class JobWorker:
             if isinstance(failure, LockLost) and failure.path == self.znode.claim:
                 raise
             if not (run.lost and isinstance(failure, CoordError)):
-                logger.exception("%s has failed (due %s)", self.znode.job, run.due)
+                logger.exception("%s failed (scheduled for %s)", self.znode.job, run.due)
             if run.lost:
                 raise run.grant.loss() from failure
             return f"{type(failure).__name__}: {failure}"

@@ -12,7 +12,7 @@ def json_in(data: bytes) -> Any:
     try:
         return json.loads(data)
     except RecursionError:
-        raise ValueError("JSON that is nested too deeply") from None
+        raise ValueError("the JSON is nested too deeply") from None
 
 
 def object_in(data: bytes) -> dict[str, Any] | None:

@@ -62,7 +62,7 @@ class Layout:
     def marker(self, kind: Kind) -> str:
         """The marker for contenders of `kind`. Raises ValueError if the layout does not support them."""
         if kind not in self.markers:
-            raise ValueError(f"the layout {self.name} has no {kind.value} names")
+            raise ValueError(f"the layout {self.name} does not support {kind.value} contenders")
         return self.markers[kind]
 
     def prefix(self, guid: UUID, kind: Kind = Kind.EXCLUSIVE) -> str:

@@ -52,7 +52,7 @@ def name_of(turn: object, path: str) -> str:
         return int.__repr__(turn)
     if isinstance(turn, date) and not isinstance(turn, datetime):
         return turn.isoformat()
-    raise TypeError(f"a turn of {path} is named by a text, a whole number or a date, not by {turn!r}")
+    raise TypeError(f"a turn's name must be a string, an integer or a date, got {turn!r} (job {path})")
 
 
 # -- where a record is ----------------------------------------------------------------------------------
@@ -106,7 +106,7 @@ def fields_of(data: bytes, path: str) -> dict[str, Any]:
     """What the record at `path` says. Raises ValueError if `data` is not a record."""
     fields = object_in(data)
     if fields is None or not isinstance(fields.get("outcome"), str):
-        raise ValueError(f"{path} does not contain the record of a turn, but {data[:40]!r}")
+        raise ValueError(f"{path} does not contain a turn record: {data[:40]!r}")
     return fields
 
 
@@ -170,7 +170,7 @@ class Newest(NamedTuple):
         done, asked_ms = fields.get("done"), fields.get("asked_ms")
         names = _texts(done) if isinstance(done, list) else None
         if names is None or not isinstance(asked_ms, (int, type(None))):
-            raise ValueError(f"{path} does not contain the record of a job, but {data[:40]!r}")
+            raise ValueError(f"{path} does not contain a job record: {data[:40]!r}")
         asked = None if asked_ms is None else Asked(asked_ms)
         own_ms, leader = fields.get("worker_ms"), fields.get("leader")
         if asked is not None and isinstance(own_ms, int) and isinstance(leader, int):

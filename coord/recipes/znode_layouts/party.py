@@ -81,10 +81,10 @@ def znode_name(layout: Layout, guid: str, data: bytes, name: str | None) -> str:
     """
     if layout in NAMED:
         if not name or "/" in name:
-            raise BadArguments(f"a member in Curator's layout needs a name (without a slash), not {name!r}")
+            raise BadArguments(f"a member in Curator's layout needs a name without a slash, got {name!r}")
         return name
     if name is not None:
-        raise BadArguments(f"only members in Curator's layout have names of their own, not {name!r}")
+        raise BadArguments(f"a member name is supported only in Curator's layout, got {name!r}")
     if layout == KAZOO:
         return guid + _KAZOO
     try:

@@ -89,7 +89,7 @@ class KazooEntries:
     def prefix(self, priority: int | None) -> str:
         chosen = KAZOO_PRIORITY if priority is None else priority
         if not 0 <= chosen <= KAZOO_PRIORITY_MAX:
-            raise ValueError(f"a priority is from 0 (first) to {KAZOO_PRIORITY_MAX}, not {chosen}")
+            raise ValueError(f"priority must be from 0 (highest) to {KAZOO_PRIORITY_MAX}, got {chosen}")
         return f"entry-{chosen:03d}-"
 
     def pack(self, data: bytes) -> bytes:
@@ -119,7 +119,7 @@ class CuratorEntries:
         if priority is None:
             return "queue-"
         if not -INT32_MAX - 1 <= priority <= INT32_MAX:
-            raise ValueError(f"a priority is a 32-bit number, not {priority}")
+            raise ValueError(f"priority must be a signed 32-bit integer, got {priority}")
         # The digit for the sign sorts negative numbers, written as two's complement, before the others.
         return f"queue-{int(priority >= 0)}{priority & 0xFFFF_FFFF:08X}"
 
@@ -128,19 +128,19 @@ class CuratorEntries:
 
     def unpack(self, raw: bytes) -> tuple[bytes, ...]:
         if raw[: _HEADER.size] != _HEADER.pack(_VERSION):
-            raise BadEntry(f"it begins with {raw[:4].hex()!r}, not with Curator's {_VERSION:08x}")
+            raise BadEntry(f"expected Curator's version header {_VERSION:08x}, got {raw[:4].hex()!r}")
         messages, at = [], _HEADER.size
         while raw[at : at + 1] == bytes([_MESSAGE]):
             start = at + 1 + _SIZE.size
             if len(raw) < start:
-                raise BadEntry("it ends within a message's size")
+                raise BadEntry("the entry is truncated in the size field of a message")
             (size,) = _SIZE.unpack_from(raw, at + 1)
             at = start + size
             if size < 0 or len(raw) < at:
-                raise BadEntry(f"a message of {size} bytes is not all there")
+                raise BadEntry(f"the entry is truncated in a message of {size} bytes")
             messages.append(raw[start:at])
         if raw[at : at + 1] != bytes([_END]):
-            raise BadEntry(f"at byte {at} there is neither a message nor the end")
+            raise BadEntry(f"expected a message or the end marker at byte {at}")
         return tuple(messages)
 
 
@@ -149,11 +149,14 @@ def entries_of(layout: Layout, path: str, lock_path: str | None) -> Entries:
     path = path.rstrip("/")
     if layout == KAZOO:
         if lock_path is not None:
-            raise ValueError(f"a lock path belongs to Curator's layout; kazoo's locks are in {path}/taken")
+            raise ValueError(
+                "lock_path is supported only in Curator's layout; kazoo's layout keeps its locks in "
+                f"{path}/taken"
+            )
         return KazooEntries(f"{path}/entries", f"{path}/taken", f"{path}/aside", f"{path or '/'}-waiting")
     if layout == CURATOR:
         return CuratorEntries(path or "/", None if lock_path is None else lock_path.rstrip("/") or "/")
-    raise ValueError(f"a queue is of layout KAZOO or CURATOR, not {layout}")
+    raise ValueError(f"a queue's layout must be KAZOO or CURATOR, got {layout}")
 
 
 def below(parent: str, name: str) -> str:
@@ -165,7 +168,7 @@ def rank_of(name: str) -> str:
     """An entry's name without its number. Raises ValueError if it is not the name of an entry."""
     entry = _ENTRY.match(name)
     if entry is None:
-        raise ValueError(f"{name!r} is not the name of an item of a queue")
+        raise ValueError(f"{name!r} is not the name of a queue item")
     return name[: entry.start("number")]
 
 

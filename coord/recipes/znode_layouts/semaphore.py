@@ -47,10 +47,11 @@ def places_of(layout: Layout, path: str, shared_count: str | None = None) -> Pla
     if layout is not KAZOO:
         return Places(f"{path}/locks", f"{path}/leases", shared_count, _encode_count, _decode_count)
     if shared_count is not None:
-        raise ValueError(f"the layout kazoo keeps its limit at {path}, and not in a shared count")
+        raise ValueError(f"shared_count is not supported in kazoo's layout, which stores the limit in {path}")
     if not path:
         raise ValueError(
-            "the layout kazoo keeps a queue beside the semaphore's path, and none can be beside /"
+            "path must not be '/' in kazoo's layout, which keeps the wait queue in a sibling of the "
+            "semaphore's znode"
         )
     return Places(f"{path}-__lock__", path, path, _encode_text, _decode_text)
 
@@ -59,9 +60,9 @@ def whole_number(number: float, what: str, path: str) -> int:
     """`number` as an int, since programs compute with floats: 6.0 is 6. Raises ValueError for a fraction,
     and TypeError for text."""
     if isinstance(number, (str, bytes)):
-        raise TypeError(f"{what} is a number, not {number!r}: {path}")
+        raise TypeError(f"{what} must be a number, got {number!r} (semaphore {path})")
     if number % 1 != 0:
-        raise ValueError(f"{what} is a whole number, not {number}: {path}")
+        raise ValueError(f"{what} must be a whole number, got {number} (semaphore {path})")
     return int(number)
 
 
@@ -79,13 +80,13 @@ def _decode_text(data: bytes) -> int:
 
 def _encode_count(limit: int) -> bytes:
     if limit >= 2**31:
-        raise ValueError(f"a shared count has 32 bits, too few for {limit}")
+        raise ValueError(f"limit must fit into the 32 bits of a shared count, got {limit}")
     return _INT32.pack(limit)
 
 
 def _decode_count(data: bytes) -> int:
     if len(data) != _INT32.size:
-        raise ValueError(f"not a shared count: {data!r}")
+        raise ValueError(f"expected a shared count, got {data!r}")
     (limit,) = _INT32.unpack(data)
     assert isinstance(limit, int)
     return limit

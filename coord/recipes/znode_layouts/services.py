@@ -59,9 +59,7 @@ class ServiceInstance:
 def encode_instance(instance: ServiceInstance) -> bytes:
     """Encode an instance. Raises TypeError or ValueError (`BadInstance`) if readers could not decode it."""
     if isinstance(instance.payload, list | tuple):
-        raise BadInstance(
-            "a payload must be a dict, text or a number: Curator reads a list as something else"
-        )
+        raise BadInstance("payload must be a dict, a string or a number; Curator would misread a list")
     document = {
         "name": instance.name,
         "id": instance.id,
@@ -87,7 +85,7 @@ def decode_instance(data: bytes) -> ServiceInstance:
     except ValueError as error:
         raise BadInstance(f"not JSON: {error}") from error
     if not isinstance(document, dict):
-        raise BadInstance(f"not an object, but {type(document).__name__}")
+        raise BadInstance(f"expected a JSON object, got {type(document).__name__}")
     try:
         registered_at = _EPOCH + _field(document, "registrationTimeUTC", int, 0) * _MILLISECOND
     except OverflowError as error:
@@ -107,7 +105,7 @@ def decode_instance(data: bytes) -> ServiceInstance:
 def _port(document: dict[str, Any], name: str) -> int | None:
     port: int | None = _field(document, name, int, None)
     if port is not None and abs(port) > _INT32_MAX:
-        raise BadInstance(f"{name} must be a 32-bit number, not {port}")
+        raise BadInstance(f"{name} must be a 32-bit integer, got {port}")
     return port
 
 
@@ -117,5 +115,5 @@ def _field(document: dict[str, Any], name: str, kind: type[T], *default: Any) ->
     if value is None and default:
         return default[0]
     if type(value) is not kind:  # bool counts as another type than int here
-        raise BadInstance(f"{name} must be {kind.__name__}, not {value!r}")
+        raise BadInstance(f"{name} must be {kind.__name__}, got {value!r}")
     return value

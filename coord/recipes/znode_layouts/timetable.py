@@ -90,7 +90,7 @@ class RunRecord(NamedTuple):
         """Raises ValueError if the data of the znode at `path` are something else."""
         found = cls.of(object_in(data))
         if found is None:
-            raise ValueError(f"{path} does not contain the record of a run, but {data[:40]!r}")
+            raise ValueError(f"{path} does not contain a run record: {data[:40]!r}")
         return found
 
     @classmethod
@@ -174,7 +174,7 @@ class JobState(NamedTuple):
                 others=fields,
             )
         except (KeyError, TypeError, AttributeError):
-            raise ValueError(f"{path} does not contain the state of a job, but {data[:40]!r}") from None
+            raise ValueError(f"{path} does not contain a job's state: {data[:40]!r}") from None
 
 
 def _whole(value: object) -> int:

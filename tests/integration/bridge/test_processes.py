@@ -263,7 +263,9 @@ with connect(HOSTS, timeout=60) as zk:
     script.interrupt(signal.SIGTERM)
     status, _, errors = script.ends()
     assert status == 0
-    assert "a function has failed after it had to stop: OSError('the disk is full')\n" in errors
+    assert (
+        "a function raised an exception after it was asked to stop: OSError('the disk is full')\n" in errors
+    )
     assert errors.endswith("OSError: the disk is full\n")
 
 
@@ -285,7 +287,7 @@ with connect(HOSTS, timeout=60) as zk:
 """
     status, out, errors = interrupted_twice(text, server)
     assert (status, out) == (-signal.SIGINT, ""), errors
-    assert "lead was interrupted, has not ended, and is no longer waited for\n" in errors
+    assert "no longer waiting for lead, which was interrupted but has not returned\n" in errors
     assert zk.children("/lead") == []
 
 
@@ -304,7 +306,9 @@ with connect(HOSTS, timeout=60) as zk:
     script = Script(text, server.connect_string)
     script.says("changing")
     script.interrupt()
-    script.says("change holds up coord's own thread, and is waited for: it must not wait")
+    script.says(
+        "still waiting for change, which is blocking coord's background thread: it must return immediately"
+    )
     script.interrupt()
     status, _, errors = script.ends()
     assert status == -signal.SIGINT

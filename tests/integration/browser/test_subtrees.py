@@ -143,7 +143,7 @@ def test_wrong_files_and_paths_are_explained(page: Any, address: str, zk: Any, r
     page.get_by_role("button", name="More").click()
     page.get_by_role("menuitem", name="Copy").click()
     for path, why in {
-        "config": "Not a path: it must begin with a slash.",
+        "config": "Invalid path: it must start with '/'.",
         f"{tree}/a": f"To: expected a path that is not below {tree}.",
         root: "The znode exists already.",
     }.items():

@@ -120,8 +120,8 @@ def test_below_a_chroot_and_with_credentials(server: str, ok: Coord, run: Callab
         ("--rate 1e308", "Invalid value for '--rate'"),
         ("-t 1e400", "Invalid value for '-t' / '--seconds'"),
         ("--warm-up nan", "Invalid value for '--warm-up'"),
-        ("-n 10 -t 5", "--requests and --seconds exclude each other"),
-        ("--server host:port", "'host:port' in the connect string 'host:port' is not host:port"),
+        ("-n 10 -t 5", "--requests cannot be combined with --seconds"),
+        ("--server host:port", "'host:port' in the connect string 'host:port' must be host:port"),
     ],
 )
 def test_a_wrong_command_line(words: str, complaint: str, refused: Refused) -> None:
@@ -154,7 +154,11 @@ def test_one_of_the_servers_is_no_zookeeper(
         thread.start()
         other = f"127.0.0.1:{listener.getsockname()[1]}"
         assert main(["--server", f"{server},{other}", *QUICK.split()]) == 3
-        assert capsys.readouterr().err.splitlines()[-1].startswith(f"coord: {other} greets as no ZooKeeper")
+        assert (
+            capsys.readouterr()
+            .err.splitlines()[-1]
+            .startswith(f"coord: {other} sent an invalid ZooKeeper handshake")
+        )
         listener.shutdown(socket.SHUT_RDWR)
         thread.join()
     assert "coord-bench" not in ok("ls /")  # others may come and go meanwhile
@@ -255,7 +259,7 @@ def test_a_server_that_dies(stopwatch: MockClock, capsys: pytest.CaptureFixture[
     assert re.search(r"^set: \d+ replies in [\d.]+ s \(ended early\)", out, re.MULTILINE)
     root = re.findall(r"/coord-bench-\w+", err)[0]
     assert err.splitlines()[3:] == [
-        f"{root} may be left behind, to be deleted: coord deleteall {root}",
+        f"{root} may still exist; delete it with: coord deleteall {root}",
         f"coord: 3 of 3 clients lost their connection ({server.address}: 3)",
     ]
 

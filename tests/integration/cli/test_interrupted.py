@@ -164,4 +164,7 @@ def test_a_failure_is_reported_even_if_nobody_reads_the_output(command: list[str
         ["bash", "-c", f"set -o pipefail; {line}"], capture_output=True, timeout=WAIT_SECONDS, check=False
     )
     assert ran.returncode == 1
-    assert ran.stderr == b"coord: nothing was done: operation 1, check /none: there is no such znode\n"
+    assert (
+        ran.stderr
+        == b"coord: the transaction was rolled back: operation 1, check /none: there is no such znode\n"
+    )

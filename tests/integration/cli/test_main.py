@@ -51,7 +51,7 @@ def test_what_a_newcomer_types(
 def test_forms_of_zkcli_before_3_5(run: Callable[[str], Ran], ok: Coord) -> None:
     ok("create /older x")
     ran = run("set /older new 0")
-    assert (ran.code, ran.err) == (0, "coord: an older form; the newer one is: set -v VERSION PATH DATA\n")
+    assert (ran.code, ran.err) == (0, "coord: this is the old syntax; use: set -v VERSION PATH DATA\n")
     assert run("set /older newer 0").code == run("delete /older 0").code == 1  # it has another version
     assert run("delete /older 1").code == 0
 
@@ -64,8 +64,8 @@ def test_forms_of_zkcli_before_3_5(run: Callable[[str], Ran], ok: Coord) -> None
         ("rm /a", "rm: there is no such command; did you mean delete?"),
         ("GETACL /a", "GETACL: there is no such command; did you mean getAcl?"),
         ("lss /a", "lss: there is no such command; did you mean ls?"),
-        ("stop", "stop: a server stops on Ctrl-C, or on SIGTERM"),
-        ("quit", "quit: only `coord shell` has this command"),
+        ("stop", "stop: to stop a server, press Ctrl-C or send it SIGTERM"),
+        ("quit", "quit: this command is only available in `coord shell`"),
         ("--endpoints a:1 ls /", "--endpoints: there is no such option; did you mean --server?"),
         ("-timeout 5000 ls /", "-timeout: there is no such option; did you mean --timeout, in seconds?"),
         ("--time 5 ls /", "--time: there is no such option; did you mean --timeout?"),
@@ -160,14 +160,14 @@ def test_quotas(ok: Coord, run: Callable[[str], Ran]) -> None:
         "limits": {"size": 50, "hard_size": 100},
         "used": {"znodes": 2, "size": 5},
     }
-    assert "/quota/app, which is above it, has a quota" in run("setquota -n 1 /quota/app/a").err
-    assert "/quota/app, which is below it, has a quota" in run("setquota -n 1 /quota").err
-    assert "at least one limit is needed" in run("setquota /quota").err
+    assert "the ancestor /quota/app already has one" in run("setquota -n 1 /quota/app/a").err
+    assert "the descendant /quota/app already has one" in run("setquota -n 1 /quota").err
+    assert "at least one limit is required" in run("setquota /quota").err
     ok("create /others")
     ok("create /zookeeper/quota/others '' digest:ann:x:cdrwa,world:anyone:r")
-    assert "only the super user may do this, and whom the ACL" in run("setquota -n 1 /others").err
+    assert "only the super user and those named in the ACL" in run("setquota -n 1 /others").err
     ok("delquota /quota/app")
-    assert "it has no quota" in run("listquota /quota/app").err
+    assert "the path has no quota" in run("listquota /quota/app").err
     assert "quota" not in ok("ls /zookeeper/quota")
     ok("deleteall /quota")
 
@@ -203,40 +203,44 @@ def test_the_rest(ok: Coord, server: str) -> None:
         ("getAcl /missing", 1, "getAcl /missing: there is no such znode"),
         ("setAcl /missing world:anyone:r", 1, "setAcl /missing: there is no such znode"),
         ("getAllChildrenNumber /missing", 1, "getAllChildrenNumber /missing: there is no such znode"),
-        ("watch no/slash", 2, "watch no/slash: not a path"),
-        ("shell -c 'getEphemerals no/slash'", 2, "getEphemerals no/slash: not a path"),
-        ("create /zookeeper/quota", 1, "create /zookeeper/quota: the znode exists already"),
-        ("delete -v 7 /refused", 1, "delete /refused: the znode has another version"),
+        ("watch no/slash", 2, "watch no/slash: invalid path"),
+        ("shell -c 'getEphemerals no/slash'", 2, "getEphemerals no/slash: invalid path"),
+        ("create /zookeeper/quota", 1, "create /zookeeper/quota: the znode already exists"),
+        (
+            "delete -v 7 /refused",
+            1,
+            "delete /refused: version mismatch: the znode does not have the expected version",
+        ),
         ("deleteall /missing", 1, "there is no such znode"),
         (
             "create /missing/a/b",
             1,
             "its parent /missing/a does not exist; -p creates it",
         ),
-        ("lock no/slash true", 125, "lock no/slash: not a path"),
-        ("elect no/slash true", 125, "elect no/slash: not a path"),
+        ("lock no/slash true", 125, "lock no/slash: invalid path"),
+        ("elect no/slash true", 125, "elect no/slash: invalid path"),
         ("get", 2, "get: Missing argument 'PATH'. (see coord get --help)"),
         ("get /a /b", 2, "Got unexpected extra argument (/b) (see coord get --help)"),
-        ("frobnicate", 2, "frobnicate: there is no such command; `coord help` lists all"),
-        ("get no/slash", 2, "it must begin with a slash"),
+        ("frobnicate", 2, "frobnicate: there is no such command; `coord help` lists all commands"),
+        ("get no/slash", 2, "it must start with '/'"),
         ("create -c -e /a", 2, "-c cannot be combined with -s or -e"),
         ("create -t 5 -e /a", 2, "-t cannot be combined with -e or -c"),
-        ("create /a auth::cdrwa", 2, "the ACL needs DATA before it, which may be ''"),
-        ("multi 'create /a world:anyone:r,ip:127.0.0.1:cdrwa'", 2, "the ACL needs DATA before it"),
-        ("console --address ''", 2, "Invalid value for '--address': it is empty"),
-        ("--tls-ca '' get /a", 2, "Invalid value for '--tls-ca': it is empty"),
-        ("get /a --tls-cert=", 2, "Invalid value for '--tls-cert': it is empty"),
+        ("create /a auth::cdrwa", 2, "put DATA (which may be '') before it"),
+        ("multi 'create /a world:anyone:r,ip:127.0.0.1:cdrwa'", 2, "DATA looks like an ACL"),
+        ("console --address ''", 2, "Invalid value for '--address': the value is empty"),
+        ("--tls-ca '' get /a", 2, "Invalid value for '--tls-ca': the value is empty"),
+        ("get /a --tls-cert=", 2, "Invalid value for '--tls-cert': the value is empty"),
         ("setAcl /a world:r", 2, "expected scheme:id:perms"),
         ("set -v 2147483648 /a x", 2, "Invalid value for '-v'"),
         ("setAcl -v -2147483649 /a world:anyone:r", 2, "Invalid value for '-v'"),
         ("multi 'check -v 9999999999 /a'", 2, "Invalid value for '-v'"),
         ("--timeout 0 get /a", 2, "--timeout"),
-        ("--server a:b get /a", 2, "not host:port"),
+        ("--server a:b get /a", 2, "must be host:port"),
         ("--auth hunter2 get /a", 2, "expected scheme:credentials"),
         ("--auth digest:ann: get /a", 2, "digest:ann has no password"),
         ("get /a --auth sasl:ann:$(PASSWORD)", 2, "sasl:ann has a placeholder for a password"),
         ("--auth nope:x get /", 4, "the server refused the credentials"),
-        ("get /locked", 4, "get /locked: the znode's ACL does not allow it"),
+        ("get /locked", 4, "get /locked: permission denied by the znode's ACL"),
     ],
 )
 def test_errors_are_one_line_and_an_exit_code(
@@ -297,15 +301,15 @@ def test_output_that_cannot_be_written_is_no_lost_connection(server: str, words:
     with open("/dev/full", "w") as full:
         ran = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
     assert ran.returncode == 1
-    assert ran.stderr == "coord: the output cannot be written: No space left on device\n"
+    assert ran.stderr == "coord: cannot write the output: No space left on device\n"
 
 
 @pytest.mark.parametrize(
     ("line", "code", "error"),
     [
-        ("get / >&-", 1, "coord: the output cannot be written: Bad file descriptor\n"),
-        ("ls -R /zookeeper >&-", 1, "the output cannot be written: Bad file descriptor"),
-        ("--help >&-", 1, "coord: the output cannot be written: Bad file descriptor\n"),
+        ("get / >&-", 1, "coord: cannot write the output: Bad file descriptor\n"),
+        ("ls -R /zookeeper >&-", 1, "cannot write the output: Bad file descriptor"),
+        ("--help >&-", 1, "coord: cannot write the output: Bad file descriptor\n"),
         ("get /missing 2>&-", 1, ""),
         ("get /missing <&- >&- 2>&-", 1, ""),
         ("set / -f - <&-", 2, "coord: -: Bad file descriptor\n"),
@@ -333,7 +337,7 @@ def test_standard_streams_may_be_closed(command: list[str], line: str, code: int
 def test_a_help_text_that_cannot_be_written(words: str, where: str, why: str) -> None:
     line = f"{shlex.join([sys.executable, '-m', 'coord'])} {words} {where}"
     ran = subprocess.run(line, shell=True, capture_output=True, text=True)
-    assert (ran.returncode, ran.stderr) == (1, f"coord: the output cannot be written: {why}\n")
+    assert (ran.returncode, ran.stderr) == (1, f"coord: cannot write the output: {why}\n")
 
 
 def test_a_program_needs_no_standard_streams() -> None:
@@ -367,7 +371,7 @@ def test_help_teaches(capsys: pytest.CaptureFixture[str]) -> None:
     assert main([]) == 2
     assert capsys.readouterr() == (text, "")
     assert main(["create", "--help"]) == 0
-    assert "deleted when its session ends" in " ".join(capsys.readouterr().out.split())
+    assert "delete the znode when the session ends" in " ".join(capsys.readouterr().out.split())
 
 
 def test_as_a_process_it_ends_without_a_traceback(server: str) -> None:
@@ -437,7 +441,7 @@ def test_members_without_an_ensemble(run: Callable[[str], Ran], server: str) -> 
     assert ran.code == 0
     assert ran.out.startswith(f"{server}  standalone  zxid 0x")
     ran = run("yield")
-    assert (ran.code, ran.err) == (1, f"coord: none of {server} leads an ensemble\n")
+    assert (ran.code, ran.err) == (1, f"coord: none of {server} is the leader of an ensemble\n")
 
 
 def test_a_server_that_demands_credentials(capsys: pytest.CaptureFixture[str]) -> None:

@@ -47,7 +47,9 @@ async def test_the_leadership_is_handed_over_while_clients_write(ensemble: Ensem
                 await yield_leadership(ensemble.hosts(), said)
                 new = await ensemble.until_all_serve()
                 assert new != old
-                assert said.lines == [f"{ensemble.hosts(new)} leads; it was {ensemble.hosts(old)}"]
+                assert said.lines == [
+                    f"{ensemble.hosts(new)} is now the leader (previously {ensemble.hosts(old)})"
+                ]
             await all_write()
             nursery.cancel_scope.cancel()
 
@@ -57,7 +59,9 @@ async def test_silent_servers_are_listed(tmp_path: Path) -> None:
     with time_limit("the end of the test"):
         async with EnsembleProcesses(tmp_path, config={"4lw.commands.whitelist": "srvr"}) as ensemble:
             leader = await ensemble.leader()
-            with pytest.raises(NotDone, match="does not hand over: ydld is not executed because"):
+            with pytest.raises(
+                NotDone, match="did not transfer the leadership: ydld is not executed because"
+            ):
                 await yield_leadership(ensemble.hosts(), Recorder())
             ensemble.kill(leader)
             await ensemble.leader(ensemble.running)
@@ -69,7 +73,7 @@ async def test_silent_servers_are_listed(tmp_path: Path) -> None:
             assert sorted(modes) == ["follower", "leader", "silent"]
             assert [server.name for server in await look(ensemble.hosts())] == ensemble.hosts().split(",")
             ensemble.kill(*ensemble.running)
-            with pytest.raises(NotDone, match=r"none of .* leads"):
+            with pytest.raises(NotDone, match=r"none of .* is the leader"):
                 await yield_leadership(ensemble.hosts(), Recorder())
 
 
@@ -107,7 +111,7 @@ async def test_the_members_of_the_ensemble_are_those_of_its_configuration(
             b"version",
         ]
         assert b"cZxid = " in lines
-        with pytest.raises(NotDone, match="no addresses for clients"):
+        with pytest.raises(NotDone, match="lists no client addresses"):
             await config(ensemble.hosts(), said, for_clients=True)
 
 

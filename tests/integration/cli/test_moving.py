@@ -92,7 +92,7 @@ def test_conflicts_on_import(app: Coord, refused: Refused, file: Path) -> None:
     code, text = refused(f"import {file} /way")
     assert (code, text) == (
         1,
-        "import /way: the znode exists already, and 1 others; nothing was written (see --on-conflict)",
+        "import /way: the znode already exists (and 1 more); nothing was written (see --on-conflict)",
     )
     assert app("ls /way") == "[a]\n"
     assert (
@@ -119,7 +119,7 @@ def test_a_damaged_file_is_refused_before_anything_is_written(
     for torn, message in (
         (whole[:300], r"line 3: not JSON \(the file ends there\): .*"),
         (whole.rpartition(b'{"end"')[0], "after line 5: the file ends in the middle of the export"),
-        (b"\x00garbage", "line 1: not the header of an export of coord"),
+        (b"\x00garbage", "line 1: expected the header of a coord export"),
     ):
         file.write_bytes(torn)
         code, text = refused(f"import {file} /torn")
@@ -131,7 +131,7 @@ def test_a_damaged_file_is_refused_before_anything_is_written(
 
 def test_no_place_to_import_it_to(app: Coord, refused: Refused, file: Path) -> None:
     app(f"export -o {file} /app")
-    assert refused(f"import {file} /no/parent") == (1, "import /no/parent: there is no /no to create it in")
+    assert refused(f"import {file} /no/parent") == (1, "import /no/parent: its parent /no does not exist")
     assert refused(f"import {file} no/slash")[0] == 2
 
 
@@ -219,12 +219,12 @@ async def test_ephemerals_are_left_out_unless_asked_for(tmp_path: Path) -> None:
         await zk.create("/e/me", b"x", ephemeral=True)
         out = Recorder()
         await export_subtree(zk, out, "/e", file=f"{tmp_path}/without")
-        assert out.lines[0] == "ephemeral znodes left out: 1 (--with-ephemerals keeps them)"
+        assert out.lines[0] == "ephemeral znodes skipped: 1 (use --with-ephemerals to include them)"
         await export_subtree(zk, out, "/e", file=f"{tmp_path}/with", with_ephemerals=True)
         out = Recorder()
         await import_subtree(zk, out, Source(f"{tmp_path}/with"), "/copy")
         assert out.lines == [
-            "ephemeral znodes of the export, imported as persistent ones: 1",
+            "ephemeral znodes imported as persistent: 1",
             "/copy: 2 created",
         ]
         stat = await zk.exists("/copy/me")
@@ -244,7 +244,7 @@ async def test_hidden_password_hashes_are_reported(tmp_path: Path) -> None:
         async with coord.connect(server.connect_string) as other:
             out = Recorder()
             await export_subtree(other, out, "/secret", file=f"{tmp_path}/others")
-            assert "password hashes the server hides from this client: 1" in str(out.lines[0])
+            assert "password hashes hidden from this client: 1" in str(out.lines[0])
 
 
 @pytest.mark.trio
@@ -299,7 +299,7 @@ def test_an_import_that_ends_early_reports_its_progress(
     file.write_text(text)
     ran = run(f"import {file} /early")
     assert ran.code == 1
-    assert ran.err.startswith("coord: create /early/a: the ACL is empty or not valid")
+    assert ran.err.startswith("coord: create /early/a: the ACL is empty or invalid")
     assert ran.err.endswith("; importing: 1 of 4\n")
     assert app(f"import --on-conflict skip --open-acl {file} /early") == "/early: 3 created, 1 skipped\n"
     app("deleteall /early")

@@ -43,10 +43,13 @@ def test_of_a_failed_one_nothing_is_done_and_the_operation_at_fault_is_named(
     assert ran.code == 1
     assert ran.out.splitlines() == [
         "1. create /fault/a: not done",
-        "2. check /fault: the znode has another version",
+        "2. check /fault: version mismatch: the znode does not have the expected version",
         "3. delete /fault: not done",
     ]
-    assert ran.err == "coord: nothing was done: operation 2, check /fault: the znode has another version\n"
+    assert (
+        ran.err == "coord: the transaction was rolled back: operation 2, check /fault: "
+        "version mismatch: the znode does not have the expected version\n"
+    )
     assert ok("ls /fault") == "[]\n"
     ran = run("--json multi 'set /fault x; delete /fault/nope'")
     assert [json.loads(line) for line in ran.out.splitlines()] == [
@@ -64,19 +67,25 @@ def test_of_a_failed_one_nothing_is_done_and_the_operation_at_fault_is_named(
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("multi", "either OPERATIONS or --file is needed"),
+        ("multi", "either OPERATIONS or --file is required"),
         ("multi ' ; # nothing'", "the transaction has no operations"),
         (
             "multi 'delete /a; rm /b'",
-            "operation 2 (line 1), rm: cannot be in a transaction; there are create, set, delete, check",
+            (
+                "operation 2 (line 1), rm: not allowed in a transaction; "
+                "expected one of create, set, delete, check"
+            ),
         ),
         (
             "multi 'ls /'",
-            "operation 1 (line 1), ls: cannot be in a transaction; there are create, set, delete, check",
+            (
+                "operation 1 (line 1), ls: not allowed in a transaction; "
+                "expected one of create, set, delete, check"
+            ),
         ),
         ("multi 'delete /a\ncreate'", "operation 2 (line 2), create: Missing argument 'PATH'."),
         ("multi 'set /a \"x'", 'line 1: the quote " in column 8 is not closed'),
-        ("multi 'create no/slash'", "create no/slash: not a path: it must begin with a slash"),
+        ("multi 'create no/slash'", "create no/slash: invalid path: it must start with '/'"),
         ("multi -f /nope/nope", "/nope/nope: No such file or directory"),
     ],
 )

@@ -62,7 +62,7 @@ def test_many_machines_run_it_once_however_short_it_is(own: Running, count: int)
     (number,) = [number for number, (_, out, _) in enumerate(results) if out]
     for _, out, err in results:
         if not out:
-            assert re.fullmatch(rf"coord: {JOB}: host{number} did it at \d\d:\d\d:\d\d\n", err)
+            assert re.fullmatch(rf"coord: {JOB}: ran on host{number} at \d\d:\d\d:\d\d\n", err)
     assert ended(begin(own, "--quiet", "--", "echo", "made")) == (0, "", "")
 
 
@@ -72,7 +72,7 @@ def test_another_line_for_the_same_moment(own: Running) -> None:
     same = ["--cron", "0 0 1 1 *", "--zone", "Etc/UTC"]
     status, out, err = ended(begin(own, "--", "echo", "two", when=same))
     assert (status, out) == (0, "")
-    assert "did it at" in err
+    assert ": ran on " in err
 
 
 def test_a_command_that_fails_is_run_once_and_its_status_is_its_own(own: Running) -> None:
@@ -82,7 +82,7 @@ def test_a_command_that_fails_is_run_once_and_its_status_is_its_own(own: Running
     )
     code, out, err = ended(begin(own, "--", "echo", "made"))
     assert (code, out) == (0, "")
-    assert err.endswith(", with exit status 3\n")
+    assert err.endswith(", and failed: exit status 3\n")
 
 
 def test_if_the_machine_dies_another_one_takes_over(own: Running, tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ def test_a_machine_with_a_wrong_clock_does_not_run_it(
     code, out, err = ended(begin(own, "--", "echo", "made"))
     assert (code, out) == (125, "")
     assert re.fullmatch(
-        rf"coord: {JOB} is not started: this worker's clock is \d+ s ahead of the server's\n", err
+        rf"coord: cannot start {JOB}: this worker's clock is \d+ s ahead of the server's\n", err
     )
 
 
@@ -171,13 +171,13 @@ def test_jobs_lists_jobs_and_runs(own: Running, run_jobs: Callable[..., list[str
 
 def test_bad_arguments(refused: Refused) -> None:
     for line, message in (
-        ("once /jobs/x -- true", "--every or --cron is needed"),
-        ("once /jobs/x --every 5m --cron '* * * * *' -- true", "--every and --cron exclude each other"),
-        ("once /jobs/x --every 5 -- true", "expected e.g. 5m, 30s or 1h, not 5"),
-        ("once /jobs/x --every 5x -- true", "expected e.g. 5m, 30s or 1h, not 5x"),
-        ("once /jobs/x --every 1d -- true", "an interval is up to 1h"),
-        ("once /jobs/x --cron '61 * * * *' -- true", "'61 * * * *' is not a cron line"),
-        ("once /jobs/x --cron '* * * * *' --zone Atlantis -- true", "there is no time zone 'Atlantis'"),
+        ("once /jobs/x -- true", "either --every or --cron is required"),
+        ("once /jobs/x --every 5m --cron '* * * * *' -- true", "--every cannot be combined with --cron"),
+        ("once /jobs/x --every 5 -- true", "expected an interval such as 5m, 30s or 1h, got 5"),
+        ("once /jobs/x --every 5x -- true", "expected an interval such as 5m, 30s or 1h, got 5x"),
+        ("once /jobs/x --every 1d -- true", "the interval must be at most 1h"),
+        ("once /jobs/x --cron '61 * * * *' -- true", "invalid cron expression '61 * * * *'"),
+        ("once /jobs/x --cron '* * * * *' --zone Atlantis -- true", "unknown time zone 'Atlantis'"),
     ):
         code, err = refused(line)
         assert code == 2

@@ -73,7 +73,7 @@ def test_a_server_joins_and_leaves(run: Callable[[str], Ran], ok: Coord) -> None
         printed = when_in_step(run, f"reconfig --add 'server.2={MEMBERS[2]}'")
         assert ids(printed) == [1, 2]
         again = run(f"{SUPER} reconfig --add 'server.2={MEMBERS[2]}'")
-        assert "server.2: its zoo.cfg decides where its port for clients is open" in again.err
+        assert "server.2: a server takes its client address from its zoo.cfg" in again.err
         printed = again.out
         assert ok("config") == printed
         version = printed.split("version=")[1].strip()
@@ -113,10 +113,10 @@ def test_zkclis_spellings_and_its_watch_in_one_session(run: Callable[[str], Ran]
     ("line", "code", "remedy"),
     [
         ("reconfig --remove 7", 4, "--auth digest:super:PASSWORD"),
-        (f"{SUPER} reconfig --add 'server.2=a:1:2;3'", 1, "start new servers first"),
-        (f"{SUPER} reconfig --add server.2=a:1:2", 2, "an address for clients"),
+        (f"{SUPER} reconfig --add 'server.2=a:1:2;3'", 1, "start the new servers first"),
+        (f"{SUPER} reconfig --add server.2=a:1:2", 2, "needs a client address"),
         (f"{SUPER} reconfig --remove 1", 2, "voters must remain"),
-        (f"{SUPER} reconfig --remove 7 -v 1", 1, "`config` prints them"),
+        (f"{SUPER} reconfig --remove 7 -v 1", 1, "`config` prints the current one"),
     ],
 )
 def test_a_refusal_says_what_to_do(refused: Refused, line: str, code: int, remedy: str) -> None:
@@ -157,7 +157,7 @@ def test_lines_and_members_do_not_both_come_from_standard_input(command: list[st
         [*command, "shell"], input=lines, capture_output=True, text=True, timeout=WAIT_SECONDS
     )
     assert (done.returncode, done.stdout) == (2, "")
-    assert "there is no file `-` (see reconfig --help)" in done.stderr
+    assert "reads its commands from standard input (see reconfig --help)" in done.stderr
 
 
 def test_below_a_chroot_the_members_are_printed_but_not_watched(

@@ -188,7 +188,7 @@ def test_wrong_arguments_are_reported_before_a_server_is_contacted(closed_addres
 def test_a_grace_that_the_session_has_no_room_for(refused: Refused) -> None:
     assert refused("lock --session-timeout 4 --grace 2 /grace -- true") == (
         125,
-        "a grace of 2 s needs a session timeout of 8 s at least, and the server grants 4 s",
+        "a grace period of 2 s requires a session timeout of at least 8 s, but the server granted 4 s",
     )
 
 
@@ -212,10 +212,10 @@ def test_a_refused_lock_names_its_holder(
     one = Beating(tmp_path, "one")
     holder = begin(lasting, "lock", "/taken", "--data", "ann", "--", *one.command())
     wait_until(one.beats)
-    taken = "lock /taken is not free: ann has it"
+    taken = "lock /taken is not free: held by ann"
     assert refused("lock -n /taken -- true") == (124, taken)
     assert refused("lock -w 0.1 -E 9 /taken -- true") == (9, taken)
-    assert refused("elect -w 0.1 /taken -- true") == (124, "not elected within 0.1 s: ann has it")
+    assert refused("elect -w 0.1 /taken -- true") == (124, "not elected within 0.1 s: held by ann")
     assert re.match(r"holds   exclusive  .*  session 0x[0-9a-f]+  ann\n\Z", ok("locks /taken"))
     holder.send_signal(signal.SIGTERM)
     assert ended(holder)[0] == 143
@@ -288,7 +288,7 @@ def test_processes_that_ignore_sigterm_are_dead_when_the_lock_is_lost(
     lose(mortal)
     found, err = ended(process)
     assert found == 123
-    assert re.fullmatch(r"coord: .*lock /lost lost: .*; the command was ended\n", err)
+    assert re.fullmatch(r"coord: .*lock /lost lost: .*; the command was stopped\n", err)
     assert all(one.is_dead(which) for which in ("", "-child", "-job"))
 
 
@@ -513,7 +513,7 @@ def test_a_command_that_cannot_be_executed_leaves_the_terminal_alone(
     lock = f"{sys.executable} -m coord --server {lasting.address} lock /script --"
     line = f"cd {tmp_path}; {lock} ./script; read answer; echo got $answer"
     with Terminal(["sh", "-c", line]) as terminal:
-        terminal.wait_for("cannot be executed")
+        terminal.wait_for("cannot execute")
         terminal.type("this\r")
         terminal.wait_for("got this")
         assert terminal.wait_end() == 0

@@ -104,7 +104,7 @@ def test_commands_options_and_live_paths_are_completed(server: Running, open_she
     shell.type(TAB + ENTER)
     shell.wait_for("\n0\n")
     shell.type("set -")
-    shell.wait_for("Only if the znode has this version")
+    shell.wait_for("Fail unless the znode has this version")
 
 
 def test_completion_does_not_wait_for_a_silent_server(server: Running, open_shell: OpenShell) -> None:
@@ -169,14 +169,14 @@ def test_a_transaction_is_typed_line_by_line(server: Running, open_shell: OpenSh
     shell.type("create /state on" + ENTER + "create /state/by me" + ENTER)
     shell.wait_for("multi 3>")
     shell.type("ls /" + ENTER)
-    shell.wait_for("ls: cannot be in a transaction; there are create, set, delete, ")
+    shell.wait_for("ls: not allowed in a transaction; expected one of create, set, delete, ")
     with pytest.raises(NoNode):
         server.do(lambda zk: zk.get("/state"))
     shell.type("commit" + ENTER)
     shell.wait_for("(CONNECTED) 5]")
     assert server.do(lambda zk: zk.get("/state/by"))[0] == b"me"
     shell.type("multi" + ENTER + "delete /state/by" + ENTER + CTRL_D)
-    shell.wait_for("the transaction has no `commit`; nothing of it was done")
+    shell.wait_for("the transaction has no `commit`; none of its operations were applied")
     shell.type("multi" + ENTER + "delete /state/by" + ENTER + "abort" + ENTER)
     shell.wait_for("(CONNECTED) 10]")
     say(shell, "ls /state", "[by]")
@@ -226,7 +226,7 @@ def test_close_and_connect(server: Running, lasting: Running, open_shell: OpenSh
     say(shell, "close", "(CLOSED) 2]")
     assert server.do(lambda zk: zk.exists("/here")) is None
     say(shell, "ls /", "not connected; `connect HOST:PORT` opens a session")
-    say(shell, "connect nowhere:0", "is not host:port")
+    say(shell, "connect nowhere:0", "must be host:port")
     say(shell, f"connect {lasting.address}/chroot", f"{lasting.address}/chroot(CONNECTED) 5]")
     say(shell, f"connect {lasting.address}", "(CONNECTED) 6]")
     say(shell, "addauth digest ann:secret", "7]")

@@ -56,8 +56,8 @@ def test_lines_and_data_do_not_both_come_from_standard_input(server: str, script
     done = script("create /input -f -\nls /\n")
     assert (done.returncode, done.stdout) == (2, "")
     assert (
-        done.stderr
-        == "coord: line 1: create: lines come from standard input: there is no file `-` (see create --help)\n"
+        done.stderr == "coord: line 1: create: the file cannot be `-` because the shell reads its commands "
+        "from standard input (see create --help)\n"
     )
     assert script("some data", "-c", "create /input -f -; get /input").stdout == "/input\nsome data\n"
 
@@ -83,7 +83,7 @@ def test_a_script_that_is_not_utf_8_is_taken_as_it_is_and_named(command: list[st
             [*command, *words], input=b"\n" + lines, capture_output=True, timeout=WAIT_SECONDS
         )
         assert done.returncode == 0
-        assert f"{place}: this is not UTF-8 text, and its bytes are taken as they are" in done.stderr.decode()
+        assert f"{place}: this is not UTF-8 text; using its bytes unchanged" in done.stderr.decode()
     found = subprocess.run([*command, "get", "/old"], capture_output=True, timeout=WAIT_SECONDS)
     assert found.stdout == "Groß\n".encode("cp1252")
 
@@ -102,7 +102,7 @@ def test_a_lock_in_the_shell_has_its_own_session(script: Script, server: str) ->
     shells = next(line.split()[-1] for line in lines if line.startswith("ephemeralOwner"))
     assert int(lines[-1], 16) not in (0, int(shells, 16))
     assert done.returncode == 125
-    assert "the server grants 4 s" in done.stderr
+    assert "the server granted 4 s" in done.stderr
 
     guarded = (
         "create /guarded-lock",
@@ -120,7 +120,7 @@ def test_lines_of_the_command_line(ok: Coord, refused: Refused) -> None:
     assert refused("shell -c 'ls \"/'") == (2, 'the quote " in column 4 is not closed')
     assert refused("shell -c 'multi; create /given'") == (
         2,
-        "the transaction has no `commit`; nothing of it was done",
+        "the transaction has no `commit`; none of its operations were applied",
     )
     assert refused("shell -c 'addauth nonsense x'")[0] == 4
     assert refused("--auth nonsense:x shell -c 'ls /'")[0] == 4
@@ -140,7 +140,7 @@ def test_a_line_is_the_command_line_without_coord(ok: Coord) -> None:
 def test_a_redo_is_not_done_again(script: Script, lines: str) -> None:
     ran = script(lines, "--keep-going")
     assert ran.returncode != 0
-    assert ran.stderr.endswith(": redo: the line is a redo itself\n")
+    assert ran.stderr.endswith(": redo: cannot redo a line that is itself a redo\n")
     assert "Traceback" not in ran.stderr
 
 

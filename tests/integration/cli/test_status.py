@@ -54,7 +54,7 @@ def test_the_headline_says_who_leads() -> None:
         return Overview(tuple((of_mode(f"s{n}", mode), Rates()) for n, mode in enumerate(modes))).headline()
 
     assert headline("follower", "leader", "silent") == "3 servers, 1 silent; s1 leads"
-    assert headline("waiting", "waiting") == "2 servers, 2 waiting; nobody leads"
+    assert headline("waiting", "waiting") == "2 servers, 2 waiting; no leader"
     assert headline("leader", "leader") == "2 servers; s0 and s1 lead"
     assert headline("standalone") == "1 server"
 
@@ -78,7 +78,8 @@ def test_two_ensembles_are_pointed_out() -> None:
     assert about_ensemble([one, other]) == ""
     warning = about_strangers({"a:1": one, "b:1": other, "c:1": one})
     assert warning == (
-        "WARNING: these are 2 ensembles, each with data of its own: aa has a:1, c:1; bb has b:1"
+        "WARNING: these servers form 2 separate ensembles, each with its own data: "
+        "aa has a:1, c:1; bb has b:1"
     )
 
 

@@ -59,7 +59,7 @@ def test_errors_name_the_command_and_the_znode(ok: Coord, refused: Refused) -> N
         ok(f"create {path}")
     ok("setAcl /guarded/child ip:192.0.2.1:r")
     code, text = refused("export /guarded/child")
-    assert (code, text) == (4, "export /guarded/child: the znode's ACL does not allow it")
+    assert (code, text) == (4, "export /guarded/child: permission denied by the znode's ACL")
 
 
 @pytest.mark.trio
@@ -233,7 +233,7 @@ async def test_the_acls_of_applications_are_not_lost_by_mistake(zk: coord.Client
     await close()
     for path in "/mine", "/mine/too":
         await zk.create(path, acl=coord.CREATOR_ACL)
-    with pytest.raises(coord.BadArguments, match="an ACL of their own: 2, such as /mine; --force replaces"):
+    with pytest.raises(coord.BadArguments, match="a custom ACL: 2, such as /mine; use --force"):
         await close()
     assert (await zk.get_acl("/mine"))[0] != list(coord.READ_ACL)
     await set_all_acls(zk, Recorder(), "/mine", list(coord.OPEN_ACL))

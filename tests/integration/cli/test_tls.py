@@ -100,8 +100,8 @@ def test_an_empty_variable_does_not_switch_tls_off(
 @pytest.mark.parametrize(
     ("options", "reason"),
     [
-        ("--server {secure} --tls", "{secure}: its certificate is not accepted: "),
-        ("--server {secure} --tls-ca {ca}", "it demands a client certificate that it accepts"),
+        ("--server {secure} --tls", "{secure}: the server's certificate was rejected: "),
+        ("--server {secure} --tls-ca {ca}", "the server requires a client certificate that it trusts"),
         ("--server {plain} --tls-ca {ca}", "TLS"),
     ],
     ids=["unknown authority", "no client certificate", "plain port"],

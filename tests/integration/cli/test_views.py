@@ -388,7 +388,7 @@ def test_a_live_picture_that_fits(server: str, closed_address: str) -> None:
     hosts = f"{server},{closed_address}"
     command = [sys.executable, "-m", "coord", "--server", hosts, "top", "--interval", "0.1"]
     with Terminal(command, columns=125, lines=12) as terminal:
-        terminal.wait_for("2 servers, 1 silent; nobody leads")
+        terminal.wait_for("2 servers, 1 silent; no leader")
         terminal.wait_for(re.compile(rf"{server} +standalone +0x\w+ +\d+ +\d+"))
         assert "watches" in terminal.text
         line = next(

@@ -246,12 +246,12 @@ def test_jobs_without_an_id_are_known_by_what_they_do(turn: Callable[..., Any]) 
 @pytest.mark.parametrize(
     ("trigger", "options", "advice"),
     [
-        ("cron", {"function": lambda: None}, "add it with an id"),
-        ("cron", {"function": Job().__call__}, "add it with an id"),
-        ("cron", {"args": [{"a", "b"}]}, "add it with an id"),
-        ("cron", {"minute": "*", "jitter": 120}, "leave out its jitter, or shorten it"),
-        (OrTrigger([IntervalTrigger(hours=1), CronTrigger(hour=2)]), {}, "leave out its intervals"),
-        (OrTrigger([CronTrigger(hour=2)], jitter=5), {}, "leave out its jitter"),
+        ("cron", {"function": lambda: None}, "pass an id when you add it"),
+        ("cron", {"function": Job().__call__}, "pass an id when you add it"),
+        ("cron", {"args": [{"a", "b"}]}, "pass an id when you add it"),
+        ("cron", {"minute": "*", "jitter": 120}, "remove or reduce its jitter"),
+        (OrTrigger([IntervalTrigger(hours=1), CronTrigger(hour=2)]), {}, "remove its interval triggers"),
+        (OrTrigger([CronTrigger(hour=2)], jitter=5), {}, "remove or reduce its jitter"),
     ],
 )
 def test_what_other_schedulers_would_not_recognise_is_refused(

@@ -311,7 +311,7 @@ def test_a_message_that_cannot_be_sent_stops_no_other(
         clock.time += timedelta(hours=1)
         look(scheduler)
     assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
-    assert "the task of the entry bad cannot be sent" in caplog.text
+    assert "the task of the entry bad because it cannot be sent" in caplog.text
 
 
 def test_a_beat_whose_clock_is_wrong_lets_others_lead(
@@ -326,7 +326,7 @@ def test_a_beat_whose_clock_is_wrong_lets_others_lead(
             clock = SimpleNamespace(time=lambda: time.time() + 3600, monotonic=time.monotonic)
             set_forward.setattr(beat_term, "time", clock)
             assert next_delay(first) > 0
-            assert "the clock of this host is 3600 seconds ahead of" in caplog.text
+            assert "this host's clock is 3600 seconds ahead of" in caplog.text
             assert next_delay(second) > 0
         look(second)
 
@@ -343,7 +343,7 @@ def test_a_beat_leads_in_spite_of_its_clock_if_no_other_does(
     with beat(app) as scheduler:
         assert next_delay(scheduler) > 0
         look(scheduler)
-        assert "are 90 seconds apart: no other beat has a better one" in caplog.text
+        assert "by 90 seconds: no other beat has a more accurate clock" in caplog.text
         clock.time += timedelta(hours=1)
         look(scheduler)
         assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
@@ -375,10 +375,10 @@ def test_two_programs_with_one_path_are_noticed(
     with beat(make_app(beat_schedule=schedule)) as leader:
         look(leader)
         with beat(make_app(beat_schedule=schedule)) as replica:
-            wait_until(lambda: replica.tick() == 0 and "this beat waits while" in caplog.text)
+            wait_until(lambda: replica.tick() == 0 and "this beat is on standby while" in caplog.text)
         assert "coord_path" not in caplog.text
         with beat(make_app(**other[what])) as stranger:
-            wait_until(lambda: stranger.tick() == 0 and f"has other {what} than this beat" in caplog.text)
+            wait_until(lambda: stranger.tick() == 0 and f"but has different {what}" in caplog.text)
 
 
 def test_what_the_configuration_lacks_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -387,7 +387,9 @@ def test_what_the_configuration_lacks_is_named(monkeypatch: pytest.MonkeyPatch) 
     from coord.contrib.celery import Scheduler
 
     monkeypatch.delenv("COORD_SERVER", raising=False)
-    with pytest.raises(ConfigError, match=r"coord_server in Celery.* or COORD_SERVER in the environment"):
+    with pytest.raises(
+        ConfigError, match=r"coord_server in Celery.* or the environment variable COORD_SERVER"
+    ):
         Scheduler(Celery("shop", set_as_current=False))
     monkeypatch.setenv("COORD_SERVER", "127.0.0.1:2181")
     with pytest.raises(ConfigError, match="no name: set coord_path"):

@@ -97,6 +97,6 @@ def test_only_this_command_needs_a_server(command: Command) -> None:
     assert "OK" in tests.communicate(timeout=WAIT_SECONDS)[0]
     assert tests.returncode == 0
     assert (
-        "CommandError: where is coord's server? Set COORD_SERVER in the settings"
+        "CommandError: no coord server is configured: set COORD_SERVER in the settings"
         in migrate_once.communicate(timeout=WAIT_SECONDS)[0]
     )

@@ -96,7 +96,7 @@ def test_what_is_missing_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
         pass
     with (
         TestClient(shop(None)) as visitor,
-        pytest.raises(RuntimeError, match="the application has no client"),
+        pytest.raises(RuntimeError, match="the application has no coord client"),
     ):
         visitor.get("/loop")
 

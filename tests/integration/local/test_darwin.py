@@ -79,7 +79,7 @@ def test_a_long_path_without_a_temporary_directory(tmp_path: Path, monkeypatch: 
     home = tmp_path / ("d" * 110)
     home.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", os.devnull)
-    with pytest.raises(CannotServe, match=r"more than 103 bytes.*use a shorter path"):
+    with pytest.raises(CannotServe, match=r"longer than 103 bytes.*use a shorter path"):
         connect_in(home)
 
 

@@ -44,7 +44,7 @@ def serve(directory: Path, config: Path) -> Iterator[subprocess.Popen]:
 
 
 async def assert_programs_wait(directory: Path) -> None:
-    with pytest.raises(OSError, match="its server is `coord serve`, which does not run"):
+    with pytest.raises(OSError, match="a `coord serve` server that is not running"):
         await open_stream(str(directory))
 
 
@@ -143,7 +143,7 @@ async def test_root_is_refused_in_the_directory_of_a_service(
 ) -> None:
     (directory / existing).mkdir(parents=True)
     os.chown(directory / existing, SERVICE, -1)
-    assert f"belongs to user {SERVICE}, and this program runs as root" in await refused(directory / named)
+    assert f"belongs to user {SERVICE}, but this program runs as root" in await refused(directory / named)
     assert list((directory / existing).iterdir()) == []
 
 

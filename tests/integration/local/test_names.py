@@ -50,14 +50,14 @@ def test_hosts_called_local() -> None:
 
 @pytest.mark.parametrize("text", ["local:data", "local:~/data", "local:./data", "a:2181,local:/data"])
 def test_no_folder(text: str) -> None:
-    with pytest.raises(BadArguments, match="the server of a folder is local:/folder"):
+    with pytest.raises(BadArguments, match="for an embedded server, use local:/directory"):
         parse_connect_string(text)
 
 
 @pytest.mark.parametrize("text", ["local:/data#jobs", "local:/a,local:/b", "local:/a,b:2181", "local:#x"])
 def test_no_folder_of_another_name(text: str) -> None:
     """A slip must not lead to a server of its own."""
-    with pytest.raises(BadArguments, match="is not local:/folder or local:/folder#/chroot"):
+    with pytest.raises(BadArguments, match="expected local:/directory or local:/directory#/chroot"):
         parse_connect_string(text)
 
 

@@ -163,9 +163,9 @@ class TestClosest:
 @pytest.mark.parametrize(
     ("marker", "line"),
     [
-        ("tick_tim=1", "a server has no setting 'tick_tim'; did you mean tick_time?"),
-        ("3", "takes settings by name, not (3,)"),
-        ("size=1", "size is the number of an ensemble's members, 2 or more, not 1"),
+        ("tick_tim=1", "unknown server setting 'tick_tim'; did you mean tick_time?"),
+        ("3", "takes only keyword arguments, got (3,)"),
+        ("size=1", "size (the number of ensemble members) must be at least 2, got 1"),
         ("min_session_timeout=9, max_session_timeout=8", "minSessionTimeout (9000 ms) must be"),
     ],
 )

@@ -67,7 +67,7 @@ OTHERS = """\
 $ issue eve /O=Example/CN=eve extendedKeyUsage=clientAuth
 …
 $ coord --server localhost:2184 --auth sasl:bob:bobs-password --tls-ca ca.pem create /of-bob
-coord: create /of-bob: the znode's ACL does not allow it
+coord: create /of-bob: permission denied by the znode's ACL
 """
 """Another client gets a certificate. One with a password is no super user, either."""
 

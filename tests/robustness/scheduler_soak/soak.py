@@ -198,7 +198,9 @@ class Soak:
     def _judge_beats(self, end: float, records: Records) -> list[Verdict]:
         messages = [(file, self._message(file)) for file in self._messages.iterdir()]
         logs = "\n".join(log for who, log in self._processes.logs().items() if who.startswith("beat-"))
-        out_of_date = set(re.findall(r"task of \S+, (\S+), may not have been sent, and is out of date", logs))
+        out_of_date = set(
+            re.findall(r"task of \S+ \((\S+)\) may not have been sent; it is out of date", logs)
+        )
         begin = min((_written(file) for file, _ in messages), default=end)
         verdicts = []
         for period in BEAT_PERIODS:

@@ -131,7 +131,7 @@ async def lock(c: Any, zk: Any) -> None:
             async with mine:
                 raise AssertionError
         except RuntimeError as error:
-            assert "holds, or waits for" in str(error)
+            assert "already holds or is waiting for" in str(error)
         try:
             async with c.Lock(zk, "/lock").acquire(wait=False):
                 raise AssertionError

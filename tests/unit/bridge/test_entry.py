@@ -15,9 +15,11 @@ from tests.unit.bridge.conftest import World
 
 
 async def misuse(acquire: Any) -> None:
-    with pytest.raises(TypeError, match=r"Lock\.acquire\(\) holds nothing until it is entered: `async with"):
+    with pytest.raises(
+        TypeError, match=r"Lock\.acquire\(\) holds nothing until it is entered: use `async with"
+    ):
         bool(acquire())
-    with pytest.raises(TypeError, match=r"Lock\.acquire\(\) is not awaited: `async with"):
+    with pytest.raises(TypeError, match=r"Lock\.acquire\(\) cannot be awaited: use `async with"):
         await acquire()
     with pytest.warns(ResourceWarning, match="never entered") as told:
         acquire()
@@ -33,7 +35,7 @@ def test_in_trio(world: World) -> None:
             lock: Any = recipes.Lock(zk, "/a")
             for block in (lock, lock.acquire(), recipes.DoubleBarrier(zk, "/b", 2)):
                 with (
-                    pytest.raises(TypeError, match=r"is entered by `async with`; .*`coord\.blocking`"),
+                    pytest.raises(TypeError, match=r"requires `async with`; .*`coord\.blocking`"),
                     block,
                 ):
                     pass
@@ -45,9 +47,9 @@ def test_in_asyncio(world: World) -> None:
     async def main() -> None:
         async with aio.connect(world.hosts) as zk:
             await misuse(aio.Lock(zk, "/a").acquire)
-            with pytest.raises(TypeError, match="is not awaited"):
+            with pytest.raises(TypeError, match=r"\(\) cannot be awaited"):
                 await asyncio.wait_for(aio.Lock(zk, "/a").acquire(), 5)  # type: ignore[arg-type]  # the mistake
-            with pytest.raises(TypeError, match="cannot be awaited, but entered"):
+            with pytest.raises(TypeError, match="cannot be awaited: use it as a context manager"):
                 await aio.Party(zk, "/b").join()  # type: ignore[misc]  # the mistake
 
     asyncio.run(main())
@@ -55,7 +57,7 @@ def test_in_asyncio(world: World) -> None:
 
 def test_blocks_in_threads_that_are_not_grants(world: World) -> None:
     with blocking.connect(world.hosts) as zk:
-        with pytest.raises(TypeError, match=r"Queue\.take\(\) holds nothing until it is entered: `with"):
+        with pytest.raises(TypeError, match=r"Queue\.take\(\) holds nothing until it is entered: use `with"):
             bool(blocking.Queue(zk, "/a").take())
         with pytest.warns(ResourceWarning, match="never entered"):
             blocking.Queue(zk, "/a").take()
@@ -88,7 +90,7 @@ def test_recipes_for_trio_refuse_other_clients(world: World) -> None:
             recipes.Queue(zk, "/a").take,
             recipes.Election(zk, "/a").lead,
         ):
-            with pytest.raises(TypeError, match=f"is for trio, .* take both from `{module}`"):
+            with pytest.raises(TypeError, match=f"only works with trio, .* import both from `{module}`"):
                 use()
 
     asyncio.run(main())
@@ -104,9 +106,11 @@ def test_recipes_for_threads_and_asyncio_refuse_clients_for_trio(world: World) -
     clients: list[Any] = []
     world.portal.call(main)
     for side in (aio, blocking):
-        with pytest.raises(TypeError, match=r"takes a client of coord\..* there is `recipes\.Lock`"):
+        with pytest.raises(TypeError, match=r"requires a client from coord\..* use `recipes\.Lock`"):
             side.Lock(clients[0], "/a")
     with blocking.connect(world.hosts) as zk:
         other: Any = zk
-        with pytest.raises(TypeError, match=r"does not go with coord\.aio: take both from one"):
+        with pytest.raises(
+            TypeError, match=r"cannot be used with coord\.aio: import both from the same module"
+        ):
             aio.Lock(other, "/a")

@@ -208,7 +208,7 @@ def test_waiting_in_an_event_loop_is_reported(
         events.receive()
 
     def end_the_wait() -> None:
-        wait_until(lambda: "stands still" in caplog.text)
+        wait_until(lambda: "is blocked by a call" in caplog.text)
         zk.create("/a")
 
     with blocking.connect(world.hosts) as zk, zk.add_watch("/") as events:

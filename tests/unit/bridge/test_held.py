@@ -102,7 +102,7 @@ def test_if_nothing_is_acquired_the_result_is_false(world: World, zk: Client, in
                 for use in (nothing.__enter__, lambda nothing=nothing: nothing.token):
                     with pytest.raises(error):
                         use()
-            with pytest.raises(RuntimeError, match="acquired nothing"):
+            with pytest.raises(RuntimeError, match="this thread does not hold it"):
                 lock.release()
 
         thread = in_thread(wait)
@@ -119,7 +119,7 @@ def test_a_timeout_of_zero_acquires_a_free_lock(world: World, zk: Client) -> Non
 def test_a_result_that_is_never_tested_causes_a_warning(world: World, zk: Client) -> None:
     with (
         Lock(zk, "/a"),
-        pytest.warns(RuntimeWarning, match="has acquired nothing") as told,
+        pytest.warns(RuntimeWarning, match="did not acquire anything") as told,
     ):
         Lock(zk, "/a").acquire(wait=False)
     assert [one.filename for one in told] == [__file__]
@@ -167,11 +167,11 @@ def test_a_thread_releases_only_its_own_grants(
     permits.release()
     assert [one.path for one in permits.holders()] == [mine[0].path, others[0].path]
     permits.release()
-    with pytest.raises(RuntimeError, match=r"acquired nothing of <Semaphore /a> .* released in any"):
+    with pytest.raises(RuntimeError, match=r"cannot release <Semaphore /a>: .* released from any"):
         permits.release()
     with caplog.at_level(logging.WARNING, "coord.bridge"):
         assert permits.acquire()
-    assert "has ended without release()" in caplog.text
+    assert "exited without calling release()" in caplog.text
     permits.release()
     others[0].release()
     with pytest.raises(RuntimeError, match="cannot be released"):
@@ -183,11 +183,13 @@ def test_a_grant_can_be_entered_only_once(world: World, zk: Client) -> None:
     lock = Lock(zk, "/a")
     with lock.acquire(timeout=5) as grant:
         for enter in (grant.__enter__, lock.acquire):
-            with pytest.raises(RuntimeError, match=r"can be entered only once|holds, or waits for"):
+            with pytest.raises(
+                RuntimeError, match=r"can be entered only once|already holds or is waiting for"
+            ):
                 enter()
         lock.release()  # before the end of the block
         assert zk.children("/a") == []
-    with lock as grant, pytest.raises(RuntimeError, match="the end of its block does it"):
+    with lock as grant, pytest.raises(RuntimeError, match="its `with` block will release it"):
         grant.release()
 
 
@@ -215,7 +217,7 @@ def test_what_another_thread_releases_is_waited_for(world: World, zk: Client, in
 
     other = in_thread(release)
     try:
-        with Lock(zk, "/a"), pytest.raises(RuntimeError, match="holds, or waits for"):
+        with Lock(zk, "/a"), pytest.raises(RuntimeError, match="already holds or is waiting for"):
             Lock(zk, "/a").acquire()
     finally:
         join(other)
@@ -300,6 +302,6 @@ async def coroutine(grant: Grant) -> None: ...
 
 @pytest.mark.parametrize("listener", [threading.Event().set, coroutine, "print"])
 def test_an_on_lost_that_cannot_be_called_is_refused_at_once(world: World, zk: Client, listener: Any) -> None:
-    with pytest.raises(TypeError, match="on_lost is"):
+    with pytest.raises(TypeError, match="on_lost must"):
         Lock(zk, "/a").acquire(on_lost=listener)
     assert zk.exists("/a") is None

@@ -284,7 +284,7 @@ def test_a_body_that_never_ends_is_reported(world: World, monkeypatch: pytest.Mo
                         await asyncio.sleep(0.001)
         await losing
         assert told == [{"message": told[0]["message"], "task": asyncio.current_task()}]
-        assert "runs on" in str(told[0]["message"])
+        assert "is still running" in str(told[0]["message"])
 
     play(world, body)
 
@@ -688,7 +688,7 @@ def test_errors_are_those_for_trio(world: World) -> None:
             pass
         with pytest.raises(aio.ClientClosed):
             await closed.get("/")
-        with pytest.raises(TypeError, match=r"takes a client of coord\.aio"):
+        with pytest.raises(TypeError, match=r"requires a client from coord\.aio"):
             Lock(None, "/lock")  # type: ignore[arg-type]  # what is tested
 
     play(world, body)

@@ -107,7 +107,7 @@ def test_an_invalid_timeout_affects_only_its_own_call(portal: Portal, timeout: o
 
 
 def test_the_trio_thread_does_not_wait_for_itself(portal: Portal) -> None:
-    with pytest.raises(RuntimeError, match="cannot be called in a function that coord calls"):
+    with pytest.raises(RuntimeError, match="not allowed in a callback"):
         portal.call_sync(lambda: portal.call(answer, 1))
 
 
@@ -173,7 +173,7 @@ def test_objects_of_two_portals_cannot_be_mixed(world: World) -> None:
             elsewhere = blocking.connect(world.hosts)
         with blocking.connect(world.hosts) as one, elsewhere as another:
             watch = another.watch()
-            with pytest.raises(ValueError, match="another portal"):
+            with pytest.raises(ValueError, match="a different portal"):
                 one.get("/", watch=watch)
 
 
@@ -202,7 +202,7 @@ def test_a_portal_whose_start_is_interrupted_leaves_no_thread() -> None:
 
 def test_if_trio_does_not_start_there_is_an_error() -> None:
     nonsense: Any = object()
-    with pytest.raises(RuntimeError, match="trio cannot run") as caught:
+    with pytest.raises(RuntimeError, match="cannot start trio") as caught:
         Portal(clock=nonsense).start()
     assert isinstance(caught.value.__cause__, trio.TrioInternalError)
 

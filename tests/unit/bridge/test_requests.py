@@ -31,7 +31,7 @@ def test_requests_in_one_thread_do_not_share_a_reentrant_lock(zk: Client) -> Non
     assert not bob.run(lock.acquire, wait=False)
     again = ann.run(lock.acquire, wait=False)
     assert again.token == grant.token
-    with pytest.raises(RuntimeError, match="this thread has acquired nothing"):
+    with pytest.raises(RuntimeError, match="this thread does not hold it"):
         bob.run(lock.release)
     ann.run(lock.release)
     ann.run(lock.release)
@@ -81,7 +81,7 @@ def test_a_task_is_not_stopped_by_one_of_its_own_event_loop(zk: Client) -> None:
     first, second = asyncio.run(requests())
     assert first is None
     assert isinstance(second, RuntimeError)
-    assert "another task of this event loop" in str(second)
+    assert "another task in this event loop" in str(second)
     with lock as grant:
         grant.ensure()
 

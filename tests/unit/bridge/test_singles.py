@@ -263,7 +263,7 @@ def test_waiting_in_an_event_loop_is_reported(
         call(zk)
 
     def end_the_wait() -> None:
-        wait_until(lambda: "stands still" in caplog.text)
+        wait_until(lambda: "is blocked by a call" in caplog.text)
         zk.close()
 
     with blocking.connect(world.hosts) as zk:

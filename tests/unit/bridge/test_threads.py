@@ -142,7 +142,7 @@ def test_a_function_is_notified_when_its_caller_gives_up(
         began.set()
         told.append(term.wait_lost())
         told.append(term.lost)
-        with pytest.raises(blocking.LeadershipLost, match="has to stop"):
+        with pytest.raises(blocking.LeadershipLost, match="was asked to stop"):
             term.ensure()
 
     def run() -> None:
@@ -256,7 +256,7 @@ def test_a_function_that_does_not_stop_is_named(
     thread = in_thread(run)
     wait_until(began.is_set)
     world.pass_time(5)
-    wait_until(lambda: world.pass_time(1) or "tidy_up has to stop, and is waited for (10 s" in caplog.text)
+    wait_until(lambda: world.pass_time(1) or "tidy_up to return (10 s" in caplog.text)
     go_on.set()
     join(thread)
 
@@ -273,7 +273,7 @@ def test_a_leader_can_finish_what_it_has_begun(world: World, zk: Client, in_thre
         told.wait(WAIT_SECONDS)
         for _ in range(2):
             for check in (term.verify, term.ensure):
-                with pytest.raises(blocking.LeadershipLost, match="has to stop"):
+                with pytest.raises(blocking.LeadershipLost, match="was asked to stop"):
                     check()
                 check(even_if_ending=True)
             assert term.lost
@@ -354,7 +354,7 @@ def test_a_call_has_a_timeout(world: World, zk: Client) -> None:
             attempt()
         assert isinstance(caught.value, trio.TooSlowError)
     wait_until(lambda: world.pass_time(1) or zk.session.outage)
-    reason = rf"within 0 s: get \(no connection to {world.hosts}: .*refused\)"
+    reason = rf"timed out after 0 s: get \(no connection to {world.hosts}: .*refused\)"
     with pytest.raises(TimeoutError, match=reason):
         zk.get("/a", timeout=0)
 
@@ -363,7 +363,7 @@ def test_a_block_bounds_all_calls_of_its_own_thread(world: World, zk: Client, in
     with Lock(zk, "/lock"):
 
         def wait() -> None:
-            message = "not done within 5 s: <Lock /lock>"
+            message = "timed out after 5 s: <Lock /lock>"
             with pytest.raises(blocking.TooSlowError, match=message), fail_after(5), Lock(zk, "/lock"):
                 raise AssertionError
 
@@ -450,7 +450,7 @@ def test_timeouts_of_recipes_are_timeout_errors(world: World, zk: Client, in_thr
 
 @pytest.mark.parametrize("seconds", [-1, float("nan")])
 def test_invalid_timeouts_are_refused(seconds: float) -> None:
-    with pytest.raises(ValueError, match="0 seconds or more"):
+    with pytest.raises(ValueError, match="at least 0 seconds"):
         fail_after(seconds)
 
 
@@ -503,9 +503,9 @@ def made(cls: Callable[..., object], *args: object) -> object:
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda zk: made(Lock, None, "/lock"), r"takes a client of coord\.blocking"),
-        (lambda zk: made(Lock, "localhost", "/lock"), r"takes a client of coord\.blocking"),
-        (lambda zk: made(aio.Lock, zk, "/lock"), r"does not go with coord\.aio.* two clients"),
+        (lambda zk: made(Lock, None, "/lock"), r"requires a client from coord\.blocking"),
+        (lambda zk: made(Lock, "localhost", "/lock"), r"requires a client from coord\.blocking"),
+        (lambda zk: made(aio.Lock, zk, "/lock"), r"cannot be used with coord\.aio.* two clients"),
         (lambda zk: made(Lock, zk), "path"),
         (lambda zk: zk.get(), "path"),
         (lambda zk: zk.get("/", nonsense=1), "nonsense"),
@@ -530,7 +530,7 @@ def test_invalid_arguments_raise_the_errors_for_trio(world: World, zk: Client) -
 
 
 def test_a_condition_must_not_wait(world: World, zk: Client) -> None:
-    with pytest.raises(RuntimeError, match="waits"):
+    with pytest.raises(RuntimeError, match="blocks, so it is not allowed"):
         blocking.Counter(zk, "/hits").update(lambda value: value + len(zk.children("/")))
 
 
@@ -564,7 +564,7 @@ def test_threads_share_a_client_and_a_lock(world: World, zk: Client) -> None:
 
 def test_a_thread_that_would_wait_for_itself_gets_an_error(world: World, zk: Client) -> None:
     lock = Lock(zk, "/lock")
-    with lock, pytest.raises(RuntimeError, match="holds, or waits for"), lock:
+    with lock, pytest.raises(RuntimeError, match="already holds or is waiting for"), lock:
         raise AssertionError
     with lock:
         pass

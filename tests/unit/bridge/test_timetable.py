@@ -110,4 +110,4 @@ def test_a_plain_function_for_asyncio_is_named(server: str) -> None:
                 await election.run(lambda term: None)  # the mistake
             return str(refusal.value)
 
-    assert "is not asynchronous: coord.aio calls functions with `async def`" in asyncio.run(main())
+    assert "coord.aio requires an `async def` function" in asyncio.run(main())

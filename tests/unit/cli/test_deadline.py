@@ -16,9 +16,11 @@ def test_the_usual_grace_begins_when_the_guarantee_ends() -> None:
 
 def test_a_longer_grace_begins_earlier_and_ends_at_the_same_moment() -> None:
     assert moments(valid_until=100.0, timeout=12.0, grace=grace_of(12.0, 3.0)) == Moments(98.0, 101.0)
-    with pytest.raises(ValueError, match=r"a grace of 3.1 s needs a session timeout of 12.4 s"):
+    with pytest.raises(
+        ValueError, match=r"a grace period of 3.1 s requires a session timeout of at least 12.4 s"
+    ):
         grace_of(12.0, 3.1)
-    with pytest.raises(ValueError, match="a grace of nan s"):
+    with pytest.raises(ValueError, match="a grace period of nan s"):
         grace_of(12.0, float("nan"))
 
 

@@ -121,11 +121,11 @@ async def test_an_observer_that_fails_is_not_called_again(
         await zk.get("/a")
     failures = [one for one in caplog.records if one.levelno >= logging.ERROR]
     assert len(failures) == 1
-    assert "is not called again" in failures[0].getMessage()
+    assert "will not be called again" in failures[0].getMessage()
 
 
 def test_an_observer_must_be_derived_from_the_class() -> None:
-    with pytest.raises(TypeError, match=r"derived from coord\.Observer"):
+    with pytest.raises(TypeError, match=r"an instance of coord\.Observer"):
         coord.connect("127.0.0.1", observer=print)  # type: ignore[arg-type]  # that is the mistake
 
 

@@ -107,7 +107,7 @@ async def test_a_loss_is_an_error(server: LiveServer, sdk: Sdk, zk: coord.Client
         with pytest.raises(LockLost):
             await work()
     (hold,) = sdk.spans("hold Lock")
-    assert "somebody deleted it" in (hold.status.description or "")
+    assert "it was deleted" in (hold.status.description or "")
     (point,) = sdk.points("coord.hold.duration")
     assert point.attributes == {"coord.recipe": "Lock", "error.type": "lost"}
 

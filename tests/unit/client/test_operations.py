@@ -246,7 +246,7 @@ async def test_children_in_pages(zk: Client) -> None:
     with pytest.raises(coord.NoNode) as caught:
         await anext(zk.children_pages("/none"))
     assert (caught.value.path, caught.value.operation) == ("/none", "children_pages")
-    with pytest.raises(coord.BadArguments, match="size=0"):
+    with pytest.raises(coord.BadArguments, match="size must be positive, got 0"):
         zk.children_pages("/p", size=0)
 
 

@@ -217,9 +217,9 @@ async def test_a_client_continues_when_its_servers_have_lost_their_data(
     assert found is not None
     assert (
         said[-2]
-        == f"no server has the data that this client has seen (zxid {found[1]}): continuing without it"
+        == f"no server has the data that this client has seen (zxid {found[1]}): continuing with older data"
     )
-    assert said[-1] == "session over: EXPIRED"
+    assert said[-1] == "session ended: EXPIRED"
 
 
 @pytest.mark.trio
@@ -304,8 +304,8 @@ async def test_names_that_do_not_resolve_are_logged_with_the_other_reasons(
         await coord.connect("slow,nobody", patience=30).__aenter__()
     first, second = (record.getMessage() for record in caplog.records)
     assert "host not resolved: nobody" in first
-    assert "nobody:2181: its name is not resolved: " in second
-    assert "slow:2181: its name is not resolved yet" in second
+    assert "nobody:2181: cannot resolve the host name: " in second
+    assert "slow:2181: the host name is not resolved yet" in second
 
 
 @pytest.mark.trio
@@ -315,7 +315,7 @@ async def test_a_round_ends_if_no_name_resolves(autojump_clock: MockClock) -> No
     async with trio.open_nursery() as nursery:
         assert await addresses.next(nursery) is None
         assert trio.current_time() == pytest.approx(NAMES_SECONDS, abs=0.1)
-        assert [why for _, why in addresses.unresolved()] == ["its name is not resolved yet"]
+        assert [why for _, why in addresses.unresolved()] == ["the host name is not resolved yet"]
         nursery.cancel_scope.cancel()
 
 

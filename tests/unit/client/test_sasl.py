@@ -86,8 +86,11 @@ def test_each_connection_authenticates() -> None:
 @pytest.mark.parametrize(
     ("answer", "message"),
     [
-        (reply(1, ErrorCode.AUTH_FAILED), "the server refused the credentials for SASL"),
-        (reply(1, ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH), "for SASL, which it demands"),
+        (reply(1, ErrorCode.AUTH_FAILED), "the server refused the SASL credentials"),
+        (
+            reply(1, ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH),
+            "SASL credentials, and it requires authentication",
+        ),
         (reply(1), "SASL: the server does not authenticate by DIGEST-MD5"),
     ],
 )
@@ -152,7 +155,7 @@ async def test_credentials_as_the_commands_have_them() -> None:
 @pytest.mark.parametrize(
     ("settings", "password", "message"),
     [
-        ({"sasl": USERS}, "guessed", "connect: the server refused the credentials for SASL"),
+        ({"sasl": USERS}, "guessed", "connect: the server refused the SASL credentials"),
         ({}, "secret", "connect: SASL: the server does not authenticate by DIGEST-MD5"),
     ],
 )
@@ -181,6 +184,6 @@ async def test_apache_zookeeper(tmp_path: Path) -> None:
     ) as running:
         async with coord.connect(running.hosts, sasl=("zoë", "gehéim")) as zk:
             assert coord.Id("sasl", "zoë") in await zk.who_am_i()
-        with pytest.raises(AuthFailed, match="refused the credentials for SASL"):
+        with pytest.raises(AuthFailed, match="refused the SASL credentials"):
             async with coord.connect(running.hosts, sasl=("zoë", "geheim")):
                 pass

@@ -552,7 +552,7 @@ def test_a_server_that_demands_credentials_is_not_tried_again(xid: int) -> None:
     for call in (first, second):
         session.submit(call)
     session.outgoing(0)
-    with pytest.raises(AuthFailed, match="demands that clients authenticate"):
+    with pytest.raises(AuthFailed, match="requires clients to authenticate"):
         session.receive(reply(xid, 0, ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH), 0)
     assert session.state is SessionState.AUTH_FAILED
     if xid == first.xid:

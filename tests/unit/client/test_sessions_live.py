@@ -81,7 +81,7 @@ async def test_a_session_goes_to_other_servers(server: LiveServer) -> None:
         coord.connect(old.hosts, timeout=20) as zk,
     ):
         await zk.create("/e", ephemeral=True)
-        with pytest.raises(coord.BadArguments, match="the chroot stays"):
+        with pytest.raises(coord.BadArguments, match="the chroot cannot be changed"):
             zk.set_hosts(new.hosts + "/other")
         olds_address, news_address = (one.hosts.partition("/")[0] for one in (old, new))
         zk.set_hosts([news_address])

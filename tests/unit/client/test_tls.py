@@ -78,24 +78,24 @@ async def test_why_there_is_no_connection(
     knows = TlsSettings.from_files(ca=authority.file)
     foreign = TlsSettings.from_files(ca=authority.file, cert=Authority(tmp_path, "foreign").issue("eve"))
     cases = [
-        (authority.server_settings(client_auth=anybody), True, "its certificate is not accepted: "),
+        (authority.server_settings(client_auth=anybody), True, "the server's certificate was rejected: "),
         (
             authority.server_settings("zk1.example.com", client_auth=anybody),
             knows,
-            "its certificate is not accepted: IP address mismatch",
+            "the server's certificate was rejected: IP address mismatch",
         ),
         (
             TlsSettings(key_store=TlsSettings.from_files(cert=expired).key_store, client_auth=anybody),
             knows,
-            "its certificate is not accepted: certificate has expired",
+            "the server's certificate was rejected: certificate has expired",
         ),
-        (authority.server_settings(), knows, "it demands a client certificate that it accepts"),
+        (authority.server_settings(), knows, "the server requires a client certificate that it trusts"),
         (
             authority.server_settings(protocols=("TLSv1.2",)),
             knows,
-            "it refused the TLS connection: handshake failure; perhaps it demands a client certificate",
+            "the server refused the TLS connection: handshake failure; it may require a client certificate",
         ),
-        (authority.server_settings(), foreign, "it demands a client certificate that it accepts"),
+        (authority.server_settings(), foreign, "the server requires a client certificate that it trusts"),
     ]
     for server, client, reason in cases:
         async with tls_front(plain, accepting(server)) as hosts:
@@ -197,7 +197,7 @@ def test_apache_zookeeper(
             await zk.create("/a", b"x", acl=acl)
             assert (await zk.get("/a"))[0] == b"x"
         reason = await reason_of_no_connection(hosts, knows, caplog, patience=2)
-        assert "it demands a client certificate that it accepts" in reason
+        assert "the server requires a client certificate that it trusts" in reason
 
     versions = {"ssl.protocol": protocol, "ssl.enabledProtocols": protocol, "ssl.ciphersuites": suite}
     with SecureZooKeeper(tmp_path / "server", authority, **versions) as server:

@@ -207,7 +207,7 @@ async def test_it_is_read_only_unless_told_otherwise(server: EmbeddedServer, zk:
     ("method", "path", "body", "status", "message"),
     [
         ("GET", "children?path=/gone", None, 404, "there is no such znode"),
-        ("GET", "children?path=gone", None, 400, "it must begin with a slash"),
+        ("GET", "children?path=gone", None, 400, "it must start with '/'"),
         ("GET", "children", None, 400, "path: expected a text"),
         ("GET", "children?path=/&count=many", None, 400, "count: expected a number"),
         ("GET", "children?path=/&count=100000", None, 400, "count: expected a number up to 500"),

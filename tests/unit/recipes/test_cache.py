@@ -239,7 +239,7 @@ async def test_znodes_that_may_not_be_read(zk: Client) -> None:
 
 
 def test_bad_arguments() -> None:
-    with pytest.raises(ValueError, match="/s is -1"):
+    with pytest.raises(ValueError, match=r"got -1 \(cache /s\)"):
         Cache(None, "/s", depth=-1)  # type: ignore[arg-type]  # refused before the client is used
 
 

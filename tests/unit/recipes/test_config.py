@@ -96,7 +96,7 @@ async def test_an_invalid_value_is_shown_as_an_error_and_not_used(
         assert config.value == 1
         assert config.stat is not None
         assert config.stat.version == 0
-        assert "/config/app keeps its last good value" in caplog.text
+        assert "/config/app could not be parsed; keeping the last valid value" in caplog.text
         await zk.set(PATH, b"2")
         assert await config.wait_value(equal_to(2)) == 2
         assert config.error is None

@@ -73,11 +73,11 @@ async def test_numbers_that_do_not_fit_are_not_written(zk: Client) -> None:
 
 @pytest.mark.trio
 async def test_wrong_types_are_refused(zk: Client) -> None:
-    with pytest.raises(TypeError, match="INT32 writes integers"):
+    with pytest.raises(TypeError, match="default must be an integer for INT32"):
         Counter(zk, PATH, 0.5, codec=INT32)
     with pytest.raises(OverflowError):
         Counter(zk, PATH, 2**31, codec=INT32)
-    with pytest.raises(TypeError, match="counts in int, not in float"):
+    with pytest.raises(TypeError, match="requires a value of type int, got float"):
         await Counter(zk, PATH).add(0.5)  # type: ignore[arg-type]  # refused by the type checker, too
     await zk.ensure_path(PATH)
     await zk.set(PATH, b"many")

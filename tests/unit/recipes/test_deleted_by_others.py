@@ -46,7 +46,7 @@ async def test_a_holder_is_stopped(
     hosts: str, zk: Client, held: Held, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with coord.connect(hosts, timeout=30) as other:
-        with pytest.raises(GrantLost, match="somebody deleted it"):
+        with pytest.raises(GrantLost, match="it was deleted"):
             async with held(other) as grant:
                 await zk.delete(grant.path)
                 await trio.sleep_forever()
@@ -62,7 +62,7 @@ async def test_a_holder_is_stopped(
 async def test_deleting_one_of_several_permits_stops_the_holder(zk: Client, hosts: str) -> None:
     async with coord.connect(hosts, timeout=30) as other:
         for number in range(3):
-            with pytest.raises(GrantLost, match="somebody deleted it"):
+            with pytest.raises(GrantLost, match="it was deleted"):
                 async with Semaphore(other, "/semaphore", 3).acquire(3):
                     holders = await Semaphore(zk, "/semaphore", 3).holders()
                     await zk.delete(holders[number].path)
@@ -75,7 +75,7 @@ async def test_deleting_one_of_several_permits_stops_the_holder(zk: Client, host
 async def test_changing_the_znode_does_not_stop_the_holder(zk: Client, hosts: str) -> None:
     """Each change uses up the watch at the server."""
     async with coord.connect(hosts, timeout=30) as other:
-        with pytest.raises(GrantLost, match="somebody deleted it"):
+        with pytest.raises(GrantLost, match="it was deleted"):
             async with Lock(other, "/lock") as grant:
                 for number in range(3):
                     await zk.set(grant.path, b"%d" % number)

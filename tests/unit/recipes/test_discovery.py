@@ -95,7 +95,7 @@ async def test_invalid_instances_are_left_out(zk: Client, caplog: pytest.LogCapt
     async with services.watch("web") as changes, services.register(WEB) as me:
         await until_instances(changes, lambda seen: seen == (WEB,))
         assert len(caplog.records) == 1
-        assert "/services/web: scratch is not JSON" in caplog.text
+        assert "/services/web: scratch: not JSON" in caplog.text
         await me.update(port=8081)
         await until_instances(changes, lambda seen: seen == (me.instance,))
         assert len(caplog.records) == 1  # one warning, because it has not changed

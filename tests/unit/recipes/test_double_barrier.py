@@ -525,7 +525,7 @@ async def test_data_that_are_too_large_are_refused(zk: Client) -> None:
 
 @pytest.mark.trio
 async def test_wrong_use_raises_an_error(zk: Client) -> None:
-    with pytest.raises(ValueError, match="count of at least 1, not 0"):
+    with pytest.raises(ValueError, match="count must be at least 1, got 0"):
         DoubleBarrier(zk, PATH, 0)
     barrier = DoubleBarrier(zk, PATH, 1)
     async with barrier:

@@ -81,7 +81,7 @@ async def nothing_of_ours_stays(zk: Client) -> AsyncIterator[None]:
 async def test_incompatible_contenders_are_refused_in_any_order(zk: Client, mine: str, theirs: str) -> None:
     await zk.create(f"{PATH}/_c_{U}{theirs}", ephemeral=True, sequential=True, make_parents=True)
     async with nothing_of_ours_stays(zk):
-        with pytest.raises(LayoutConflict, match="do not exclude each other"):
+        with pytest.raises(LayoutConflict, match="is incompatible with this client's layout"):
             async with FAMILIES[mine](zk):
                 pytest.fail("granted")
 

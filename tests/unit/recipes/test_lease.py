@@ -107,7 +107,7 @@ async def test_invalid_arguments_are_refused(zk: Client) -> None:
     for seconds in (0.5, -1, float("nan"), float("inf")):
         with pytest.raises(ValueError, match="1 to"):
             Lease(zk, PATH, seconds)
-    with pytest.raises(ValueError, match="at least one"):
+    with pytest.raises(ValueError, match="count must be at least 1"):
         MultiLease(zk, 0, PATH, 60)
     await zk.create(RECORD, b"rubbish", make_parents=True)
     with pytest.raises(ValueError, match=RECORD):

@@ -103,7 +103,7 @@ def test_the_layouts_are_those_of_the_libraries() -> None:
     assert CURATOR.prefix(GUID, Kind.WRITE) == f"_c_{DASHED}-__WRIT__"
     assert CURATOR.prefix(GUID, Kind.PERMIT) == f"_c_{DASHED}-lease-"
     assert CURATOR_LATCH.prefix(GUID) == f"_c_{DASHED}-latch-"
-    with pytest.raises(ValueError, match="curator-latch has no read names"):
+    with pytest.raises(ValueError, match="curator-latch does not support read contenders"):
         CURATOR_LATCH.prefix(GUID, Kind.READ)
 
 

@@ -139,7 +139,7 @@ HELD = rf"{PATH} was not granted within 5 s: held by session 0x[0-9a-f]+ with th
         (lambda zk: Queue(zk, "/queue").take(timeout=5), "^/queue had no item within 5 s$"),
         (
             lambda zk: DoubleBarrier(zk, "/two", 2).enter(timeout=5),
-            "^/two did not have 2 members within 5 s$",
+            "^/two did not reach 2 members within 5 s$",
         ),
     ],
     ids=["lock", "several", "election", "semaphore", "queue", "barrier"],
@@ -233,7 +233,7 @@ async def test_a_task_that_waits_for_itself_through_another_object_is_warned(
         async with Lock(zk, PATH + "/other"):
             pass
     assert [record.message for record in caplog.records if record.name == "recipes"] == [
-        f"{PATH} will never be granted: this task holds, or waits for, <Lock {PATH}> already"
+        f"{PATH} will never be granted: this task already holds or is waiting for <Lock {PATH}>"
     ]
 
 
@@ -241,7 +241,7 @@ async def test_a_task_that_waits_for_itself_through_another_object_is_warned(
 async def test_a_task_does_not_wait_for_itself_for_ever_through_another_object(zk: Client) -> None:
     async with Lock(zk, PATH):
         for again in (Lock(zk, PATH), Election(zk, PATH).lead(), ReadWriteLock(zk, PATH).read):
-            with pytest.raises(RuntimeError, match="this task holds, or waits for"):
+            with pytest.raises(RuntimeError, match="this task already holds or is waiting for"):
                 async with again:
                     pytest.fail("re-entered")
         with trio.move_on_after(1) as limit:
@@ -513,7 +513,7 @@ async def test_the_longest_time_of_holding(hosts: str, zk: Client, hangs: bool) 
             tokens.append(grant.token)
 
     async with trio.open_nursery() as nursery:
-        with pytest.raises(LockLost, match="held for 60 seconds"):
+        with pytest.raises(LockLost, match="maximum hold time of 60 seconds"):
             async with Lock(zk, PATH).acquire(hold_at_most=60) as grant:
                 began = trio.current_time()
                 nursery.start_soon(next_one)
@@ -563,7 +563,7 @@ async def test_pitfall_8_a_short_interruption_has_no_effect(hosts: str) -> None:
                 async with Lock(zk, PATH):
                     got_it.set()
 
-            with pytest.raises(LockLost, match="somebody deleted it"):
+            with pytest.raises(LockLost, match="it was deleted"):
                 async with Lock(zk, PATH) as grant:
                     nursery.start_soon(wait)
                     await until_waiting(zk, PATH, 2)
@@ -836,7 +836,7 @@ async def test_at_the_root_of_a_chroot_that_does_not_exist_yet(hosts: str) -> No
 @pytest.mark.trio
 async def test_invalid_paths(zk: Client) -> None:
     for path in ("locks", ""):  # the empty string is not the root
-        with pytest.raises(ValueError, match="begins with a slash"):
+        with pytest.raises(ValueError, match="path must start with '/'"):
             Lock(zk, path)
     with pytest.raises(coord.BadArguments, match="empty component"):
         async with Lock(zk, "/a//b"):

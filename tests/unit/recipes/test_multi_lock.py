@@ -64,7 +64,7 @@ async def test_losing_one_ends_the_block(hosts: str, zk: Client) -> None:
 
 
 def test_two_locks_with_one_path_are_refused(zk_nowhere: Client) -> None:
-    with pytest.raises(ValueError, match=f"two locks have the path {A}"):
+    with pytest.raises(ValueError, match=f"different paths, got {A} twice"):
         MultiLock(Lock(zk_nowhere, A), Lock(zk_nowhere, B), Lock(zk_nowhere, A))
 
 

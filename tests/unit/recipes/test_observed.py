@@ -65,7 +65,7 @@ async def test_a_loss_is_reported_with_its_reason(hosts: str, zk: coord.Client) 
                 await trio.sleep_forever()
     (loss,) = seen.of("lost", "released")
     assert loss[:3] == ("lost", "Lock", "/lock")
-    assert "somebody deleted it" in loss[4]
+    assert "it was deleted" in loss[4]
 
 
 @pytest.mark.trio

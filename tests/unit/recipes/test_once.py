@@ -361,15 +361,15 @@ async def test_nobody_waits_for_himself(zk: Client) -> None:
 
 @pytest.mark.trio
 async def test_errors_have_a_message(zk: Client) -> None:
-    with pytest.raises(ValueError, match="a path begins with a slash, not as 'jobs'"):
+    with pytest.raises(ValueError, match="path must start with '/', got 'jobs'"):
         Once(zk, "jobs")
     for remember in (0, -1, float("nan"), float("inf")):
-        with pytest.raises(ValueError, match=f"turns of {PATH} are remembered for up to"):
+        with pytest.raises(ValueError, match=f"remember must be greater than 0 .*job {PATH}"):
             Once(zk, PATH, remember=remember)
     with pytest.raises(ValueError, match=f"a turn of {PATH} needs a name"):
         async with Once(zk, PATH).turn():
             pytest.fail("which one?")
-    with pytest.raises(TypeError, match=f"a turn of {PATH} is named by a text, a whole number or a date"):
+    with pytest.raises(TypeError, match=f"must be a string, an integer or a date.*job {PATH}"):
         async with Once(zk, PATH).turn(1.5):
             pytest.fail("which one?")
     async with Once(zk, PATH).turn("monday"):
@@ -377,10 +377,10 @@ async def test_errors_have_a_message(zk: Client) -> None:
     (folder,) = await zk.children(f"{PATH}/turns")
     record = f"{PATH}/turns/{folder}/{place_of('tuesday')}"
     await zk.create(record, b"[" * 100_000, make_parents=True)
-    with pytest.raises(ValueError, match=f"{record} does not contain the record of a turn"):
+    with pytest.raises(ValueError, match=f"{record} does not contain a turn record"):
         async with Once(zk, PATH).turn("tuesday"):
             pytest.fail("is it done?")
     await zk.set(PATH, b"[" * 100_000)
-    with pytest.raises(ValueError, match=f"{PATH} does not contain the record of a job"):
+    with pytest.raises(ValueError, match=f"{PATH} does not contain a job record"):
         async with Once(zk, PATH).turn("monday"):
             pytest.fail("this is no job")

@@ -44,7 +44,7 @@ def test_what_means_the_same_turn_everywhere_has_a_name() -> None:
         assert name_of(turn, PATH) == name
     assert name_of(Report.DAILY, PATH) == "day"
     for turn in (True, 1.5, b"monday", datetime(2026, 12, 21, tzinfo=UTC), object(), ("a", 1)):
-        with pytest.raises(TypeError, match=f"a turn of {PATH} is named by"):
+        with pytest.raises(TypeError, match=f"a turn's name must be .*job {PATH}"):
             name_of(turn, PATH)
 
 
@@ -151,7 +151,7 @@ def test_any_data_are_a_record_or_an_error_that_names_the_znode(data: bytes) -> 
             decode(data, PATH)
         except ValueError as error:
             said = str(error)
-        assert not said or said.startswith(f"{PATH} does not contain the record of a ")
+        assert not said or said.startswith(f"{PATH} does not contain a ")
 
 
 # -- turns without a name -------------------------------------------------------------------------------

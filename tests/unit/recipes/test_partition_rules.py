@@ -78,7 +78,7 @@ def test_racks_alternate() -> None:
 
 def test_racks_must_be_known_for_all_brokers_or_for_none() -> None:
     assert assign([1, 2], partitions=1, replication=2, racks={1: None, 2: None}) == {0: (1, 2)}
-    with pytest.raises(ValueError, match=r"racks of brokers \[2\]"):
+    with pytest.raises(ValueError, match=r"brokers \[2\] have no rack"):
         assign([1, 2], partitions=1, replication=2, racks={1: "a", 2: None})
 
 

@@ -515,7 +515,7 @@ def test_names_are_those_of_kazoo_and_curator() -> None:
         (CURATOR, b"x", None, "needs a name"),
         (CURATOR, b"x", "", "needs a name"),
         (CURATOR, b"x", "a/b", "without a slash"),
-        (KAZOO, b"x", "seven", "only members in Curator's layout"),
+        (KAZOO, b"x", "seven", "supported only in Curator's layout"),
         (KAZOO_SHALLOW, b"a/b", None, "UTF-8, without a slash"),
         (KAZOO_SHALLOW, b"\xff", None, "UTF-8, without a slash"),
     ],
@@ -529,7 +529,7 @@ def test_names_and_data_that_do_not_fit_the_layout_are_refused(
 
 @pytest.mark.trio
 async def test_a_layout_without_parties_is_refused(zk: Client) -> None:
-    with pytest.raises(ValueError, match=r"/party: .* or CURATOR, not curator-latch"):
+    with pytest.raises(ValueError, match=r"or CURATOR, got curator-latch \(party /party\)"):
         Party(zk, "/party", layout=CURATOR_LATCH)
 
 
@@ -619,7 +619,7 @@ async def test_no_updates_after_leaving(autojump_clock: MockClock) -> None:
 @pytest.mark.trio
 async def test_data_in_the_name_cannot_be_changed(zk: Client) -> None:
     async with Party(zk, PATH, layout=KAZOO_SHALLOW).join(b"host7") as me:
-        with pytest.raises(BadArguments, match="name cannot be changed"):
+        with pytest.raises(BadArguments, match="the data cannot be updated"):
             await me.update(b"host8")
         assert me.data == b"host7"
 

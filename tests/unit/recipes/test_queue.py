@@ -140,7 +140,7 @@ async def test_invalid_arguments_are_refused(zk: Client) -> None:
         await Queue(zk, PATH).put(b"", 1000)
     with pytest.raises(ValueError, match="32-bit"):
         await Queue(zk, PATH, layout=CURATOR).put(b"", 2**31)
-    with pytest.raises(ValueError, match="lock path"):
+    with pytest.raises(ValueError, match="lock_path is supported only"):
         Queue(zk, PATH, lock_path=LOCKS)
     with pytest.raises(ValueError, match="layout"):
         Queue(zk, PATH, layout=CURATOR_LATCH)
@@ -426,7 +426,7 @@ async def test_an_item_that_others_have_consumed_or_taken_is_lost(zk: Client, wi
             await finish(item)
     assert await zk.children(TAKEN) == []
     await queue.put(b"two")
-    with pytest.raises(ItemLost, match=r"another|somebody"):
+    with pytest.raises(ItemLost, match=r"another|it was deleted"):
         async with queue.take() as item:
             with trio.CancelScope(shield=True):
                 await zk.delete(f"{TAKEN}/{item.name}")  # taken by another consumer
@@ -648,7 +648,7 @@ async def test_after_a_lost_reply_another_consumers_mark_is_not_ours(
 async def test_a_block_that_is_shielded_from_the_loss_cannot_consume_the_item(hosts: str, zk: Client) -> None:
     await Queue(zk, PATH).put(b"one")
     async with coord.connect(hosts, timeout=30) as client:
-        with pytest.raises(ItemLost, match="its session is over"):
+        with pytest.raises(ItemLost, match="its session has ended"):
             async with Queue(client, PATH).take() as item:
                 with trio.CancelScope(shield=True):
                     await end_session(hosts, client)

@@ -232,7 +232,7 @@ async def test_cancelled_at_any_step_an_item_is_in_one_place(autojump_clock: Moc
 
 @pytest.mark.trio
 async def test_invalid_arguments_are_refused(zk: Client) -> None:
-    with pytest.raises(ValueError, match="at least once"):
+    with pytest.raises(ValueError, match="tries must be at least 1"):
         Queue(zk, PATH, tries=0)
     with pytest.raises(ValueError, match="lock_path"):
         await Queue(zk, PATH, layout=CURATOR).aside()

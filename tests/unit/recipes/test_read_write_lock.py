@@ -174,7 +174,7 @@ async def test_an_attempt_that_does_not_wait(zk: Client) -> None:
 async def test_a_task_cannot_wait_for_itself(zk: Client) -> None:
     rw = ReadWriteLock(zk, PATH)
     async with rw.read:
-        with pytest.raises(RuntimeError, match="cannot become a writer"):
+        with pytest.raises(RuntimeError, match="a read lock cannot be upgraded"):
             async with rw.write:
                 pytest.fail("upgraded")
         with pytest.raises(RuntimeError, match="already"):
@@ -189,7 +189,7 @@ async def test_a_task_cannot_wait_for_itself(zk: Client) -> None:
 
 
 def test_a_layout_without_readers_is_refused() -> None:
-    with pytest.raises(ValueError, match="curator-latch has no read names"):
+    with pytest.raises(ValueError, match="curator-latch does not support read contenders"):
         ReadWriteLock(None, PATH, layout=CURATOR_LATCH)  # type: ignore[arg-type]  # it is not used
 
 
@@ -215,7 +215,7 @@ async def test_pitfall_12_a_writer_becomes_a_reader_without_another_writer_in_be
                 assert (first.path, first.data, first.kind) == (reading.path, b"me", Kind.READ)
                 assert await zk.exists(grant.path) is None
                 await line.until_inside("r1")  # another reader may enter, but not the writer behind it
-                with pytest.raises(LockLost, match="for a downgrade"):
+                with pytest.raises(LockLost, match="by a downgrade"):
                     grant.ensure()
                 with pytest.raises(LockLost):
                     async with grant.transaction() as transaction:
@@ -244,7 +244,7 @@ async def test_grants_that_cannot_be_downgraded(zk: Client) -> None:
                     pytest.fail("downgraded")
     async with rw.write as grant:
         async with rw.downgrade(grant):
-            with pytest.raises(LockLost, match="for a downgrade"):
+            with pytest.raises(LockLost, match="by a downgrade"):
                 async with rw.downgrade(grant):
                     pytest.fail("downgraded twice")
     with pytest.raises(LockLost):
@@ -317,7 +317,7 @@ async def test_a_cancelled_downgrade_leaves_nothing_held(hosts: str, zk: Client,
                         pytest.fail("downgraded")
             proxy.reopen()
             async with Lock(zk, PATH).acquire(timeout=5):  # another client holds it now
-                with pytest.raises(LockLost, match="given up"):
+                with pytest.raises(LockLost, match="released by a downgrade"):
                     grant.ensure()
         assert await zk.children(PATH) == []
         assert slow.session.generation == 1

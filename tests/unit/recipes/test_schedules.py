@@ -142,16 +142,16 @@ def test_an_unknown_text_is_no_schedule(text: str) -> None:
 @pytest.mark.parametrize(
     ("given_", "message"),
     [
-        ({}, "a job has one of every=, at= and cron=, not none"),
-        ({"every": 3, "at": "1:00"}, "not every and at"),
-        ({"every": 0.5}, "a whole number of seconds, not 0.5"),
-        ({"every": float("nan")}, "a whole number of seconds, not nan"),
-        ({"at": "25:00"}, "not as '25:00'"),
-        ({"at": time(2, 30, tzinfo=UTC)}, "its time zone is zone="),
-        ({"at": []}, "names no time of day"),
-        ({"at": "02:30", "zone": "Atlantis"}, "there is no time zone 'Atlantis'"),
-        ({"cron": "0 0 */31 * MON#5"}, "is never due"),
-        ({"cron": "61 * * * *"}, "'61 \\* \\* \\* \\*' is not a cron line: Bad minute"),
+        ({}, "a job needs exactly one of every=, at= and cron=, got none"),
+        ({"every": 3, "at": "1:00"}, "got every and at"),
+        ({"every": 0.5}, "whole number of seconds, got 0.5"),
+        ({"every": float("nan")}, "whole number of seconds, got nan"),
+        ({"at": "25:00"}, "got '25:00'"),
+        ({"at": time(2, 30, tzinfo=UTC)}, "pass the time zone as zone="),
+        ({"at": []}, "at least one time of day"),
+        ({"at": "02:30", "zone": "Atlantis"}, "unknown time zone 'Atlantis'"),
+        ({"cron": "0 0 */31 * MON#5"}, "never matches"),
+        ({"cron": "61 * * * *"}, "invalid cron expression '61 \\* \\* \\* \\*': Bad minute"),
     ],
 )
 def test_bad_schedules(given_: dict[str, object], message: str) -> None:
@@ -161,7 +161,7 @@ def test_bad_schedules(given_: dict[str, object], message: str) -> None:
 
 def test_without_the_library_an_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "cronsim", None)
-    with pytest.raises(ModuleNotFoundError, match=r"cron lines need cronsim: .*\[cron\]"):
+    with pytest.raises(ModuleNotFoundError, match=r"cron expressions require cronsim: .*\[cron\]"):
         schedule_from(cron="* * * * *")
     assert schedule_of("cron * * * * * UTC") is None
     assert schedule_from(every=5).after(0) == 5

@@ -221,30 +221,30 @@ async def test_an_attempt_that_does_not_wait_may_lose_the_last_permit(hosts: str
 
 @pytest.mark.trio
 async def test_bad_arguments(zk: Client) -> None:
-    with pytest.raises(ValueError, match="1 or more, not 0"):
+    with pytest.raises(ValueError, match="limit must be at least 1, got 0"):
         Semaphore(zk, PATH, 0)
-    with pytest.raises(ValueError, match="curator-latch has no permit names"):
+    with pytest.raises(ValueError, match="curator-latch does not support permit contenders"):
         Semaphore(zk, PATH, 1, layout=CURATOR_LATCH)
-    with pytest.raises(ValueError, match="must be given"):
+    with pytest.raises(ValueError, match="limit is required"):
         Semaphore(zk, PATH, None, layout=CURATOR)
-    with pytest.raises(ValueError, match="not in a shared count"):
+    with pytest.raises(ValueError, match="shared_count is not supported"):
         Semaphore(zk, PATH, 1, shared_count="/count")
-    with pytest.raises(ValueError, match="none can be beside /"):
+    with pytest.raises(ValueError, match="path must not be '/'"):
         Semaphore(zk, "/", 1)
     with pytest.raises(ValueError, match="32 bits"):
         Semaphore(zk, PATH, 2**31, layout=CURATOR, shared_count="/count")
     with pytest.raises(ValueError, match="32 bits"):
         await Semaphore(zk, PATH, 1, layout=CURATOR, shared_count="/count").set_limit(2**31)
-    with pytest.raises(ValueError, match="1 permit or more"):
+    with pytest.raises(ValueError, match="permits must be at least 1"):
         async with Semaphore(zk, PATH, 1).acquire(0):
             pytest.fail("granted")
-    with pytest.raises(ValueError, match="0 or more"):
+    with pytest.raises(ValueError, match="limit must be at least 0"):
         await Semaphore(zk, PATH, 1).set_limit(-1)
-    with pytest.raises(ValueError, match="stores no limit"):
+    with pytest.raises(ValueError, match="has no stored limit"):
         await Semaphore(zk, PATH, 1, layout=CURATOR).set_limit(2)
-    with pytest.raises(ValueError, match=r"limit is a whole number, not 6.5: /sem"):
+    with pytest.raises(ValueError, match=r"limit must be a whole number, got 6.5 \(semaphore /sem"):
         await Semaphore(zk, PATH, 1).set_limit(6.5)
-    with pytest.raises(TypeError, match="limit is a number, not '6'"):
+    with pytest.raises(TypeError, match="limit must be a number, got '6'"):
         Semaphore(zk, PATH, "6")
     assert await zk.exists(PATH) is None
 
@@ -298,7 +298,7 @@ async def test_the_limit_is_stored_and_checked(
     async with semaphore(5):
         assert (await zk.get(shared_count or PATH))[0] == five
     for wait in (True, False):
-        with pytest.raises(SemaphoreMismatch, match="its limit is 5, not 4"):
+        with pytest.raises(SemaphoreMismatch, match="the stored limit is 5, but 4 was given"):
             async with semaphore(4).acquire(wait=wait):
                 pytest.fail("granted")
     async with semaphore(None).acquire(5):

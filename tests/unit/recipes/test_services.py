@@ -86,9 +86,9 @@ def test_instances_that_others_could_not_read_are_refused(
         (b"10.0.0.7:8080", "not JSON"),
         (b"[" * 100_000, "not JSON"),
         (b"[1]", "list"),
-        (b"{}", "name must be str, not None"),
-        (b'{"name":"web","id":7}', "id must be str, not 7"),
-        (b'{"name":"web","id":"1","port":true}', "port must be int, not True"),
+        (b"{}", "name must be str, got None"),
+        (b'{"name":"web","id":7}', "id must be str, got 7"),
+        (b'{"name":"web","id":"1","port":true}', "port must be int, got True"),
         (b'{"name":"web","id":"1","registrationTimeUTC":99999999999999999999}', "registrationTimeUTC"),
     ],
 )

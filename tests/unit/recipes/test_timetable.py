@@ -232,7 +232,7 @@ async def test_a_job_that_the_server_refuses_stops_no_other(
     async with working(mine):
         await trio.sleep(130)
     assert {name for name, _ in log.done} == {"other"}
-    assert "/jobs/report is not started here: " in caplog.text
+    assert "this worker cannot start /jobs/report: " in caplog.text
 
 
 @pytest.mark.trio
@@ -285,7 +285,7 @@ async def test_the_transaction_of_a_run_marks_it_as_done(zk: Client) -> None:
             writes.create("/effect-", sequential=True)
             writes.check("/")
         assert str(writes.results[0]).startswith("/effect-")
-        with pytest.raises(RuntimeError, match="has had its transaction"):
+        with pytest.raises(RuntimeError, match="has already committed its transaction"):
             run.transaction()
         await zk.delete(run.grant.path)  # as if it had died here
         await trio.sleep_forever()
@@ -366,7 +366,7 @@ async def test_a_failure_is_tried_again_if_the_job_says_so(
         await mine.start("report")
         await trio.sleep(100)
     assert await outcomes(zk) == [("me", "failed", 1), ("me", "failed", 2), ("me", "failed", 3)]
-    assert "/jobs/report has failed (due " in caplog.text
+    assert "/jobs/report failed (scheduled for " in caplog.text
     assert "no disk" in caplog.text
 
 
@@ -527,11 +527,11 @@ async def test_a_worker_with_a_wrong_clock_starts_nothing_and_says_so(
         await trio.sleep(600)
     if says:
         assert log.done == []
-        said = f"/jobs/report is not started here: this worker's clock is {says} the server's"
+        said = f"this worker cannot start /jobs/report: this worker's clock is {says} the server's"
         assert caplog.text.count(said) == 1
     else:
         assert len(log.done) in (9, 10)
-        assert "not started" not in caplog.text
+        assert "cannot start" not in caplog.text
         for one in await mine.history("report"):
             assert one.began >= one.due, "the server's clock decides"
 
@@ -591,26 +591,26 @@ async def test_bad_input_is_an_error_at_once(zk: Client) -> None:
     async def work(run: Run) -> None:
         pass
 
-    with pytest.raises(ValueError, match="a path begins with a slash"):
+    with pytest.raises(ValueError, match="path must start with '/'"):
         Timetable(zk, "jobs")
-    with pytest.raises(TypeError, match=r"take both from `coord\.aio`"):
+    with pytest.raises(TypeError, match=r"import both from `coord\.aio`"):
         Timetable(coord.aio.connect("127.0.0.1:1"), PATH)
     mine = Timetable(zk, PATH)
     with pytest.raises(ValueError, match="/jobs has no jobs yet"):
         await mine.run()
     for name in ("", "a/b", "..", ".orders"):
-        with pytest.raises(ValueError, match="cannot be the name of a job"):
+        with pytest.raises(ValueError, match="a job name must be a valid znode name"):
             mine.add(name, work, every=5)
     for options, message in (
-        ({}, "a job has one of every=, at= and cron=, not none"),
-        ({"every": 5, "tries": 0}, "at least once, not 0 times"),
-        ({"every": 5, "missed": -1}, "missed= of report is from 0 to 100, not -1"),
-        ({"every": 5, "overrun": 101}, "overrun= of report is from 0 to 100, not 101"),
+        ({}, "a job needs exactly one of every=, at= and cron=, got none"),
+        ({"every": 5, "tries": 0}, "tries must be at least 1, got 0"),
+        ({"every": 5, "missed": -1}, "missed must be from 0 to 100, got -1"),
+        ({"every": 5, "overrun": 101}, "overrun must be from 0 to 100, got 101"),
     ):
         with pytest.raises(ValueError, match=message):
             mine.add("report", work, **options)
     mine.add("report", work, every=5)
-    with pytest.raises(ValueError, match="/jobs has a job 'report' already"):
+    with pytest.raises(ValueError, match="/jobs already has a job named 'report'"):
         mine.add("report", work, every=6)
 
 
@@ -625,7 +625,7 @@ async def test_a_state_that_cannot_be_read_stops_only_its_job(
     async with working(mine):
         await trio.sleep(130)
     assert {name for name, _ in log.done} == {"other"}
-    assert "/jobs/report/timetable does not contain the state of a job" in caplog.text
+    assert "/jobs/report/timetable does not contain a job's state" in caplog.text
     assert [one.name for one in await mine.jobs()] == ["other"]
     assert await Timetable(zk, "/nothing").jobs() == []
 

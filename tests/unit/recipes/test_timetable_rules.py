@@ -495,7 +495,7 @@ def test_places_of_other_versions_are_read() -> None:
     [b"x", b"{}", b"[]", b'{"done": []}', b'{"runs": "1"}', JobState().encode().replace(b"0", b"true")],
 )
 def test_other_data_are_an_error(data: bytes) -> None:
-    with pytest.raises(ValueError, match="/jobs/report does not contain the state of a job, but"):
+    with pytest.raises(ValueError, match="/jobs/report does not contain a job's state:"):
         JobState.decode(data, "/jobs/report")
-    with pytest.raises(ValueError, match="/x does not contain the record of a run, but"):
+    with pytest.raises(ValueError, match="/x does not contain a run record:"):
         RunRecord.decode(data, "/x")

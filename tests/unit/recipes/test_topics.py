@@ -67,7 +67,7 @@ async def test_data_that_are_too_large_are_refused(autojump_clock: trio.testing.
 @pytest.mark.trio
 @pytest.mark.parametrize("name", ["", ".", "..", "a/b", "a b", "ä", "x" * 250])
 async def test_names_that_kafka_would_refuse(zk: Client, name: str) -> None:
-    with pytest.raises(ValueError, match="topic's name"):
+    with pytest.raises(ValueError, match="a topic name must have"):
         await Topics(zk).create(name, {0: [1]})
 
 
@@ -75,12 +75,12 @@ async def test_names_that_kafka_would_refuse(zk: Client, name: str) -> None:
 @pytest.mark.parametrize(
     ("assignment", "reason"),
     [
-        ({}, "without gaps"),
-        ({1: [1]}, "without gaps"),
-        ({0: [1], 2: [1]}, "without gaps"),
-        ({0: []}, "different brokers"),
-        ({0: [1, 1]}, "different brokers"),
-        ({0: [-1]}, "different brokers"),
+        ({}, "numbered consecutively"),
+        ({1: [1]}, "numbered consecutively"),
+        ({0: [1], 2: [1]}, "numbered consecutively"),
+        ({0: []}, "distinct broker ids"),
+        ({0: [1, 1]}, "distinct broker ids"),
+        ({0: [-1]}, "distinct broker ids"),
         ({0: [1], 1: [1, 2]}, "the same number"),
     ],
 )
@@ -109,7 +109,7 @@ async def test_adding_partitions_keeps_everything_else(zk: Client) -> None:
         "orders": TopicRecord({0: (1, 2, 3), 1: (2, 3), 2: (3, 1)}, {0: (3,)}, {}, "ikAub9q6QcW9qUakngNwfQ"),
     }
     assert (await written(zk, "/brokers/topics/old"))["version"] == 2
-    with pytest.raises(ValueError, match="from 3 on"):
+    with pytest.raises(ValueError, match="consecutively from 3"):
         await topics.add_partitions("orders", {2: [1]})
     with pytest.raises(NoNode):
         await topics.add_partitions("missing", {0: [1]})

@@ -56,9 +56,11 @@ async def test_expiring_a_session_deletes_its_ephemerals_and_notifies_its_client
 
 @pytest.mark.trio
 async def test_objects_without_a_session_are_refused(server: EmbeddedServer, zk: coord.Client) -> None:
-    with pytest.raises(LookupError, match=f"no session 0x99 on this server; there are: 0x{zk.session.id:x}"):
+    with pytest.raises(
+        LookupError, match=f"no session 0x99 on this server; existing sessions: 0x{zk.session.id:x}"
+    ):
         await server.expire_session(0x99)
-    with pytest.raises(TypeError, match="a client of kazoo's or coord's, not 'x'"):
+    with pytest.raises(TypeError, match="a kazoo client or a coord client, got 'x'"):
         await server.expire_session("x")
     await server.stop()
     with pytest.raises(RuntimeError, match="the server is down"):
@@ -80,7 +82,7 @@ def test_the_session_id_of_different_clients() -> None:
     assert session_id_of(coord.SessionHandle(7, b"secret")) == 7
     assert session_id_of(0xFF00_0000_0000_0001) == -0x00FF_FFFF_FFFF_FFFF  # in its printed form
     Kazoo.client_id = None
-    with pytest.raises(ValueError, match="has no session now"):
+    with pytest.raises(ValueError, match="has no session: it is not connected"):
         session_id_of(Kazoo())
     with pytest.raises(TypeError):
         session_id_of(True)
@@ -213,7 +215,7 @@ async def test_time_to_live_uses_virtual_time(mock_clock: MockClock) -> None:
 
 @pytest.mark.trio
 async def test_real_time_cannot_be_advanced(server: EmbeddedServer) -> None:
-    with pytest.raises(RuntimeError, match="real time, which cannot be advanced"):
+    with pytest.raises(RuntimeError, match="cannot advance a real-time clock"):
         await server.advance(1)
 
 
@@ -235,7 +237,7 @@ async def test_after_an_advance_the_clock_has_its_old_settings(mock_clock: MockC
 
 @pytest.mark.trio
 async def test_an_unknown_setting_is_refused() -> None:
-    with pytest.raises(TypeError, match=r"no setting 'tick_tim'; did you mean tick_time\?"):
+    with pytest.raises(TypeError, match=r"unknown server setting 'tick_tim'; did you mean tick_time\?"):
         async with embedded_server(tick_tim=1):
             pass
     async with embedded_server(max_session_timeout=5, min_session_timeout=1) as server:

@@ -64,7 +64,7 @@ async def test_all_of_them_stop_and_start_with_their_data_and_sessions(
         for member in ensemble.members:
             await member.kill()
         assert ensemble.leader is None
-        with pytest.raises(RuntimeError, match="no leader now"):
+        with pytest.raises(RuntimeError, match="currently has no leader"):
             ensemble.sessions()
         for member in ensemble.members:
             await member.start()
@@ -96,9 +96,9 @@ async def test_a_leader_without_a_majority_does_not_count(
 async def test_a_partition_without_members_is_refused(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
-    with pytest.raises(ValueError, match="has members 1 to 3, not 4"):
+    with pytest.raises(ValueError, match="must be from 1 to 3, got 4"):
         ensemble.partition(4)
-    with pytest.raises(ValueError, match="not nobody"):
+    with pytest.raises(ValueError, match="got nobody"):
         ensemble.partition()
     with ensemble.partition(1, ensemble.members[1]):
         leader = await ensemble.wait_leader()
@@ -127,7 +127,7 @@ async def test_a_leader_without_a_majority_cannot_expire_a_session(
     leader = await ensemble.wait_leader()
     async with coord.connect(leader.connect_string) as zk:
         ensemble.partition(leader)
-        with trio.fail_after(10), pytest.raises(RuntimeError, match="does not lead: use expire_session"):
+        with trio.fail_after(10), pytest.raises(RuntimeError, match="is not the leader: call expire_session"):
             await leader.expire_session(zk)
 
 
@@ -175,6 +175,6 @@ async def test_each_member_has_its_own_directory(tmp_path: Path) -> None:
 
 @pytest.mark.trio
 async def test_an_ensemble_of_one_is_refused() -> None:
-    with pytest.raises(ValueError, match="at least two members, not 1"):
+    with pytest.raises(ValueError, match="at least 2 members, got 1"):
         async with embedded_ensemble(1):
             pass

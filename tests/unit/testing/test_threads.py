@@ -179,11 +179,11 @@ def test_an_ensemble_without_a_majority_has_no_leader(ensemble: EnsembleHandle) 
         assert ensemble.wait_leader() is not leader
     ensemble.kill_leader()
     ensemble.kill_leader()
-    with pytest.raises(TimeoutError, match=r"no member of the ensemble leads after 0\.1 s"):
+    with pytest.raises(TimeoutError, match=r"the ensemble has no leader after 0\.1 s"):
         ensemble.wait_leader(0.1)
     ensemble.restore()
     assert all(member.running for member in ensemble.members)
-    with pytest.raises(ValueError, match="has members 1 to 3"):
+    with pytest.raises(ValueError, match="must be from 1 to 3"):
         ensemble.partition(7)
 
 
@@ -191,7 +191,7 @@ def test_the_leader_expires_a_session(ensemble: EnsembleHandle) -> None:
     leader = ensemble.wait_leader()
     follower = next(one for one in ensemble.members if one is not leader)
     with kazoo_client(ensemble.connect_string) as client:
-        with pytest.raises(RuntimeError, match=r"running> does not lead: use expire_session"):
+        with pytest.raises(RuntimeError, match=r"running> is not the leader: call expire_session"):
             follower.expire_session(client)
         leader.expire_session(client)
 
@@ -200,7 +200,7 @@ def test_methods_of_a_server_that_has_ended_raise_an_error() -> None:
     with server_in_thread() as server:
         pass
     for use in (server.start, server.sessions, server.partition, server.new_chroot):
-        with pytest.raises(RuntimeError, match=r"<EmbeddedServer 127\.0\.0\.1:\d+ down> has ended"):
+        with pytest.raises(RuntimeError, match=r"<EmbeddedServer 127\.0\.0\.1:\d+ down> has stopped"):
             use()
 
 
@@ -319,5 +319,5 @@ def test_the_block_raises_the_error_of_a_failed_server(tmp_path: Path) -> None:
 def test_a_server_that_cannot_start_raises_an_error(server: ServerHandle) -> None:
     with pytest.raises(OSError, match="in use"), server_in_thread(port=server.port):
         pass
-    with pytest.raises(TypeError, match="no setting"), server_in_thread(nonsense=1):
+    with pytest.raises(TypeError, match="unknown server setting"), server_in_thread(nonsense=1):
         pass

@@ -55,11 +55,11 @@ def test_a_report_as_a_person_reads_it() -> None:
 def test_a_mixed_load_has_a_row_for_each_operation_and_reports_errors() -> None:
     text = mixed().text()
     assert "3 replies in 1.00 s (ended early)" in text
-    assert "the load generator may be what is slow here" in text
+    assert "the load generator may be the bottleneck" in text
     assert "\n- get " in text
     assert "\n- set " in text
     assert "1 x error -9999" in text
-    assert "3 requests were due, and never sent" in text
+    assert "3 scheduled requests were never sent" in text
 
 
 def test_ascii_where_there_is_no_more() -> None:

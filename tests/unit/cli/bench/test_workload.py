@@ -123,5 +123,5 @@ def test_the_intent_says_what_will_be_written_and_where() -> None:
     assert texts[0].endswith("1,000 znodes of 100 bytes, then only reads")
     assert texts[1].endswith("1,000 znodes of 100 bytes, then set: 5,000 requests and 1 s of warm-up")
     assert texts[2].endswith("256 empty znodes, then create: 5 s")
-    assert "50 requests a second" in texts[2]
+    assert "50 requests per second" in texts[2]
     assert all(len(line) <= 80 for text in texts for line in text.splitlines())

@@ -30,7 +30,10 @@ def _migrate() -> Any:
 class Command(_migrate()):  # type: ignore[misc]  # a base that only the project knows
     """`migrate` with a lock for its database."""
 
-    help = "Updates the database schema as migrate does, while other processes that run this command wait."
+    help = (
+        "Runs migrate under a distributed lock, so that only one process updates the database schema at a "
+        "time."
+    )
     _grant: Grant
 
     def handle(self, *args: Any, **options: Any) -> Any:

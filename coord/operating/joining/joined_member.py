@@ -1,6 +1,6 @@
 """A member that finds the others by a name (`coord serve --join`): from its first start until it leaves.
 
-docs/design/joining.md has the reasons.
+docs/design/membership.md has the reasons.
 
 Synopsis::
 

@@ -1,7 +1,7 @@
 """The periodic probe of a running member: who answers behind the name, and may this member keep serving?
 
 A probe is only a handshake. It opens no session, and it does not name the prober's ensemble, so that members
-of another ensemble answer instead of refusing it. docs/design/joining.md explains the rules.
+of another ensemble answer instead of refusing it. docs/design/membership.md explains the rules.
 
 Synopsis::
 

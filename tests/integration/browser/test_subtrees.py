@@ -145,7 +145,7 @@ def test_wrong_files_and_paths_are_explained(page: Any, address: str, zk: Any, r
     for path, why in {
         "config": "Invalid path: it must start with '/'.",
         f"{tree}/a": f"To: expected a path that is not below {tree}.",
-        root: "The znode exists already.",
+        root: "The znode already exists.",
     }.items():
         page.get_by_label("New path").fill(path)
         dialog.get_by_role("button", name="Copy").click()

@@ -46,14 +46,14 @@ def charts(runs: Mapping[str, Data], tls: Mapping[str, Data]) -> dict[str, str]:
     """The charts by their file names, from what `read` returns."""
     return {
         "bench-throughput.svg": draw(
-            _by_row(runs, "rates", "Operations a second", "Longer bars are better", _rate)
+            _by_row(runs, "rates", "Operations per second", "Longer bars are better", _rate)
         ),
         "bench-latency.svg": draw(
             _by_row(runs, "p99_us", "Latency, 99th percentile", "Shorter bars are better", _time)
         ),
         "bench-footprint.svg": draw(_footprint(runs)),
         "bench-tls.svg": draw(
-            _by_row(tls, "rates", "Operations a second, clients with TLS", "Longer bars are better", _rate)
+            _by_row(tls, "rates", "Operations per second, clients with TLS", "Longer bars are better", _rate)
         ),
     }
 
@@ -80,7 +80,7 @@ def _footprint(runs: Mapping[str, Data]) -> Chart:
     for heading, data in runs.items():
         sides = list(data["sides"].values())
         groups = [
-            _group("start to serving", [median(side["start_seconds"]) for side in sides], _seconds),
+            _group("startup time", [median(side["start_seconds"]) for side in sides], _seconds),
             _group("largest memory", [median(side["memory_bytes"]) for side in sides], _megabytes),
         ]
         kills = len(sides[0]["failover_seconds"])

@@ -26,6 +26,11 @@ Data = Mapping[str, Any]
 
 BEGIN: Final = "<!-- figures: begin; python -m benchmarks.charts writes what follows -->"
 END: Final = "<!-- figures: end -->"
+_FOOTPRINT: Final = {
+    "start_seconds": "startup time",
+    "memory_bytes": "memory",
+    "failover_seconds": "failover time",
+}
 
 
 def by_encryption(data: Data) -> dict[str, Data]:
@@ -67,7 +72,7 @@ def figures(runs: Mapping[str, Data], *, besides: bool = True) -> str:
     if besides:
         parts.append(_besides(runs))
     if all(len(data["sides"]) > 1 for data in runs.values()):
-        parts.append(_not_ahead(runs))
+        parts.append(_not_ahead(runs, besides=besides))
     return "\n".join([*parts, f"{source(runs)}.{_disturbance(runs)}\n"])
 
 
@@ -85,15 +90,15 @@ def _disturbance(runs: Mapping[str, Data]) -> str:
     shares = [share for side in sides for values in side.get("others", {}).values() for share in values]
     if not shares:
         return ""
-    used = f"{round(100 * median(shares))} % of the processors, at most {round(100 * max(shares))} %"
+    used = f"{round(100 * median(shares))} % of the CPU, at most {round(100 * max(shares))} %"
     return f" Other programs used {used}."
 
 
 def _table(heading: str, data: Data) -> str:
     sides = list(data["sides"].values())
-    columns = [f"{heading}, operations a second", *(Flavour(kind).full_name for kind in data["sides"])]
+    columns = [f"{heading}, operations per second", *(Flavour(kind).full_name for kind in data["sides"])]
     if len(sides) > 1:
-        columns += ["ratio", "ratio of the p99 latencies"]
+        columns += ["Throughput ratio", "p99 latency ratio"]
     lines = [columns, ["---", *["---:"] * (len(columns) - 1)]]
     for title in sides[0]["rates"]:
         cells = [f"{median(side['rates'][title]):,.0f}" for side in sides]
@@ -109,35 +114,45 @@ def _ratio(sides: Sequence[Data], figure: str, title: str) -> float:
     return round(ratio, 2)
 
 
-def _not_ahead(runs: Mapping[str, Data]) -> str:
+def _not_ahead(runs: Mapping[str, Data], *, besides: bool) -> str:
+    """List the rows in which coord is no better. `besides`: include start time, memory and failover."""
     behind = []
     for heading, data in runs.items():
         sides = list(data["sides"].values())
+        setup = heading[0].lower() + heading[1:]
         for title in sides[0]["rates"]:
             rate, p99 = (_ratio(sides, figure, title) for figure in ("rates", "p99_us"))
-            what = [f"{rate:.2f} of the operations"] * (rate <= 1) + [f"{p99:.2f} of the p99"] * (p99 >= 1)
+            what = [f"{rate:.2f} times the throughput"] * (rate <= 1)
+            what += [f"{p99:.2f} times the p99 latency"] * (p99 >= 1)
             if what:
-                behind.append(f"*{title}* ({heading[0].lower()}{heading[1:]}: {' and '.join(what)})")
-    return f"coord is not ahead in: {', '.join(behind) or 'none of these rows'}.\n"
+                behind.append(f"*{title}* ({setup}: {' and '.join(what)})")
+        for figure, title in _FOOTPRINT.items() if besides else ():
+            if all(side[figure] for side in sides):
+                ours, theirs = (median(side[figure]) for side in sides)
+                if (ratio := round(ours / theirs, 2)) >= 1:
+                    behind.append(f"*{title}* ({setup}: {ratio:.2f} times ZooKeeper's)")
+    if not behind:
+        return "coord is ahead in every row of these tables.\n"
+    return f"**coord is behind or level in:** {', '.join(behind)}.\n"
 
 
 def _besides(runs: Mapping[str, Data]) -> str:
     """The table of start time, memory and failover."""
     kinds = list(next(iter(runs.values()))["sides"])
-    lines = [["", *(Flavour(kind).full_name for kind in kinds)], ["---", *["---:"] * len(kinds)]]
+    lines = [["Measurement", *(Flavour(kind).full_name for kind in kinds)], ["---", *["---:"] * len(kinds)]]
     for heading, data in runs.items():
         sides = [data["sides"][kind] for kind in kinds]
         lines += [
-            [f"{heading}: start to serving", *(f"{median(one['start_seconds']):.2f} s" for one in sides)],
+            [f"{heading}: startup time", *(f"{median(one['start_seconds']):.2f} s" for one in sides)],
             [
-                f"{heading}: largest memory",
+                f"{heading}: memory",
                 *(f"{median(one['memory_bytes']) / 1e6:,.0f} MB" for one in sides),
             ],
         ]
         waits = [one["failover_seconds"] for one in sides]
         if all(waits):
             cells = [f"{median(one):.2f} s ({max(one):.2f} s)" for one in waits]
-            lines.append([f"{heading}: a write's wait when the leader is killed, median (worst)", *cells])
+            lines.append([f"{heading}: failover time, median (worst)", *cells])
     return _lines(lines)
 
 

@@ -11,7 +11,7 @@ or dark like the reader's system.
 
 Synopsis::
 
-    chart = Chart("Operations a second", "longer is better", ("coord", "ZooKeeper"), panels, "2 cores, …")
+    chart = Chart("Operations per second", "longer is better", ("coord", "ZooKeeper"), panels, "2 cores, …")
     Path("rates.svg").write_text(draw(chart))
 """
 

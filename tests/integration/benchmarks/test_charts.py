@@ -44,7 +44,7 @@ def test_figures_are_medians_and_all_are_in_the_description_too() -> None:
     assert {"750 µs", "1.50 ms", "×0.50"} <= set(_texts(pictures["bench-latency.svg"]))
     footprint = _texts(pictures["bench-footprint.svg"])
     assert {"50 MB", "0.50 s", "0.75 s", "failover, worst of 3"} <= set(footprint)
-    assert footprint.count("start to serving") == 2
+    assert footprint.count("startup time") == 2
     assert footprint.count("failover, median") == 1
     description = ElementTree.fromstring(pictures["bench-throughput.svg"]).find(f"{SVG}desc")
     assert description is not None
@@ -102,21 +102,30 @@ def test_a_table_has_medians_ratios_and_the_rows_in_which_coord_is_behind() -> N
         }
     )
     assert "| reads <1x1> | 4,000 | 2,000 | 2.00 | 0.50 |" in text
-    assert (
-        "| Three members: a write's wait when the leader is killed, median (worst) | 0.50 s (0.75 s) |"
-        in text
-    )
-    assert "One server: a write's wait" not in text
-    assert (
-        "coord is not ahead in: *reads <1x1>* (one server: 1.00 of the operations and 1.00 of the p99)."
-        in text
-    )
+    assert "| Three members: failover time, median (worst) | 0.50 s (0.75 s) |" in text
+    assert "One server: failover time" not in text
+    assert "*reads <1x1>* (one server: 1.00 times the throughput and 1.00 times the p99 latency)" in text
+    assert "*reads <1x1>* (three members" not in text
     assert "2 cores. coord 1. Medians of 3 rounds, 2026-01-31." in text
 
 
+LEANER = {"start_seconds": [0.5], "memory_bytes": [25_000_000], "failover_seconds": [0.1]}
+
+
 def test_if_coord_is_ahead_in_all_rows_the_text_says_so() -> None:
-    text = figures({"One server": _data(coord=_side(2, 0), zookeeper=_side(1, 0))})
-    assert "coord is not ahead in: none of these rows." in text
+    text = figures({"One server": _data(coord=_side(2, 3) | LEANER, zookeeper=_side(1, 3))})
+    assert "coord is ahead in every row of these tables." in text
+
+
+@pytest.mark.parametrize(
+    ("figure", "title"),
+    [("start_seconds", "startup time"), ("memory_bytes", "memory"), ("failover_seconds", "failover time")],
+)
+def test_the_summary_covers_startup_memory_and_failover(figure: str, title: str) -> None:
+    theirs = _side(1, 3)
+    ours = _side(2, 3) | LEANER | {figure: [2 * value for value in theirs[figure]]}
+    text = figures({"Three members": _data(coord=ours, zookeeper=theirs)})
+    assert f"**coord is behind or level in:** *{title}* (three members: 2.00 times ZooKeeper's).\n" in text
 
 
 def test_a_table_of_coord_alone_has_no_comparison() -> None:
@@ -132,10 +141,10 @@ def test_rows_with_tls_have_a_table_of_their_own() -> None:
     side["others"] = {"reads 1x1": [0.1], "reads 1x1, TLS": [0.3]}
     with_tls = by_encryption(_data(coord=side))
     text = with_figures(f"{BEGIN}{END}", {"One server": _data(coord=_side(2, 0))}, with_tls)
-    assert "| Without TLS, operations a second | coord |\n| --- | ---: |\n| reads 1x1 | 2,000 |\n" in text
-    assert "| With TLS, operations a second | coord |\n| --- | ---: |\n| reads 1x1 | 1,000 |\n" in text
-    assert text.count("start to serving") == 1
-    assert text.count("Other programs used 20 % of the processors, at most 30 %.") == 1
+    assert "| Without TLS, operations per second | coord |\n| --- | ---: |\n| reads 1x1 | 2,000 |\n" in text
+    assert "| With TLS, operations per second | coord |\n| --- | ---: |\n| reads 1x1 | 1,000 |\n" in text
+    assert text.count("startup time") == 1
+    assert text.count("Other programs used 20 % of the CPU, at most 30 %.") == 1
 
 
 def test_only_the_text_between_the_comments_is_replaced() -> None:

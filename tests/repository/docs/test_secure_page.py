@@ -29,7 +29,7 @@ from tests.support.strangers import done_by_strangers, is_open
 from tests.support.waiting import until
 
 DOCS = Path(__file__).parents[3] / "docs"
-KEYS_PAGE = DOCS / "reference" / "security_keys.md"
+KEYS_PAGE = DOCS / "reference" / "zoo_cfg.md"
 PAGE = DOCS / "howto" / "secure.md"
 TEXT = PAGE.read_text(encoding="utf-8")
 
@@ -84,7 +84,8 @@ READ = {*KEYS, *TLS, *AUTHENTICATION_KEYS, *(THROTTLE + name for name in THROTTL
 
 def explained() -> Iterator[tuple[str, str]]:
     """Each key in the page's tables, and what coord does with it."""
-    rows = [line.split("|") for line in KEYS_PAGE.read_text(encoding="utf-8").splitlines()]
+    section = KEYS_PAGE.read_text(encoding="utf-8").partition("\n## Security keys\n")[2]
+    rows = [line.split("|") for line in section.splitlines()]
     for _, names, _, what, _ in (row for row in rows if len(row) == 5):
         for name in re.findall(r"`(.+?)`", names):
             yield name.replace("<any>", "1"), what.strip()
@@ -117,7 +118,8 @@ def has_effect(name: str) -> bool:
 def rounds() -> list[dict[str, str]]:
     """The keys of each round, from the page's table."""
     found: list[dict[str, str]] = [{}, {}, {}]
-    rows = [line.split("|")[1:-1] for line in TEXT.splitlines() if line.startswith("| `")]
+    section = TEXT[TEXT.index("\n## Enable TLS without downtime\n") :]
+    rows = [line.split("|")[1:-1] for line in section.splitlines() if line.startswith("| `")]
     for names, *values in rows:
         for keys, value in zip(found, values, strict=True):
             if value.strip():

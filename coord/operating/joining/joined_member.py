@@ -227,18 +227,22 @@ class JoinedMember:
         the order in which they end does not matter. Return the new configuration. Raises `CoordError`."""
         me = self.config.my_id
 
+        def surplus(present: Membership) -> set[int]:
+            return surplus_members({**present.members, me: self.config.own_line}, me, replicas)
+
+        def is_done(present: Membership) -> bool:
+            return bool(present.members) and surplus(present).isdisjoint(present.members)
+
         async def remove_surplus(zk: Client) -> None:
             present = await members_by(zk)
-            surplus = surplus_members({**present.members, me: self.config.own_line}, me, replicas)
-            if present.voters <= surplus:
+            if present.voters <= surplus(present):
                 raise NewConfigNoQuorum("none of the remaining pods votes")
-            if me in surplus:  # also if it is still joining: it must not add itself afterwards
-                assert self._staying is not None
-                self._staying.expect_removal()
-            if leaving := sorted(surplus & present.members.keys()):
+            if leaving := sorted(surplus(present) & present.members.keys()):
                 await zk.reconfig(None, ",".join(map(str, leaving)), None, present.version)
 
-        return await self._keep_trying(remove_surplus, "the surplus members")
+        if self._staying is not None and surplus(Membership()):
+            self._staying.expect_removal()  # a member that is still joining must not add itself afterwards
+        return await self._keep_trying(remove_surplus, "the surplus members", is_done)
 
     async def _remove(self, member: int, *, forget: bool) -> str:
         is_known = member == self.config.my_id
@@ -256,14 +260,23 @@ class JoinedMember:
 
         return await self._keep_trying(remove_member, f"member {member}")
 
-    async def _keep_trying(self, remove: Callable[[Client], Awaitable[None]], whom: str) -> str:
-        """Repeat `remove` until it succeeds, and return the new configuration. Raises `CoordError`."""
+    async def _keep_trying(
+        self,
+        remove: Callable[[Client], Awaitable[None]],
+        whom: str,
+        is_done: Callable[[Membership], bool] = lambda _: False,
+    ) -> str:
+        """Repeat `remove` until it succeeds, or until this member has committed a configuration that
+        `is_done`: the others may have ended by then. Return the new configuration. Raises `CoordError`."""
         server = self.server
         if server is None or not server.has_recovered:
             raise CannotLeave(self._fenced or "this server belongs to no ensemble yet")
         reason = "no member answers"
         with trio.move_on_after(self._pace.leaving):
             while True:
+                logged = server.replica.members.present
+                if is_done(logged) and str(logged) == server.replica.machine.members:
+                    return str(logged)
                 try:
                     async with await self._client(server) as zk:
                         await remove(zk)

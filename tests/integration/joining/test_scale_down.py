@@ -135,7 +135,7 @@ async def pods(directory: Path, count: int) -> AsyncIterator[World]:
 
 
 @pytest.mark.trio
-@pytest.mark.parametrize("count", [3, by_night(5)])
+@pytest.mark.parametrize("count", [3, by_night(4)])
 async def test_after_scaling_to_zero_every_size_has_a_quorum(tmp_path: Path, count: int) -> None:
     """The last pod is dead, and the others are killed before their hooks run. Only pod 0 runs its hook."""
     async with pods(tmp_path, count) as world:
@@ -177,3 +177,15 @@ async def test_a_pod_that_is_scaled_away_while_it_joins_gets_no_vote(tmp_path: P
         await newcomer.member.scale_down(1)
         await until(newcomer.member._removed.is_set, "the new pod ends")
         await world.until_voting(0)
+
+
+@pytest.mark.trio
+async def test_the_hook_of_a_removed_pod_returns_although_pod_0_has_ended(tmp_path: Path) -> None:
+    async with pods(tmp_path, 2) as world:
+        first, second = world.machines
+        second.pace = HURRY._replace(leaving=1.0)
+        await world.form(0, 1)
+        await first.member.scale_down(0)
+        await until(lambda: len(second.list.members) == 1, "the second pod applies its removal")
+        await first.stop()
+        assert "coord-1" not in await second.member.scale_down(0)

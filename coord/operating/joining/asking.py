@@ -35,7 +35,7 @@ from coord.listening import host_at, is_address
 from coord.replica.members.introduction import About, AboutMyself, Stranger
 from coord.server.network.dial_back import dial_back_result
 from coord.server.network.handshake import NOBODY, Identity, introduce_as_client
-from coord.server.network.member_sockets import reason_of
+from coord.server.network.member_sockets import UNREACHED, reason_of
 from coord.server.network.member_tls import MemberTls
 
 ELECTION_PORT: Final = 3888
@@ -114,6 +114,10 @@ class Others:
     def __str__(self) -> str:
         return ",".join(map(str, self._hosts))
 
+    def is_behind_name(self, answer: Answer) -> bool:
+        """Whether the name has led to this answer, and not only a member's listed address."""
+        return answer.address.host in self._hosts
+
     async def ask(self, about: AboutMyself, members: Iterable[Member] = ()) -> Answers:
         """Ask all of them, and these members, at once. `about` says what they are told."""
         answers = Answers()
@@ -154,7 +158,7 @@ class Others:
         try:
             with trio.fail_after(MEMBER_CONNECT_SECONDS):
                 found = await trio.socket.getaddrinfo(host.name, host.port, type=trio.socket.SOCK_STREAM)
-        except (OSError, UnicodeError, trio.TooSlowError) as error:
+        except UNREACHED as error:
             answers.silent[host.name] = f"the name is not resolved: {reason_of(error)}"
             return
         async with trio.open_nursery() as nursery:

@@ -74,7 +74,7 @@ class Probe:
         members, me = server.replica.members, server.config.my_id
         before = members.about()
         # The leader of another ensemble may not be behind the name, but its followers list it.
-        foreign = _foreign(before, self.answers.members)
+        foreign = self._foreign(before, self.answers)
         listed = [line for answer in foreign for line in _membership(answer.about).members.values()]
         answers = await self._others.ask(
             lambda: replace(members.about(), ensemble=""), [*members.present.members.values(), *listed]
@@ -87,11 +87,12 @@ class Probe:
         same = [answer for answer in answers.members if answer.about.ensemble == mine.ensemble]
         itself = [answer for answer in same if answer.about.start in own_runs]
         others = [answer for answer in same if answer.about.start not in own_runs]
-        self._report(me, mine, answers, others)
+        foreign = self._foreign(mine, answers)
+        self._report(me, mine, foreign, others)
         # This member may lag behind its ensemble, so the newest configuration counts.
         newest = max([mine, *(answer.about for answer in others)], key=attrgetter("listed", "members"))
         mine = replace(mine, members=newest.members)
-        if conflict := _preferred_ensemble(mine, answers) or _preferred_clone(me, mine, itself, others):
+        if conflict := _preferred_ensemble(mine, foreign) or _preferred_clone(me, mine, itself, others):
             return conflict
         # A member with a blank disk does not know its ensemble yet, and its list may be outdated.
         for answer in others if mine.ensemble or len(answers.ensembles) > 1 else answers.members:
@@ -100,10 +101,17 @@ class Probe:
         self._finished.unpark_all()
         return None
 
-    def _report(self, me: int, mine: About, answers: Answers, others: Sequence[Answer]) -> None:
+    def _foreign(self, mine: About, answers: Answers) -> list[Answer]:
+        """Return the answers of other ensembles that have a server behind the name. There are none until this
+        member knows its own. A listed address alone does not count: an unrelated server may have got it."""
+        named = {answer.about.ensemble for answer in answers.all if self._others.is_behind_name(answer)}
+        rivals = named - {"", FOUNDING, HAS_DATA, mine.ensemble}
+        return [answer for answer in answers.all if mine.ensemble and answer.about.ensemble in rivals]
+
+    def _report(self, me: int, mine: About, foreign: Sequence[Answer], others: Sequence[Answer]) -> None:
         """Log other ensembles and clones, each once a minute."""
         now_ms = int(trio.current_time() * 1000)
-        for answer in _foreign(mine, answers.all):
+        for answer in foreign:
             if self._lines.more_attempts(answer.about.ensemble, now_ms) is not None:
                 log.error(
                     "another ensemble answers behind the name",
@@ -140,9 +148,9 @@ def why_preferred(theirs: About, mine: About) -> str:
     return "it has as many voters, and is not younger" if is_older else ""
 
 
-def _preferred_ensemble(mine: About, answers: Answers) -> Conflict | None:
+def _preferred_ensemble(mine: About, foreign: Sequence[Answer]) -> Conflict | None:
     """Return a conflict if another ensemble has a leader and takes precedence."""
-    for answer in _foreign(mine, answers.members):
+    for answer in foreign:
         theirs = answer.about
         voters = _membership(theirs).voters
         has_quorum = 2 * len(voters & {int(member) for member in theirs.followed_by.split()}) > len(voters)
@@ -181,12 +189,6 @@ def _preferred_clone(
 def _is_at(answer: Answer, line: Member) -> bool:
     host, ip = answer.address
     return line.host in (host.name, ip) and line.election_port == host.port
-
-
-def _foreign(mine: About, answers: Sequence[Answer]) -> list[Answer]:
-    """Return the answers of other ensembles. There are none until this member knows its own."""
-    harmless = ("", FOUNDING, HAS_DATA, mine.ensemble)
-    return [answer for answer in answers if mine.ensemble and answer.about.ensemble not in harmless]
 
 
 def _membership(about: About) -> Membership:

@@ -64,6 +64,49 @@ async def test_the_younger_of_two_ensembles_stops_until_an_operator_acts(tmp_pat
         await world.until_voting(0, 1)
 
 
+async def two_more_probes(machine: Machine) -> None:
+    with time_limit("two more probes"):
+        for _ in range(2):
+            await machine.member.probe.next_answers()
+
+
+@pytest.mark.trio
+async def test_an_unrelated_ensemble_at_a_recycled_address_stops_nobody(tmp_path: Path, caplog) -> None:
+    async with running(tmp_path, 4) as world:
+        survivor, recycled, *rest = world.machines
+        survivor.name = recycled.name = f"{HOST}:{survivor.place.election_port}"
+        await world.form(0, 1)
+        await recycled.stop()
+
+        # The unrelated ensemble has the same secret, another name, and more voters.
+        recycled.folder = tmp_path / "blank"
+        for machine in (recycled, *rest):
+            machine.name = f"{HOST}:{recycled.place.election_port}"
+        await world.form(1, 2, 3)
+        member, rounds = survivor.member, survivor.others.rounds
+        await until(lambda: member._fenced or survivor.others.rounds > rounds + 3)
+        assert not member._fenced
+        assert len(member.probe.answers.ensembles) == 2
+        assert "another ensemble answers" not in caplog.text
+
+
+@pytest.mark.trio
+async def test_a_member_survives_a_probe_without_a_thread_for_dns(tmp_path: Path) -> None:
+    class NoThreads(trio.abc.HostnameResolver):
+        async def getaddrinfo(self, *_arguments, **_options):
+            raise RuntimeError("can't start new thread")
+
+        getnameinfo = getaddrinfo
+
+    async with running(tmp_path, 1) as world:
+        machine = world.machines[0]
+        behind_dns(machine).is_down = False
+        await world.form(0)
+        trio.socket.set_custom_hostname_resolver(NoThreads())
+        await two_more_probes(machine)
+        assert "can't start new thread" in machine.member.probe.answers.silent["zk.test"]
+
+
 @pytest.mark.trio
 @pytest.mark.parametrize("in_contact", [True, False], ids=["at_startup", "while_running"])
 async def test_one_of_two_clones_stops(tmp_path: Path, in_contact: bool) -> None:
@@ -90,9 +133,7 @@ async def test_one_of_two_clones_stops(tmp_path: Path, in_contact: bool) -> None
         reason = await until_stopped(loser)
         assert "is also member 1" in reason
         winner = original if loser is clone else clone
-        with time_limit("two more probes"):
-            for _ in range(2):
-                await winner.member.probe.next_answers()
+        await two_more_probes(winner)
         assert winner.list.voters == {1}
 
         await winner.stop()

@@ -51,6 +51,8 @@ class LocalSessions:
         self._upgraded_at: dict[int, int] = {}
         """sessions whose upgrade was requested, and when (`turn_ms`)"""
         self.connections = self._own.connections
+        self.closing: dict[int, Connection] = {}
+        """closed sessions whose last writes are still pending; they cannot be resumed, but can be claimed"""
 
     def __len__(self) -> int:
         return len(self._own)
@@ -113,7 +115,7 @@ class LocalSessions:
 
     def left(self, session_id: int) -> None:
         """The session's client has gone to another member."""
-        connection = self._own.remove(session_id)
+        connection = self._own.remove(session_id) or self.closing.pop(session_id, None)
         if connection is not None:
             connection.close(f"session {in_hex(session_id)} has moved to another member")
 
@@ -125,6 +127,9 @@ class LocalSessions:
         """One beat with a leader has passed."""
         if not self._service.line:  # some of their clients may be waiting there
             self._own.beat("local")
+        for session_id, connection in list(self.closing.items()):
+            if connection.phase is not ConnectionPhase.OPEN:
+                del self.closing[session_id]
         self.refill()
 
     # -- writes and upgrades --------------------------------------------------------------------------
@@ -142,6 +147,7 @@ class LocalSessions:
                 return [*marked, self._upgrade(connection), *writes[index:]]
             if op == Op.CLOSE_SESSION:  # it has waited behind a sync, among other writes
                 self._own.remove(connection.session_id)
+                self.closing[connection.session_id] = connection
                 is_upgraded = connection.session_id in self._upgraded_at  # see `_end`
                 marked.append((op if is_upgraded else Op.NOTHING, b""))
             else:

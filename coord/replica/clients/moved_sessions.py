@@ -29,14 +29,15 @@ class MovedSessions:
     def applied(self, session_id: int, number: int) -> None:
         """An entry of the session was applied that no client of this member has sent."""
         connection = self._by_session.get(session_id)
-        if connection is None and session_id not in self._local.connections:
+        local = self._local
+        if connection is None and session_id not in local.connections and session_id not in local.closing:
             return
         if not number or member_of(number) == self._my_id:
             return
         if connection is not None:
             self._overtaken[session_id] = connection
         else:
-            self._local.left(session_id)
+            local.left(session_id)
 
     def ended(self, session_id: int) -> None:
         """The session is over."""

@@ -289,6 +289,22 @@ def test_a_write_is_done_once_when_the_leader_changes_and_never_after_its_client
         assert voter.replica.machine.tree.nodes["/"].version == 1
 
 
+@pytest.mark.parametrize("has_left", [False, True])
+def test_a_write_before_a_close_is_not_repeated_after_its_client_has_left(has_left: bool) -> None:
+    voter, link = a_follower()
+    talker = Talker(voter)
+    talker.greet()
+    session_id = talker.greeted().session_id
+    talker.say(Op.SET_DATA, SET_ROOT)
+    talker.say(Op.CLOSE_SESSION, None)
+    voter.settle()
+    voter.lose(link)
+    claim = (session_id if has_left else 0, 2 << 56 | 5, Op.NOTHING, b"")
+    link = voter.follow(2, epoch=2, history=[batch(2, 1, claim)])
+    messages = [decode(said.data) for said in voter.said(link) if isinstance(said, Payload)]
+    assert any(isinstance(message, Forward) for message in messages) is not has_left
+
+
 @pytest.mark.parametrize("was_upgraded", [False, True])
 def test_a_member_that_does_not_know_the_session_asks_the_log(was_upgraded: bool) -> None:
     voter, link = a_follower()

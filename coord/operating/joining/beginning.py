@@ -28,7 +28,8 @@ from coord.operating.joining.own_disk import MEMBERS, OwnDisk
 from coord.operating.joining.own_place import OwnPlace
 from coord.operating.joining.pace import Pace
 from coord.operating.joining.probe import Conflict, running_clone
-from coord.operating.joining.waiting import Waiting
+from coord.operating.joining.waiting import CannotFound, Waiting
+from coord.server.disk.empty_member import INITIALIZE
 from coord.storage.disk_starts import met_in
 
 if TYPE_CHECKING:
@@ -69,7 +70,17 @@ class Beginning:
         """See `Waiting.found`. Also raises `PlaceUnknown`."""
         if self._waiting is None:
             return EXISTS
-        return await self._waiting.found(expect, self._place.look, force=force)
+        return await self._waiting.found(expect, self._check_before_bootstrap, force=force)
+
+    async def _check_before_bootstrap(self) -> None:
+        if self._disk.lost_vote:
+            # A bootstrap would make it member 1, with the log of its former ensemble.
+            raise CannotFound(
+                f"member {self._disk.owner.member} has lost its vote, but has the data of an ensemble: start "
+                f"the other members. If all have lost their votes, create the file {INITIALIZE} in each "
+                "dataDir and restart them, or use `coord salvage`"
+            )
+        await self._place.look()
 
     async def settings(self) -> Config:
         """Return the settings of a member that knows its id and the others, as soon as there is an

@@ -19,7 +19,7 @@ from typing import Final
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import ConfigError
-from coord.server.disk.empty_member import INITIALIZE
+from coord.server.disk.empty_member import INITIALIZE, has_marker
 from coord.server.disk.folder_owner import lock_directories, note_owner, own
 from coord.server.disk.kept_members import members_in
 from coord.storage import epochs
@@ -40,6 +40,8 @@ class OwnDisk:
     """whether the member can begin with what is there"""
     home: Path
     _log_home: Path
+    lost_vote: bool = False
+    """whether it has a member's data, but is marked as restored or damaged"""
 
     def belongs_to(self, member: int) -> None:
         """Note the id that this disk has got. Raises `StorageFailed`."""
@@ -101,7 +103,9 @@ def own_disk(config: Config) -> Iterator[OwnDisk]:
     home, log_home = config.data_dir / "coord", config.log_dir / "coord"
     with lock_directories(home, log_home):
         owner = own(home, log_home, None)
-        there = (has_data(home) or has_data(log_home)) and not _is_blank(home)
+        has_files = has_data(home) or has_data(log_home)
+        lost_vote = has_files and bool(owner.ensemble) and _is_blank(home)
+        there = has_marker(home) if lost_vote else has_files and not _is_blank(home)
         if not there and owner.member is None:
             # A machine image may have copied the disk's number. Nobody knows it yet, so it can be replaced.
             for folder in dict.fromkeys(one.resolve() for one in (home, log_home)):
@@ -111,7 +115,7 @@ def own_disk(config: Config) -> Iterator[OwnDisk]:
             with naming(home):
                 (home / MEMBERS).unlink(missing_ok=True)  # the ensemble will tell a newer one
                 (config.data_dir / INITIALIZE).unlink(missing_ok=True)  # of a founder that did not begin
-        yield OwnDisk(owner, there, home, log_home)
+        yield OwnDisk(owner, there, home, log_home, lost_vote)
 
 
 def _is_blank(home: Path) -> bool:

@@ -16,6 +16,8 @@ from coord.local_folder import DEFAULT_DATA_DIR
 from coord.operating.joining.asking import newcomer
 from coord.operating.joining.disk_records import DiskRecords
 from coord.operating.joining.own_disk import own_disk
+from coord.operating.joining.waiting import CannotFound
+from coord.storage import epochs
 from tests.integration.joining.test_joining import World
 from tests.support.extent import by_night
 from tests.support.waiting import until
@@ -99,3 +101,29 @@ async def test_members_join_a_restored_ensemble(capsys) -> None:
         DEFAULT_DATA_DIR.rename("old")
         assert main(["restore", "old"]) == 0
         await bootstrap_as_told(world, capsys.readouterr().out)
+
+
+async def test_members_that_have_all_lost_their_votes_regain_them_by_the_file_initialize() -> None:
+    async with trio.open_nursery() as nursery:
+        world = World(Path.cwd(), nursery, 2)
+        await world.form(1, 0)
+        async with world.client(0) as zk:
+            await zk.create("/precious", b"1")
+        await until(lambda: all(machine.member._staying._disk.owner.ensemble for machine in world.machines))
+        for machine in world.machines:
+            await machine.stop()
+            home = machine.folder / "coord"
+            epochs.save(home, epochs.load(home)._replace(blank=True))
+
+        world.start(0)
+        with pytest.raises(CannotFound, match="has lost its vote"):
+            await world.found(0)
+        await world.machines[0].stop()
+
+        for machine in world.machines:
+            (machine.folder / "initialize").touch()
+        world.start(0, 1)
+        await world.until_voting(0, 1)
+        async with world.client(0) as zk:
+            assert (await zk.get("/precious"))[0] == b"1"
+        nursery.cancel_scope.cancel()

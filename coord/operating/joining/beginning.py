@@ -21,7 +21,7 @@ from coord.config import Config, Member
 from coord.config.membership import MEMBER_ID_MAX, READER_STEP, Membership
 from coord.errors import CoordError, ReconfigInProgress
 from coord.logs import fields
-from coord.operating.joining.asking import TRY_AGAIN, Answer, Others, newcomer
+from coord.operating.joining.asking import TRY_AGAIN, Answer, Answers, Others, newcomer
 from coord.operating.joining.disk_records import DiskRecords
 from coord.operating.joining.folder_commands import EXISTS
 from coord.operating.joining.own_disk import MEMBERS, OwnDisk
@@ -107,21 +107,43 @@ class Beginning:
     async def _begin_again(self, me: int) -> Config:
         kept = self._disk.listed()
         config = self._of(me, await self._place.resume(kept.members.get(me)))
-        answers = await self._others.ask(self._about, kept.members.values())
-        self.conflict = running_clone(self._disk.owner, answers)
-        if kept.voters <= {me}:
-            # This disk may be a copy from a time before others joined. They know.
-            newest = max(answers.members, key=lambda one: one.about.listed, default=None)
-            own = self._disk.owner.ensemble
-            if newest is not None and own not in ("", newest.about.ensemble):
-                raise CannotJoin(
-                    f"{self._disk.home} has the data of another ensemble than {newest.address}: empty this "
-                    "folder to join that one, or give --join the name of its own"
-                )
-            if newest is not None and newest.about.listed > kept.version:
-                members = replace(Membership.from_text(newest.about.members), version=newest.about.listed)
-                return replace(config, kept_members=members)
+        answers = await self._outwait_clone(kept)
+        if not kept.voters <= {me}:
+            return config
+        own = self._disk.owner.ensemble
+        related = [answer for answer in answers.members if own in ("", answer.about.ensemble)]
+        # Members without a leader may be left over from before a salvage. They must not block this one.
+        rival = next((answer for answer in answers.members if answer.about.followed_by), None)
+        if rival is not None and not related:
+            raise CannotJoin(
+                f"{self._disk.home} has the data of another ensemble than the one that {rival.address} "
+                "leads. To keep this data, stop that ensemble, or give --join another name. To join that "
+                "ensemble, move this directory away"
+            )
+        # This disk may be a copy from a time before others joined. They know.
+        newest = max((answer.about for answer in related), key=lambda about: about.listed, default=None)
+        if newest is not None and newest.listed > kept.version:
+            members = replace(Membership.from_text(newest.members), version=newest.listed)
+            return replace(config, kept_members=members)
         return config
+
+    async def _outwait_clone(self, kept: Membership) -> Answers:
+        """Probe until no other server has this member's id, or set `conflict`. The other server may be this
+        member's previous process, which is about to end."""
+        deadline = trio.current_time() + self._pace.missing
+        is_logged = False
+        while True:
+            answers = await self._others.ask(self._about, kept.members.values())
+            conflict = running_clone(self._disk.owner, answers)
+            if conflict is None or trio.current_time() >= deadline:
+                self.conflict = conflict
+                return answers
+            if not is_logged:
+                is_logged = True
+                log.warning(
+                    "waiting for the other server with this id to stop", extra=fields(reason=conflict)
+                )
+            await trio.sleep(self._pace.again)
 
     async def _join(self, here: Member, members: Sequence[Answer]) -> Config:
         former = self._disk.owner.member or 0

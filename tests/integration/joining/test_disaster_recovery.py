@@ -127,3 +127,19 @@ async def test_members_that_have_all_lost_their_votes_regain_them_by_the_file_in
         async with world.client(0) as zk:
             assert (await zk.get("/precious"))[0] == b"1"
         nursery.cancel_scope.cancel()
+
+
+async def test_a_salvaged_member_starts_beside_an_abandoned_one(tmp_path: Path) -> None:
+    async with trio.open_nursery() as nursery:
+        world = World(tmp_path, nursery, 2)
+        survivor, abandoned = world.machines
+        survivor.folder = DEFAULT_DATA_DIR.absolute()
+        await world.form(0, 1)
+        await survivor.stop()
+        await abandoned.stop()
+        assert main(["salvage", "--write"]) == 0
+        world.start(1)
+        await until(lambda: abandoned.member.probe.answers.members, "the abandoned member answers")
+        world.start(0)
+        await world.until_voting(0)
+        nursery.cancel_scope.cancel()

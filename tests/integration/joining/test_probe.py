@@ -22,7 +22,7 @@ from tests.integration.joining.test_bootstrap import (
 )
 from tests.integration.joining.test_joining import Machine
 from tests.support.servers import HOST
-from tests.support.waiting import time_limit, until
+from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 
 async def until_stopped(machine: Machine) -> str:
@@ -182,3 +182,21 @@ def test_both_sides_agree_on_which_ensemble_stops(winner: About, loser: About) -
     assert why_preferred(winner, loser)
     assert not why_preferred(loser, winner)
     assert not why_preferred(winner, replace(loser, created=0))
+
+
+@pytest.mark.trio
+async def test_a_member_outwaits_its_own_old_process(tmp_path: Path) -> None:
+    """Kubernetes may attach a volume to a new pod while the old one still answers."""
+    async with running(tmp_path, 2) as world:
+        old, new = world.machines
+        await world.form(0)
+        await old.stop()
+        shutil.copytree(old.folder, new.folder)
+        world.start(0)
+        await world.until_voting(0)
+        new.pace = new.pace._replace(missing=WAIT_SECONDS)
+        world.start(1)
+        await until(lambda: new.others.rounds > 2 or new.member._fenced, "it has met the old process")
+        await old.stop()
+        await until(lambda: new.list.members or new.member._fenced, "it decides")
+        assert not new.member._fenced

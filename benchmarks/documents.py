@@ -132,7 +132,8 @@ def _not_ahead(runs: Mapping[str, Data], *, besides: bool) -> str:
                 if (ratio := round(ours / theirs, 2)) >= 1:
                     behind.append(f"*{title}* ({setup}: {ratio:.2f} times ZooKeeper's)")
     if not behind:
-        return "coord is ahead in every row of these tables.\n"
+        headings = " and ".join(f"*{heading}*" for heading in runs)
+        return f"coord is ahead in every row for {headings}.\n"
     return f"**coord is behind or level in:** {', '.join(behind)}.\n"
 
 

@@ -98,7 +98,7 @@ def _snapshots(server: ServerProcess, without: Probe, seconds: float) -> Iterato
     with Probe(server.address, path_of(0), path_of(1)) as during:
         made, began = _snapshots_made(server), time.monotonic()
         during.run(until=_once(lambda: _snapshots_made(server) >= made + SNAPSHOTS, began + seconds))
-    yield Figure("snapshots one after the other", "s each", (time.monotonic() - began) / SNAPSHOTS)
+    yield Figure("back-to-back snapshots", "s each", (time.monotonic() - began) / SNAPSHOTS)
     yield from _beside((without.reads, without.writes), (during.reads, during.writes))
     yield from _pauses(server, "snapshots", began)
 

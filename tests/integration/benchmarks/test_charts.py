@@ -114,7 +114,7 @@ LEANER = {"start_seconds": [0.5], "memory_bytes": [25_000_000], "failover_second
 
 def test_if_coord_is_ahead_in_all_rows_the_text_says_so() -> None:
     text = figures({"One server": _data(coord=_side(2, 3) | LEANER, zookeeper=_side(1, 3))})
-    assert "coord is ahead in every row of these tables." in text
+    assert "coord is ahead in every row for *One server*." in text
 
 
 @pytest.mark.parametrize(

@@ -50,7 +50,7 @@ def test_the_snapshots_of_zookeeper_are_noticed(capsys: pytest.CaptureFixture[st
     assert scale.main(["znodes", "--only", "zookeeper", "--znodes", "1200", "--seconds", "0.3"]) == 0
     captured = capsys.readouterr()
     assert captured.err == ""
-    assert "snapshots one after the other" in captured.out
+    assert "back-to-back snapshots" in captured.out
 
 
 def test_an_unknown_part_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:

@@ -10,6 +10,8 @@ Each record is a map: a line of JSON, or an item of a CBOR sequence (RFC 8742)::
     {"end": true, "znodes": 2}
 
 In CBOR, ``"data"`` is a byte string. A znode can also have ``"container": true`` or ``"ephemeral": true``.
+If its name ends in ten digits, ``"sequential"`` says whether they are a sequence number. The field is
+optional.
 
 Parents come before their children. An export without an end record is incomplete. Everything is checked:
 `Damaged` names the wrong line or offset.
@@ -69,6 +71,7 @@ class Znode:
     ttl_ms: int | None = None
     container: bool = False
     ephemeral: bool = False
+    sequential: bool | None = None
 
     @property
     def size(self) -> int:
@@ -77,7 +80,8 @@ class Znode:
 
     def flags(self) -> dict[str, Any]:
         found = {"ttl_ms": self.ttl_ms, "container": self.container, "ephemeral": self.ephemeral}
-        return {name: value for name, value in found.items() if value}
+        flags = {name: value for name, value in found.items() if value}
+        return flags if self.sequential is None else {**flags, "sequential": self.sequential}
 
     def json(self) -> dict[str, Any]:
         return {"path": self.path, **data_json(self.data), "acl": acl_json(self.acl), **self.flags()}
@@ -210,7 +214,8 @@ def _znode(where: str, record: dict[str, Any]) -> Znode:
         raise Damaged(
             f"{where}: ttl_ms: no znode has a TTL of {ttl_ms} ms{' and is a container' * container}"
         )
-    return Znode(path, _data(where, record), _acl(where, record), ttl_ms, container, ephemeral)
+    sequential = _field(where, record, "sequential", bool) if "sequential" in record else None
+    return Znode(path, _data(where, record), _acl(where, record), ttl_ms, container, ephemeral, sequential)
 
 
 def _data(where: str, record: dict[str, Any]) -> bytes:

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from coord import ACL, Client, CoordError, NoNode, Stat
 from coord.cli.subtrees.export_format import Writer, Znode
+from coord.cli.subtrees.sequence_counters import mark_sequential
 from coord.cli.subtrees.walk import DATA_PER_REQUEST, Walk, for_each, read_data
 from coord.limits import TTL_MS_MAX
 from coord.wire.records import CONTAINER_OWNER, TTL_OWNER
@@ -71,7 +72,7 @@ class Export:
         walk = Walk(self._zk, path, "export")
         while paths := await walk.next():
             for some in self._rounds([each for each in paths if _wanted(each, path)]):
-                znodes = await self._read(some)
+                znodes = await mark_sequential(self._zk, await self._read(some), path)
                 for znode in znodes:
                     piece += self.writer.znode(znode)
                     if len(piece) > PIECE_BYTES:

@@ -10,8 +10,8 @@ Guarantees:
   hundred more may have been created.) `--on-conflict skip` continues from there.
 - A znode is created with its ACL, so that nobody can read it without permission. (For parents whose ACL would
   exclude the import itself, see `parent_acls`.)
-- A sequential znode keeps its name and number. The server's counter is not exported: in a new place, numbers
-  start at the number of children created there.
+- A sequential znode keeps its name and number. Its parent's counter is advanced past that number, so new
+  sequential znodes sort after the imported ones (see `sequence_counters`).
 
 Synopsis::
 
@@ -34,6 +34,7 @@ from coord.cli.results import Note
 from coord.cli.subtrees.export_format import Znode
 from coord.cli.subtrees.import_file import Source
 from coord.cli.subtrees.parent_acls import OpenParents
+from coord.cli.subtrees.sequence_counters import advance_counters, plan_counters
 from coord.cli.subtrees.walk import UNDER_WAY, Pipeline, for_each, portions
 from coord.wire.paths import parent_of
 
@@ -75,6 +76,7 @@ async def import_subtree(
     *,
     on_conflict: OnConflict = "fail",
     open_acl: bool = False,
+    reset_counters: bool = False,
     dry_run: bool = False,
 ) -> None:
     """Create the znodes below `path` (None: the original path).
@@ -93,10 +95,15 @@ async def import_subtree(
         if on_conflict == "fail" and not importing.fresh:
             with out.progress("looking for conflicts", source.znodes) as advance:
                 await importing.find_conflicts(map(place, source.read()), advance)
-        with out.progress("importing", source.znodes) as advance:
-            async with guarded, Pipeline(UNDER_WAY if importing.in_one_go else 1) as pipeline:
-                for portion in portions(map(place, source.read()), size=lambda znode: znode.size):
-                    await pipeline.do(partial(importing.write, portion, advance))
+        counters = {_moved(one, source.root, root): counter for one, counter in source.counters.items()}
+        needed = {} if reset_counters else await plan_counters(zk, out, counters)
+        async with guarded:
+            with out.progress("importing", source.znodes) as advance:
+                async with Pipeline(UNDER_WAY if importing.in_one_go else 1) as pipeline:
+                    for portion in portions(map(place, source.read()), size=lambda znode: znode.size):
+                        await pipeline.do(partial(importing.write, portion, advance))
+            if not dry_run:
+                await advance_counters(zk, out, needed)
     if source.ephemerals:
         out(Note(f"ephemeral znodes imported as persistent: {source.ephemerals}"))
     out(Imported(root, importing.created, importing.replaced, importing.skipped, dry_run))

@@ -18,7 +18,8 @@ from __future__ import annotations
 
 import os
 import tempfile
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import BinaryIO, Final
 
@@ -27,6 +28,7 @@ import trio
 from coord import ACL, Perms
 from coord.cli.input import STANDARD_INPUT, InputUnreadable, open_file
 from coord.cli.subtrees.export_format import Damaged, Reader, Znode
+from coord.cli.subtrees.sequence_counters import Counter
 from coord.wire.paths import parent_of
 from coord.wire.records import ANYONE
 
@@ -35,7 +37,8 @@ CHECKED_AT_A_TIME: Final = 500
 
 class Source:
     """An export: its `root`, the number of `znodes` and `ephemerals`, and the `guarded` paths: parents whose
-    ACL does not let everyone create children."""
+    ACL does not let everyone do what the import needs. `counters` has the parents whose sequence counters
+    must be advanced."""
 
     def __init__(self, name: str) -> None:
         """`name` is the file's name, or ``-`` for standard input."""
@@ -45,6 +48,7 @@ class Source:
         self.znodes = 0
         self.ephemerals = 0
         self.guarded: set[str] = set()
+        self.counters: dict[str, Counter] = {}
 
     async def check(self) -> None:
         """Read and check the whole file, once. Raises `InputUnreadable`, `Damaged`."""
@@ -69,6 +73,8 @@ class Source:
     async def _check(self, reader: Reader) -> None:
         self.root = reader.root
         closed: set[str] = set()
+        without_delete: set[str] = set()
+        counters: defaultdict[str, Counter] = defaultdict(Counter)
         znodes = reader.znodes()
         while some := list(islice(znodes, CHECKED_AT_A_TIME)):
             for znode in some:
@@ -77,9 +83,15 @@ class Source:
                 parent = parent_of(znode.path)
                 if parent in closed:
                     self.guarded.add(parent)
-                if not any(map(_opens, znode.acl)):
+                if not _everyone_may(Perms.CREATE, znode.acl):
                     closed.add(znode.path)
+                elif not _everyone_may(Perms.DELETE, znode.acl):
+                    without_delete.add(znode.path)
+                if znode.path != self.root:
+                    counters[parent].add(znode)
             await trio.lowlevel.checkpoint()
+        self.counters = {path: counter for path, counter in counters.items() if counter.gap > 0}
+        self.guarded |= without_delete & self.counters.keys()
 
     def read(self) -> Iterator[Znode]:
         """Read the znodes from the beginning."""
@@ -96,8 +108,8 @@ class Source:
         return Reader(self._file)
 
 
-def _opens(entry: ACL) -> bool:
-    return entry.id == ANYONE and bool(entry.perms & Perms.CREATE)
+def _everyone_may(permission: Perms, acl: Sequence[ACL]) -> bool:
+    return any(entry.id == ANYONE and entry.perms & permission for entry in acl)
 
 
 def _seekable(name: str) -> BinaryIO:

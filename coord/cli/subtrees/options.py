@@ -52,7 +52,7 @@ def export(**options: Any) -> Job:
 
     Writes one line per znode, parents first. The export is not a consistent snapshot: each znode is recorded
     as it was when it was read. Servers do not report which znodes are containers or have a TTL, so these are
-    imported as plain znodes. Null data is imported as empty data. Sequence counters are not exported.
+    imported as plain znodes. Null data is imported as empty data.
     """
     return patient(with_client(export_subtree, **options))
 
@@ -67,6 +67,12 @@ def export(**options: Any) -> Job:
     "its data and ACL.",
 )
 @click.option("--open-acl", is_flag=True, help="Give all znodes an open ACL instead of their own.")
+@click.option(
+    "--reset-counters",
+    is_flag=True,
+    help="Do not advance sequence counters. New sequential znodes may then collide with the imported ones or "
+    "sort before them.",
+)
 @click.option("-n", "--dry-run", is_flag=True, help="Check everything, but write nothing.")
 @click.argument("file")
 @click.argument("path", required=False, shell_complete=complete_path)

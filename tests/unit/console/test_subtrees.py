@@ -104,3 +104,13 @@ async def test_access_to_all_that_is_below(page: httpx2.AsyncClient, zk: coord.C
     assert await work(page, "PUT", "api/acl", json=change) == {"end": []}
     for path in ("/a", "/a/b/c", "/a/d"):
         assert (await zk.get_acl(path))[0][0].perms == coord.Perms.READ | coord.Perms.ADMIN
+
+
+@pytest.mark.parametrize("move", [False, True])
+async def test_a_copy_continues_the_sequence(page: httpx2.AsyncClient, zk: coord.Client, move: bool) -> None:
+    await zk.create("/a")
+    names = [await zk.create("/a/item-", sequence=True) for _ in range(4)]
+    for name in names[:3]:
+        await zk.delete(name)
+    assert await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x", "move": move}) == {"end": []}
+    assert await zk.create("/x/item-", sequence=True) == "/x/item-0000000004"

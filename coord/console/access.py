@@ -24,7 +24,7 @@ from coord.console.progress import Progress
 from coord.wire.digest_ids import digest_id
 from coord.wire.records import ANYONE, LETTERS
 
-NEEDED: Final = {Perms.READ: "read it", Perms.ADMIN: "change who has access"}
+NEEDED: Final = {Perms.READ: "read this znode", Perms.ADMIN: "change its ACL"}
 """What nobody gives up unasked."""
 
 
@@ -44,7 +44,7 @@ def changing_access(console: Console) -> Endpoint:
             if not is_asked:
                 rights = _rights(acl, await identities_of(zk, console.credentials_of(request)))
                 if lost := [what for perm, what in NEEDED.items() if not rights & perm]:
-                    raise Problem(409, "locks_out", f"you could no longer {' or '.join(lost)}")
+                    raise Problem(409, "locks_out", f"with this ACL, you could no longer {' or '.join(lost)}")
             if below:
                 await set_all_acls(zk, progress, path, acl, top_version=version)
             else:
@@ -68,7 +68,7 @@ def _entry(fields: Any) -> ACL:
         raise wrong("acl", "a list of objects")
     scheme, name, letters = (text(fields, key) for key in ("scheme", "id", "perms"))
     if unknown := set(letters) - LETTERS.keys():
-        raise wrong("perms", f"letters of {''.join(LETTERS)}, not {min(unknown)!r}")
+        raise wrong("perms", f"letters from {''.join(LETTERS)!r}", min(unknown))
     if password := text(fields, "password", ""):
         name = digest_id(name, password)
     return ACL(sum(LETTERS[letter] for letter in set(letters)), Id(scheme, name))

@@ -12,6 +12,7 @@ from __future__ import annotations
 import base64
 import binascii
 import json
+import reprlib
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, TypeVar
 
@@ -28,21 +29,22 @@ else takes half a second to read, and everybody waits."""
 T = TypeVar("T", bound=str)
 
 
-def wrong(name: str, expected: str) -> Problem:
-    return Problem(400, "bad_request", f"{name}: expected {expected}")
+def wrong(name: str, expected: str, given: object = None) -> Problem:
+    got = "" if given is None else f", got {reprlib.repr(given)}"
+    return Problem(400, "bad_request", f"{name}: expected {expected}{got}")
 
 
 def text(fields: Mapping[str, Any], name: str, default: str | None = None) -> str:
     found = fields.get(name, default)
     if not isinstance(found, str):
-        raise wrong(name, "a text")
+        raise wrong(name, "a string", found)
     return found
 
 
 def texts(fields: Mapping[str, Any], name: str) -> list[str]:
     found = fields.get(name)
     if not isinstance(found, list) or not all(isinstance(one, str) for one in found):
-        raise wrong(name, "a list of texts")
+        raise wrong(name, "a list of strings", found)
     return found
 
 
@@ -50,13 +52,13 @@ def number(fields: Mapping[str, Any], name: str, *, default: int | None = None, 
     """Return a whole number from -1 (for versions: any) up to `most`."""
     found = fields.get(name, default)
     if isinstance(found, bool) or not isinstance(found, int | str):
-        raise wrong(name, "a number")
+        raise wrong(name, "an integer", found)
     try:
         value = int(found)
     except ValueError:
-        raise wrong(name, "a number") from None
+        raise wrong(name, "an integer", found) from None
     if not -1 <= value <= most:
-        raise wrong(name, f"a number up to {most}")
+        raise wrong(name, f"an integer from -1 to {most}", value)
     return value
 
 
@@ -65,14 +67,14 @@ def choice(fields: Mapping[str, Any], name: str, options: Sequence[T]) -> T:
     for option in options:
         if option == fields.get(name):
             return option
-    raise wrong(name, " or ".join(options))
+    raise wrong(name, " or ".join(options), fields.get(name))
 
 
 def flag(fields: Mapping[str, Any], name: str) -> bool:
     """Return a value of JSON; false if it is missing."""
     found = fields.get(name, False)
     if not isinstance(found, bool):
-        raise wrong(name, "true or false")
+        raise wrong(name, "true or false", found)
     return found
 
 
@@ -90,13 +92,13 @@ async def body_of(request: Request) -> dict[str, Any]:
     async for chunk in request.stream():
         body += chunk
         if len(body) > BODY_BYTES_MAX:
-            raise Problem(413, "too_large", f"more than {BODY_BYTES_MAX} bytes")
+            raise Problem(413, "too_large", f"the request body exceeds {BODY_BYTES_MAX} bytes")
     if sum(map(body.count, b",[{")) > PARTS_MAX:
-        raise Problem(413, "too_large", f"more than {PARTS_MAX} commas and brackets")
+        raise Problem(413, "too_large", f"the request body has more than {PARTS_MAX} JSON elements")
     try:
         found = json.loads(bytes(body))
     except (ValueError, RecursionError):
-        raise Problem(400, "bad_request", "the body is not JSON") from None
+        raise Problem(400, "bad_request", "the request body must be valid JSON") from None
     if not isinstance(found, dict):
-        raise Problem(400, "bad_request", "the body is not a JSON object")
+        raise Problem(400, "bad_request", "the request body must be a JSON object")
     return found

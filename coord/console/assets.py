@@ -40,7 +40,7 @@ class Assets:
         path = request.path_params["path"]
         data = self._files.get(path)
         if data is None or request.path_params["version"] != self._version:
-            return PlainTextResponse("there is no such file", 404)
+            return PlainTextResponse("file not found", 404)
         return Response(data, headers=FOREVER, media_type=TYPES.get(Path(path).suffix))
 
     def _page(self) -> str:

@@ -25,7 +25,7 @@ async def create(zk: Client, fields: Fields) -> dict[str, Any]:
     `acl`, if there is one."""
     kind = text(fields, "kind", PERSISTENT)
     if kind not in (PERSISTENT, CONTAINER):
-        raise wrong("kind", f"{PERSISTENT} or {CONTAINER} (an ephemeral znode would end with the console)")
+        raise wrong("kind", f"{PERSISTENT} or {CONTAINER} (the console cannot own ephemeral znodes)")
     path = await zk.create(
         text(fields, "path"),
         data(fields),
@@ -44,5 +44,5 @@ async def set_data(zk: Client, fields: Fields) -> dict[str, Any]:
     created = number(fields, "czxid", default=-1, most=2**63 - 1)
     before = None if created == -1 else await zk.exists(path)
     if before is not None and before.czxid != created:
-        raise Problem(409, "bad_version", "it was deleted and created again")
+        raise Problem(409, "bad_version", "another client deleted and recreated this znode")
     return {"stat": stat_json(await zk.set(path, data(fields), version=version))}

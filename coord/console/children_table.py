@@ -37,7 +37,7 @@ async def read_table(zk: Client, query: Mapping[str, Any], names: Names) -> dict
     if order != BY_NAME:
         if matching > LOOKED_AT_MAX:
             raise Problem(
-                413, "too_many", f"these are more than {LOOKED_AT_MAX:,} to sort; filter them first"
+                413, "too_many", f"cannot sort more than {LOOKED_AT_MAX:,} children; filter them first"
             )
         found = await _sorted(zk, path, found, ORDERS[order])
     shown = [f"{path.rstrip('/')}/{name}" for name in found[:count]]

@@ -79,7 +79,7 @@ class Clients:
 
     def _begin(self, credentials: Credentials) -> _Shared:
         if len(self._open) >= CLIENTS_MAX:
-            raise Problem(503, "too_many", f"{CLIENTS_MAX} users are logged in; try again later")
+            raise Problem(503, "too_many", f"the limit of {CLIENTS_MAX} users is reached; try again later")
         assert self._nursery is not None
         shared = self._open[credentials] = _Shared()
         self._nursery.start_soon(self._keep, credentials, shared)

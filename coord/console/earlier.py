@@ -39,7 +39,7 @@ def earlier_versions(console: Console) -> Endpoint:
 
         async def send(say: Say) -> None:
             if not console.kept:
-                raise Problem(404, "no_archive", "the console knows no archive; start it with --archive")
+                raise Problem(404, "no_archive", "no archive is configured; start the console with --archive")
             path = text(request.query_params, "path")
             with trio.fail_after(ANSWER_SECONDS):
                 async with console.clients.use(credentials) as zk:

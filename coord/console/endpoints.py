@@ -29,7 +29,7 @@ from coord.console.progress import Progress, telling
 from coord.console.streams import Say, Streamed
 
 ANSWER_SECONDS: Final = 10.0
-UNKNOWN: Final = "no ZooKeeper server has answered in time; the change may have been made or not"
+UNKNOWN: Final = "the request timed out; check whether the change was applied before you retry"
 NEVER_STORED: Final = {"cache-control": "no-store"}
 
 Reading = Callable[[Client, QueryParams], Awaitable[dict[str, Any]]]

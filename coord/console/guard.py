@@ -87,17 +87,17 @@ def check(method: str, path: str, headers: Mapping[str, str], names: Collection[
     host = headers.get("host", "")
     name = name_in(host)
     if name not in names:
-        hint = f"the console is not served as {name or 'this host'}; to allow it: coord console --host NAME"
+        hint = f"host name {name!r} is not allowed; to allow it, run coord console --host NAME"
         raise Problem(421, "wrong_host", hint)
     site = headers.get("sec-fetch-site", "none")
     if "/api/" in path and site not in OWN_SITE:
-        raise Problem(403, "foreign_site", "another web site may not use the console")
+        raise Problem(403, "foreign_site", "cross-site requests to the console are not allowed")
     if method in READING:
         return
     if urlsplit(headers.get("origin", "")).netloc.lower() != host.lower():
         raise Problem(403, "foreign_site", "changes are accepted only from the console's own page")
     if headers.get("content-type", "").partition(";")[0].strip().lower() != "application/json":
-        raise Problem(415, "not_json", "expected application/json")
+        raise Problem(415, "not_json", "Content-Type must be application/json")
 
 
 def name_in(host: str) -> str:

@@ -39,6 +39,6 @@ async def order(zk: Client, fields: dict[str, Any]) -> dict[str, Any]:
     """Give the order that ``coord jobs`` gives with an option of the same name."""
     name = text(fields, "order")
     if name not in ORDERS:
-        raise wrong("order", f"one of {', '.join(ORDERS)}")
+        raise wrong("order", f"one of {', '.join(ORDERS)}", name)
     await give_order(zk, text(fields, "path"), name)
     return {}

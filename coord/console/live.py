@@ -37,8 +37,8 @@ HEARTBEAT_SECONDS: Final = 20.0
 
 STATES: Final = {
     SessionState.CONNECTED: ("good", "connected"),
-    SessionState.CONNECTED_READ_ONLY: ("warn", "no majority: read-only"),
-    SessionState.AUTH_FAILED: ("bad", "the server refused the credentials"),
+    SessionState.CONNECTED_READ_ONLY: ("warn", "no quorum: read-only"),
+    SessionState.AUTH_FAILED: ("bad", "authentication failed"),
 }
 
 
@@ -59,6 +59,12 @@ class Stream:
         for path in wanted - self._followed.keys():
             scope = self._followed[path] = trio.CancelScope()
             self._nursery.start_soon(self._follow, path, scope)
+
+    def restart(self) -> None:
+        """Report every path again, because the page may have missed changes during an outage."""
+        paths = list(self._followed)
+        self.show([])
+        self.show(paths)
 
     async def _follow(self, path: str, scope: trio.CancelScope) -> None:
         async def tell(stat: Stat | None) -> None:
@@ -82,7 +88,7 @@ class Live:
     async def stream(self, request: Request) -> Response:
         """Answer with the stream of events."""
         if self._count >= STREAMS_MAX:
-            return Problem(503, "too_many", "too many pages are open").answer()
+            return Problem(503, "too_many", "too many console tabs are open; close some and reload").answer()
         login = self._console.login_of(request)
         credentials = self._console.credentials_of(request)
 
@@ -102,7 +108,7 @@ class Live:
         paths = texts(fields, "paths")
         stream = self._streams.get(text(fields, "stream"))
         if stream is None:
-            raise Problem(404, "no_stream", "the stream has ended")
+            raise Problem(404, "no_stream", "the event stream has closed; reload the page")
         stream.show(paths[:PATHS_MAX])
         return {}
 
@@ -110,21 +116,22 @@ class Live:
         token = secrets.token_urlsafe(16)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_beat, say)
+            nursery.start_soon(self._tell_members, say)  # needs no session, so it works without a quorum
             async with self._console.clients.use(credentials) as zk:
-                self._streams[token] = Stream(zk, nursery, say)
+                stream = self._streams[token] = Stream(zk, nursery, say)
                 try:
                     await say({"stream": token})
-                    nursery.start_soon(self._tell_members, zk, say)
                     async for state in zk.session.state.eventual_values():
-                        kind, words = STATES.get(state, ("bad", "no server answers"))
+                        kind, words = STATES.get(state, ("bad", "no server is reachable"))
                         await say({"state": {"kind": kind, "text": words}})
+                        if kind != "bad":
+                            stream.restart()
+                            nursery.start_soon(self._console.members.learn, zk)
                 finally:
                     del self._streams[token]
 
-    async def _tell_members(self, zk: Client, say: Say) -> None:
-        members = self._console.members
-        await members.learn(zk)
-        async with aclosing(members.samples()) as samples:
+    async def _tell_members(self, say: Say) -> None:
+        async with aclosing(self._console.members.samples()) as samples:
             async for sample in samples:
                 await say({"members": sample})
 

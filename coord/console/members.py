@@ -64,6 +64,7 @@ class Members:
             while True:
                 if self._readers.value == 0:
                     taken = 0
+                    self._newest.value = None  # the next reader must not take an old sample for a current one
                     await self._readers.wait_value(lambda count: count > 0)
                 try:
                     sample = await self._take()

@@ -49,7 +49,7 @@ KINDS: Final[tuple[tuple[type[Exception], int, str], ...]] = (
     (CoordError, 502, "failed"),
 )
 """The first matching class decides."""
-NO_ANSWER: Final = "no ZooKeeper server answers"
+NO_ANSWER: Final = "no ZooKeeper server is reachable"
 
 
 class Problem(Exception):
@@ -86,8 +86,8 @@ def _explanation(error: Exception) -> str:
     """Return the message without the operation and the path, which the page shows anyway."""
     if isinstance(error, RequestTooLarge):
         return (
-            f"this is probably too large: {error.size / 1e6:.1f} MB, and a server takes 1 MB unless its "
-            "jute.maxbuffer says otherwise"
+            f"the request is probably too large: it has {error.size / 1e6:.1f} MB, and servers accept 1 MB "
+            "unless jute.maxbuffer is raised"
         )
     where = " ".join(filter(None, (getattr(error, "operation", ""), getattr(error, "path", ""))))
     return str(error).removeprefix(f"{where}: ")

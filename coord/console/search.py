@@ -30,7 +30,7 @@ async def search(zk: Client, query: Mapping[str, Any], say: Say) -> None:
     """
     wanted = text(query, "text").strip().casefold()
     if not wanted:
-        raise Problem(400, "bad_request", "text: expected something to search for")
+        raise Problem(400, "bad_request", "text: expected a non-empty search term")
     with_data = text(query, "data", "") == "1"
     walk = Walk(zk, text(query, "below", "/"))
     count = 0

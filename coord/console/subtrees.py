@@ -57,7 +57,9 @@ async def _refuse_more(zk: Client, paths: Sequence[str], below: int) -> None:
     counts = await for_each(paths, zk.count_descendants)
     now = sum(count for count in counts if isinstance(count, int))
     if 0 <= below < now:
-        raise Problem(409, "more_below", f"there are {now} znodes below now, and not {below}", below=now)
+        raise Problem(
+            409, "more_below", f"the subtree has grown from {below} to {now} descendants", below=now
+        )
 
 
 async def copy(zk: Client, fields: Fields, out: Progress) -> None:
@@ -65,7 +67,7 @@ async def copy(zk: Client, fields: Fields, out: Progress) -> None:
     `move`, delete the old one afterwards."""
     path, to, moves = text(fields, "path"), text(fields, "to"), flag(fields, "move")
     if f"{to}/".startswith(f"{path.rstrip('/')}/"):
-        raise wrong("to", f"a path that is not below {path}")
+        raise wrong("to", f"a path outside {path}")
     if await zk.exists(to) is not None:
         raise NodeExists(path=to)
     versions = await _versions(zk, path) if moves else {}
@@ -84,10 +86,10 @@ async def _export(zk: Client, path: str, file: Path, out: Progress) -> None:
         with out.progress("reading") as advance:
             await exported.run(path, stream.write, advance)
     if exported.hidden:
-        why = "you may not see the passwords in its access lists, so the copy would be closed to its owners"
+        why = "copying these ACLs requires admin permission, because the server hides their password hashes"
         raise Problem(403, "no_auth", why)
     if exported.ephemerals:
-        out.notes.append(f"ephemeral znodes left out: {exported.ephemerals}")
+        out.notes.append(f"ephemeral znodes skipped: {exported.ephemerals}")
 
 
 async def _versions(zk: Client, path: str) -> dict[str, int]:
@@ -101,15 +103,17 @@ async def _versions(zk: Client, path: str) -> dict[str, int]:
                 raise stat
             if isinstance(stat, Stat):
                 if kind_of(stat).ephemeral:
-                    raise Problem(409, "ephemeral", f"{each} is ephemeral: it belongs to a running program")
+                    raise Problem(
+                        409, "ephemeral", f"cannot move {each}: it is ephemeral and belongs to a session"
+                    )
                 versions[each] = stat.version
         if len(versions) > MOVED_MAX:
-            raise Problem(413, "too_large", f"more than {MOVED_MAX} znodes; copy them, and delete them then")
+            raise Problem(413, "too_large", f"cannot move more than {MOVED_MAX:,} znodes; copy, then delete")
     return versions
 
 
 async def _delete_copied(zk: Client, path: str, versions: Mapping[str, int], out: Progress) -> None:
-    with out.progress("deleting the old ones", len(versions)) as advance:
+    with out.progress("deleting the originals", len(versions)) as advance:
         for portion in portions(reversed(list(versions)), size=len):
             await _delete_unchanged(zk, portion, versions)
             advance(len(portion))
@@ -130,5 +134,5 @@ async def _delete_unchanged(zk: Client, paths: Sequence[str], versions: Mapping[
         except NoNode:
             pass
         except RequestFailed:
-            why = f"everything is copied, but {path} has changed meanwhile: it stays, with all above it"
+            why = f"the copy is complete, but {path} changed during the move, so it and its parents were kept"
             raise Problem(409, "changed", why) from None

@@ -51,7 +51,9 @@ def importing(console: Console) -> Endpoint:
             async for chunk in request.stream():
                 size += len(chunk)
                 if size > FILE_BYTES_MAX:
-                    raise Problem(413, "too_large", f"more than {FILE_BYTES_MAX >> 20} MiB; use coord import")
+                    raise Problem(
+                        413, "too_large", f"the file exceeds {FILE_BYTES_MAX >> 20} MiB; use coord import"
+                    )
                 file.write(chunk)
             file.flush()
         except Problem as problem:
@@ -63,9 +65,9 @@ def importing(console: Console) -> Endpoint:
                     await import_subtree(zk, progress, Source(file.name), path, on_conflict=on_conflict)
                 except Damaged as error:
                     why = str(error).removeprefix(f"{file.name}: ")
-                    raise Problem(400, "damaged", f"the file is damaged, or no export: {why}") from None
+                    raise Problem(400, "damaged", f"the file is not a valid export: {why}") from None
                 except NodeExists as error:
-                    raise Problem(409, "node_exists", f"{error.path} exists; nothing is imported") from None
+                    raise Problem(409, "node_exists", f"{error.path} exists; nothing was imported") from None
 
         return console.progress_of(request, work)
 

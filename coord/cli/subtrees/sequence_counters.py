@@ -47,10 +47,11 @@ def counter_of(stat: Stat) -> int:
 async def mark_sequential(zk: Client, znodes: Sequence[Znode], root: str) -> list[Znode]:
     """Set `sequential` on the znodes below `root` whose names end in ten digits. A number that the parent's
     counter has not reached is something else, such as a timestamp."""
-    numbers = {one.path: n for one in znodes if one.path != root and (n := number_in(one.path)) is not None}
+    paths = [znode.path for znode in znodes if znode.path != root]
+    numbers = {path: n for path in paths if (n := number_in(path)) is not None}
     stats = await _stats(zk, list({parent_of(path) for path in numbers}))
     marks = {path: n < counter_of(stat) for path, n in numbers.items() if (stat := stats[parent_of(path)])}
-    return [replace(one, sequential=marks[one.path]) if one.path in marks else one for one in znodes]
+    return [replace(node, sequential=marks[node.path]) if node.path in marks else node for node in znodes]
 
 
 @dataclass

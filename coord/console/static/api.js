@@ -10,7 +10,7 @@ class Problem extends Error {
 
 const UNREACHABLE = {
     kind: "unreachable",
-    message: "The console's server does not answer. Is it still running?",
+    message: "The console's server is unreachable. Check that it is still running.",
 };
 
 async function ask(name, options) {
@@ -25,7 +25,7 @@ async function ask(name, options) {
     const found = await answer.json().catch(() => null);
     throw new Problem(
         answer.status,
-        found?.error ?? { kind: "failed", message: `The server failed (${answer.status}).` },
+        found?.error ?? { kind: "failed", message: `The console's server returned HTTP ${answer.status}.` },
     );
 }
 
@@ -91,7 +91,9 @@ async function* textLinesOf(answer) {
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
     while (true) {
-        const { value, done } = await reader.read();
+        const { value, done } = await reader.read().catch((error) => {
+            throw error.name === "AbortError" ? error : new Problem(0, UNREACHABLE);
+        });
         if (done) return;
         const lines = (rest + value).split("\n");
         rest = lines.pop();

@@ -48,7 +48,7 @@ export function openDialog(title, content, action = null) {
     function leave() {
         if (running) return;
         const isMuch = isFilledIn && form.querySelector("textarea, fieldset"); // not a name and a password
-        if (!isMuch || confirm("Discard what you have filled in?")) dialog.close();
+        if (!isMuch || confirm("Discard your input?")) dialog.close();
     }
 
     async function submitted(event) {
@@ -64,7 +64,7 @@ export function openDialog(title, content, action = null) {
         } catch (error) {
             trouble.hidden = false;
             trouble.textContent =
-                error.name === "AbortError" ? "Stopped. A part of it may be done." : error.message;
+                error.name === "AbortError" ? "Stopped. Changes that were already made have not been undone." : error.message;
         }
         end();
         done.removeAttribute("aria-disabled");

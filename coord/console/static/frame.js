@@ -19,6 +19,20 @@ export function showConnection(facts) {
     });
 }
 
+/** Shows a banner and dims the views during an outage. */
+export function showOutages() {
+    const banner = document.getElementById("outage");
+    live.addEventListener("outage", ({ detail: { text, isConsole } }) => {
+        banner.textContent = `Not live (${text}). The data below may be out of date. Retrying automatically.`;
+        banner.hidden = false;
+        document.body.dataset.outage = isConsole ? "console" : "ensemble";
+    });
+    live.addEventListener("recovered", () => {
+        banner.hidden = true;
+        delete document.body.dataset.outage;
+    });
+}
+
 /** Shows the tab for Kafka to those who have it. */
 export async function showKafka() {
     const { clusters } = await read("clusters");

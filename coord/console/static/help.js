@@ -7,19 +7,19 @@ import { openSearch } from "./search.js";
 
 const KEYS = [
     ["/", "Search"],
-    ["↑ ↓", "Go through the tree"],
-    ["→ ←", "Open and close a znode"],
-    ["Enter", "Go from the tree to the znode"],
-    ["t", "Go back to the tree"],
-    ["1 2 3 …", "Tree, Locks, Jobs …"],
+    ["↑ ↓", "Move through the tree"],
+    ["→ ←", "Expand or collapse a znode"],
+    ["Enter", "Focus the selected znode"],
+    ["t", "Focus the tree"],
+    ["1 2 3 …", "Switch views"],
     ["e", "Edit the data"],
     ["Ctrl S", "Save the data"],
-    ["Ctrl Z", "Undo what you have written"],
+    ["Ctrl Z", "Undo"],
     ["Ctrl F", "Find in large data"],
-    ["n", "New znode below this one"],
+    ["n", "Create a child znode"],
     ["m", "More: copy, move, export …"],
-    ["Del", "Delete the ticked children, or the znode"],
-    ["?", "This list"],
+    ["Del", "Delete the selected children, or else the znode"],
+    ["?", "Show this list"],
     ["Esc", "Close"],
 ];
 
@@ -32,7 +32,7 @@ export function openHelp() {
         ),
         element("dd", {}, what),
     ]);
-    openDialog("Keys", element("dl", { class: "keys" }, rows));
+    openDialog("Keyboard shortcuts", element("dl", { class: "keys" }, rows));
 }
 
 export function handleKeys() {

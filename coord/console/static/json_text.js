@@ -49,7 +49,7 @@ export function* formatting(text, isWanted = true) {
         if (state === "more") {
             if (end === undefined) {
                 if (next === undefined) return written.join("");
-                throw new Mistake(at, "nothing may follow here");
+                throw new Mistake(at, "unexpected text after the value");
             }
             if (next === end) close(false);
             else if (next === ",") {
@@ -71,7 +71,7 @@ export function* formatting(text, isWanted = true) {
         if (state === "key") {
             const key = take(STRING);
             if (!key)
-                throw new Mistake(at, next === '"' ? "this string is not valid" : "expected a key in quotes");
+                throw new Mistake(at, next === '"' ? "invalid string" : "expected a key in quotes");
             take(BLANK);
             if (text[at] !== ":") throw new Mistake(at, "expected a colon");
             at++;
@@ -87,7 +87,7 @@ export function* formatting(text, isWanted = true) {
             continue;
         }
         const value = next === '"' ? take(STRING) : take(WORD);
-        if (!value) throw new Mistake(at, next === '"' ? "this string is not valid" : "expected a value");
+        if (!value) throw new Mistake(at, next === '"' ? "invalid string" : "expected a value");
         write(value);
         state = "more";
     }

@@ -4,12 +4,17 @@
 // - "znode" {path, stat}: first the present state of each path, then each change; stat is null if it is missing
 // - "members": a sample of all servers
 // - "state" {text, kind}: that of the connection
+// - "outage" {text, isConsole}: what the views show may be out of date; `isConsole`: the stream itself is lost
+// - "recovered": the outage is over
 // - "user" [name]: who is logged in; null for nobody
 
 import { send } from "./api.js";
 import { reportProblem } from "./notices.js";
 
 const SEND_AFTER = 150; // ms: scrolling changes the paths all the time
+const CONNECT_GRACE = 2000; // ms: connecting for longer than this is an outage
+const IDLE_TIMEOUT = 45_000; // ms: the server sends a heartbeat every 20 seconds
+const UNREACHABLE = { kind: "bad", text: "the console's server is unreachable" };
 
 class Live extends EventTarget {
     #source = null;
@@ -17,6 +22,11 @@ class Live extends EventTarget {
     #wanted = new Map(); // view -> paths
     #sent = "";
     #timer = 0;
+    #grace = 0;
+    #idle = 0;
+    #isDown = false;
+    /** The latest sample of the servers, or null before the first one. */
+    members = null;
 
     start() {
         // A browser has only six connections to a server, for all of its tabs: hidden ones give theirs up.
@@ -35,9 +45,10 @@ class Live extends EventTarget {
         if (this.#source) return;
         this.#source = new EventSource("api/live");
         this.#source.onmessage = ({ data }) => this.#received(JSON.parse(data));
+        this.#expectMessage();
         this.#source.onerror = () => {
             this.#stream = null;
-            this.#tell("state", { kind: "bad", text: "The console does not answer" });
+            this.#setState(UNREACHABLE);
             // The browser itself tries again after a lost connection, but not after an answer of another kind.
             if (this.#source?.readyState === EventSource.CLOSED)
                 setTimeout(() => (this.#close(), this.#open()), 3000);
@@ -45,17 +56,46 @@ class Live extends EventTarget {
     }
 
     #close() {
+        clearTimeout(this.#idle);
+        clearTimeout(this.#grace);
         this.#source?.close();
         this.#source = this.#stream = null;
     }
 
+    /** The browser reports no error if the network drops packets or the console's process hangs. */
+    #expectMessage() {
+        clearTimeout(this.#idle);
+        this.#idle = setTimeout(() => {
+            this.#close();
+            this.#setState(UNREACHABLE);
+            this.#open();
+        }, IDLE_TIMEOUT);
+    }
+
+    #setState(state) {
+        clearTimeout(this.#grace);
+        this.#tell("state", state);
+        const outage = () => {
+            this.#isDown = true;
+            this.#tell("outage", { text: state.text, isConsole: state === UNREACHABLE });
+        };
+        if (state.kind === "good") {
+            if (this.#isDown) this.#tell("recovered");
+            this.#isDown = false;
+        } else if (state.text === "connecting") this.#grace = setTimeout(outage, CONNECT_GRACE);
+        else outage();
+    }
+
     #received(message) {
+        this.#expectMessage();
+        if (message.state) this.#setState(message.state);
+        if (message.members) this.members = message.members;
         if (message.stream) {
             this.#stream = message.stream;
             this.#sent = "";
             this.#send();
         }
-        for (const kind of ["state", "znode", "members", "user"])
+        for (const kind of ["znode", "members", "user"])
             if (message[kind]) this.#tell(kind, message[kind]);
     }
 

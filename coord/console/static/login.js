@@ -21,7 +21,7 @@ export function openLogin(user) {
     });
     const password = element("input", { type: "password", autocomplete: "current-password" });
     const hint =
-        "ZooKeeper accepts any password. With a wrong one, you have no access to this user's znodes.";
+        "A wrong password is not rejected. It only leaves you without access to this user's znodes.";
     openDialog(
         "Log in as a ZooKeeper user",
         [field("User", name), field("Password", password), element("p", { class: "soft" }, hint)],

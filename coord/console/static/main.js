@@ -3,7 +3,7 @@
 import { goTo, linkTo, shown } from "./address.js";
 import { read } from "./api.js";
 import { beginFocus, keepFocus } from "./focus.js";
-import { showConnection, showKafka, showTools } from "./frame.js";
+import { showConnection, showKafka, showOutages, showTools } from "./frame.js";
 import { drawIcons } from "./icons.js";
 import { live } from "./live.js";
 import { JobsPage } from "./pages/jobs.js";
@@ -57,7 +57,9 @@ drawIcons(document);
 const facts = await read("console");
 showConnection(facts);
 showTools(facts);
+showOutages();
 showKafka().catch(reportProblem);
+live.addEventListener("recovered", () => showKafka().catch(reportProblem));
 addEventListener("hashchange", show);
 treeTab.addEventListener("click", goToTree);
 keepFocus();

@@ -22,7 +22,7 @@ export function openSearch() {
         onkeydown: pressed,
     });
     const withData = element("input", { type: "checkbox", onchange: () => (begin(), input.focus()) });
-    const list = element("ul", { class: "found", id: "found", role: "listbox", "aria-label": "Found" });
+    const list = element("ul", { class: "found", id: "found", role: "listbox", "aria-label": "Results" });
     const status = element("p", { class: "soft", role: "status" });
     const dialog = element(
         "dialog",
@@ -32,7 +32,7 @@ export function openSearch() {
             { class: "search-head" },
             icon("search"),
             input,
-            element("label", { class: "check" }, withData, "also in data"),
+            element("label", { class: "check" }, withData, "Include data"),
             button(
                 "",
                 { class: "icon-button narrow-only", "aria-label": "Close", onclick: () => dialog.close() },
@@ -63,8 +63,8 @@ export function openSearch() {
         if (!text) {
             for (const path of recent()) add(path, "", path);
             status.textContent = recent().length
-                ? "Seen last. A text with a slash is looked for in whole paths."
-                : "A text with a slash is looked for in whole paths.";
+                ? "Recently viewed. Include a slash to match full paths."
+                : "Include a slash to match full paths.";
             return;
         }
         if (text.startsWith("/")) add(text, text, `Go to ${text}`);
@@ -79,7 +79,7 @@ export function openSearch() {
                 for (const path of part.found) add(path, text, null, part.texts?.[path]);
                 const searched = `${count(part.seen, "znode")} searched`;
                 if (part.end === "many")
-                    status.textContent = `The first ${number(found)}. Search for more letters to see others.`;
+                    status.textContent = `Showing the first ${number(found)} results. Type more to narrow the search.`;
                 else
                     status.textContent = part.end
                         ? `${found ? number(found) : "Nothing"} found · ${searched}${hint(found)}`
@@ -91,7 +91,7 @@ export function openSearch() {
     }
 
     function hint(found) {
-        return found || withData.checked ? "" : ", but not their data";
+        return found || withData.checked ? "" : " (names only)";
     }
 
     /** `inside`: the part of its data that has the text. */

@@ -44,12 +44,17 @@ export function moment(ms) {
 
 /** Returns an element that says how long ago it was, and goes on saying it. The root's time is 0. */
 export function timeAgo(ms) {
-    if (ms === 0) return element("span", {}, "with the ensemble");
+    if (ms === 0) return element("span", {}, "at bootstrap");
     return element(
         "time",
         { datetime: new Date(ms).toISOString(), title: moment(ms), "data-ms": ms },
         ago(ms),
     );
+}
+
+/** Returns a note for data that was read once and is not refreshed. */
+export function snapshotNote(ms) {
+    return element("p", { class: "hint" }, `As of ${moment(ms)}. This list does not update automatically.`);
 }
 
 setInterval(() => {

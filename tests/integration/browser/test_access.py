@@ -21,11 +21,11 @@ def test_it_asks_before_it_locks_its_user_out(
     dialog.get_by_label("Password", exact=True).fill("secret")
     questions.answer = False
     dialog.get_by_role("button", name="Save").click()
-    expect(dialog).to_contain_text("You could no longer read it or change who has access.")
+    expect(dialog).to_contain_text("With this ACL, you could no longer read this znode or change its ACL.")
     assert zk.exists(root).aversion == 0
     questions.answer = True
     dialog.get_by_role("button", name="Save").click()
-    expect(page.locator(".znode")).to_contain_text("You may not read this znode.")
+    expect(page.locator(".znode")).to_contain_text("You do not have permission to read this znode.")
     assert len(questions.asked) == 2
 
 
@@ -34,7 +34,7 @@ def test_access_to_everything_below(page: Any, address: str, zk: Any, root: str)
     page.goto(f"{address}#/tree{root}")
     page.get_by_role("button", name="Change").click()
     page.get_by_label("create children").uncheck()
-    page.get_by_label("The same for everything below it").check()
+    page.get_by_label("Apply to all descendants").check()
     page.get_by_role("dialog").get_by_role("button", name="Save").click()
-    expect(page.locator(".access")).to_contain_text("may read, write, delete children and change access")
+    expect(page.locator(".access")).to_contain_text("can read, write, delete children and change the ACL")
     assert zk.get_acl(f"{root}/a/b")[0] == zk.get_acl(root)[0]

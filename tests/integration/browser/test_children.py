@@ -32,7 +32,7 @@ def test_children_are_filtered_and_sorted(
     page.keyboard.type("00")
     expect(names).to_have_count(1)
     page.keyboard.type("0")
-    expect(page.locator(".znode")).to_contain_text("No child has this in its name.")
+    expect(page.locator(".znode")).to_contain_text("No child matches the filter.")
 
 
 def test_ticks_stay_while_the_list_changes(page: Any, address: str, zk: Any, root: str) -> None:
@@ -41,14 +41,14 @@ def test_ticks_stay_while_the_list_changes(page: Any, address: str, zk: Any, roo
     page.goto(f"{address}#/tree{root}")
     names, ticked = page.locator(".children a"), page.locator(".children input:checked")
     find, bar = page.get_by_role("searchbox", name="Filter the children"), page.locator(".chosen")
-    page.get_by_label("Choose a3").click()
-    page.get_by_label("Choose a1").click(modifiers=["Shift"])
+    page.get_by_label("Select a3").click()
+    page.get_by_label("Select a1").click(modifiers=["Shift"])
     expect(ticked).to_have_count(3)
-    page.get_by_label("Choose a2").click()
+    page.get_by_label("Select a2").click()
     find.fill("B")
     expect(names).to_have_text(["b1", "b2"])
-    page.get_by_label("Choose b2").click()
-    expect(bar).to_contain_text("3 chosen, 2 not listed")
+    page.get_by_label("Select b2").click()
+    expect(bar).to_contain_text("3 selected, 2 not listed")
     zk.delete(f"{root}/a1")
     find.fill("")
     expect(names).to_have_count(5)
@@ -69,12 +69,12 @@ def test_some_children_are_deleted_together(page: Any, address: str, zk: Any, ro
     page.goto(f"{address}#/tree{root}")
     page.get_by_role("searchbox", name="Filter the children").fill("old")
     expect(page.locator(".children a")).to_have_count(3)
-    page.get_by_label("Choose old-1").press("Space")
-    page.get_by_role("button", name="Choose all 3").click()
-    page.get_by_label("Choose old-3").uncheck()
+    page.get_by_label("Select old-1").press("Space")
+    page.get_by_role("button", name="Select all 3").click()
+    page.get_by_label("Select old-3").uncheck()
     page.locator(".chosen").get_by_role("button", name="Delete").click()
     expect(page.get_by_role("dialog")).to_contain_text(
-        f"2 children of {root} and 1 znode below will be deleted"
+        f"2 children of {root} and 1 descendant will be deleted"
     )
     page.get_by_role("button", name="Delete 3 znodes").click()
     expect(page.locator(".children a")).to_have_text(["old-3"])

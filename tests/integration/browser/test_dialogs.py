@@ -21,8 +21,8 @@ def test_a_deletion_is_asked_once(page: Any, address: str, zk: Any, root: str) -
     names, dialogs = page.locator(".children a"), page.locator("dialog")
     bar = page.locator(".chosen").get_by_role("button", name="Delete")
     for ask in (bar.dblclick, lambda: [page.keyboard.press("Delete") for _ in range(2)]):
-        page.get_by_label("Choose a").check()
-        page.get_by_label("Choose b").check()
+        page.get_by_label("Select a").check()
+        page.get_by_label("Select b").check()
         page.route(COUNTING, hold)  # a slow server
         ask()
         page.unroute(COUNTING)
@@ -33,13 +33,13 @@ def test_a_deletion_is_asked_once(page: Any, address: str, zk: Any, root: str) -
         zk.create(f"{root}/a")
         zk.create(f"{root}/b")
         expect(names).to_have_text(["a", "b", "c"])
-        expect(page.get_by_label("Choose a")).not_to_be_checked()
+        expect(page.get_by_label("Select a")).not_to_be_checked()
 
     # The keys for the page mean nothing while a dialog is open, wherever one has clicked in it.
     page.get_by_role("link", name="c", exact=True).click()
     expect(page.get_by_role("heading", name=f"{root}/c", exact=True)).to_be_visible()
     page.get_by_role("button", name="Delete").dblclick()
-    expect(dialogs).to_contain_text("1 znode below will be deleted")
+    expect(dialogs).to_contain_text("1 descendant will be deleted")
     dialogs.get_by_text("This cannot be undone").click()
     page.keyboard.press("n")
     page.keyboard.press("Delete")
@@ -80,7 +80,7 @@ def test_back_closes_a_dialog(page: Any, address: str, zk: Any, root: str, quest
     expect(page).to_have_url(f"{address}#/tree{root}/b")
     page.keyboard.press("Control+s")
     expect(page.get_by_role("heading", name=f"{root}/b/new", exact=True)).to_be_visible()
-    assert questions.asked == ["Discard what you have filled in?"]
+    assert questions.asked == ["Discard your input?"]
 
 
 def test_a_double_click_opens_a_dialog(page: Any, address: str, zk: Any, root: str) -> None:

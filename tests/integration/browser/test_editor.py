@@ -33,7 +33,7 @@ def test_an_edit_does_not_overwrite_what_others_wrote(page: Any, address: str, z
     expect(page.locator(".conflict pre").first).to_have_text("theirs")
     expect(page.locator(".conflict pre").last).to_have_text("mine")
     assert zk.get(root)[0] == b"theirs"
-    page.get_by_role("button", name="Replace theirs with mine").click()
+    page.get_by_role("button", name="Overwrite with my version").click()
     expect(page.locator(".text")).to_have_text("mine")
     assert zk.get(root)[0] == b"mine"
 
@@ -58,10 +58,10 @@ def test_only_the_buttons_of_a_conflict_write(page: Any, address: str, zk: Any, 
     text = edit(page, address, root)
     text.fill("mine")
     zk.set(root, b"theirs")
-    expect(page.locator(".conflict")).to_contain_text("Somebody else has changed this znode")
+    expect(page.locator(".conflict")).to_contain_text("Another client changed this znode")
     text.press("Control+s")
     expect(page.get_by_role("button", name="Save", exact=True)).to_be_disabled()
-    page.get_by_role("button", name="Discard mine").click()
+    page.get_by_role("button", name="Discard my changes").click()
     expect(page.locator(".text")).to_have_text("theirs")
     assert zk.get(root)[1].version == 2
 
@@ -79,7 +79,7 @@ def test_a_deletion_is_a_conflict(page: Any, address: str, zk: Any, root: str) -
     page.goto(f"{address}#/tree{path}")
     expect(page.get_by_role("textbox", name="Data")).to_have_value("mine")
     assert zk.exists(path) is None
-    page.get_by_role("button", name="Create it again with mine").click()
+    page.get_by_role("button", name="Recreate with my version").click()
     expect(page.locator(".text")).to_have_text("mine")
     assert zk.get(path)[0] == b"mine"
 
@@ -94,7 +94,7 @@ def test_another_znode_in_the_same_place_is_a_conflict(page: Any, address: str, 
     zk.create(path, b"theirs")
     page.goto(f"{address}#/tree{path}")
     expect(page.locator(".conflict pre").first).to_have_text("theirs")
-    page.get_by_role("button", name="Discard mine").click()
+    page.get_by_role("button", name="Discard my changes").click()
     expect(page.locator(".text")).to_have_text("theirs")
 
 

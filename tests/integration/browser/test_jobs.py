@@ -6,7 +6,7 @@ import threading
 from typing import Any
 
 from coord import blocking
-from tests.integration.browser.console_thread import expect
+from tests.integration.browser.console_thread import NARROW, expect
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 
@@ -33,6 +33,9 @@ def test_a_job_is_started_and_paused(page: Any, address: str, hosts: str, zk: An
         expect(row.get_by_role("button", name="Resume")).to_be_focused()
         page.keyboard.press("Enter")
         expect(row.get_by_role("button", name="Pause")).to_be_visible()
+        page.set_viewport_size(NARROW)
+        for button in page.locator(".timetable button").all():
+            expect(button).to_be_in_viewport(ratio=1)
     worker.join(WAIT_SECONDS)
     assert not worker.is_alive()
 

@@ -40,7 +40,7 @@ def test_the_focus_returns_to_where_it_was(page: Any, address: str, zk: Any, roo
     dialog.get_by_role("button", name="Remove").last.press("Enter")
     dialog.get_by_label("create children").uncheck()
     page.keyboard.press("Control+Enter")
-    expect(page.get_by_text(f"Changed the access of {root}")).to_be_visible()
+    expect(page.get_by_text(f"Changed the ACL of {root}")).to_be_visible()
     expect(page.locator(".access")).to_contain_text("delete children and change")
     expect(page.get_by_role("button", name="Change")).to_be_focused()
 
@@ -61,24 +61,24 @@ def test_the_key_for_deleting_means_the_ticked_children(page: Any, address: str,
     for name in "abcde":
         zk.create(f"{root}/{name}")
     page.goto(f"{address}#/tree{root}")
-    place = page.get_by_label("Choose e").bounding_box()
-    page.get_by_label("Choose b").press("Space")
-    page.get_by_label("Choose c").press("Space")
-    assert page.get_by_label("Choose e").bounding_box() == place
+    place = page.get_by_label("Select e").bounding_box()
+    page.get_by_label("Select b").press("Space")
+    page.get_by_label("Select c").press("Space")
+    assert page.get_by_label("Select e").bounding_box() == place
     page.get_by_role("link", name="d", exact=True).click()
     expect(page.get_by_role("heading", name=f"{root}/d", exact=True)).to_be_visible()
     page.go_back()
-    expect(page.get_by_label("Choose b")).to_be_checked()
+    expect(page.get_by_label("Select b")).to_be_checked()
     dialog = page.get_by_role("dialog")
-    page.get_by_label("Choose c").press("Delete")
+    page.get_by_label("Select c").press("Delete")
     expect(dialog.get_by_role("heading")).to_have_text("Delete 2 children")
     page.keyboard.press("Enter")
     expect(page.locator(".children a")).to_have_text(["a", "d", "e"])
     expect(page.get_by_role("tree")).to_be_focused()
     page.keyboard.press("Delete")
-    expect(dialog).to_contain_text(f"{root} and 3 znodes below will be deleted")
+    expect(dialog).to_contain_text(f"{root} and 3 descendants will be deleted")
     page.keyboard.press("Escape")
-    page.get_by_label("Choose a").check()
+    page.get_by_label("Select a").check()
     page.get_by_role("button", name="Delete").first.click()  # that of the znode, at the top
     expect(dialog).to_contain_text(f"1 child of {root} will be deleted")
 
@@ -89,7 +89,7 @@ def test_a_lock_is_released_by_keyboard(page: Any, address: str, hosts: str, zk:
     zk.create(f"{root}/lock/{GUID}__lock__0000000002", b"second", ephemeral=True)
     page.goto(f"{address}#/locks")
     card = page.locator(".lock", has_text=root)
-    expect(card.locator(".holder")).to_contain_text("holds · came just now")
+    expect(card.locator(".holder")).to_contain_text("holding · requested just now")
     card.get_by_role("button", name="Release").press("Enter")
     page.keyboard.press("Enter")
     expect(card.locator(".holder")).to_contain_text("second")
@@ -107,7 +107,7 @@ def test_json_with_a_mistake_is_saved_only_after_a_question(
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Data").fill('{"ttl": 60,}')
     page.keyboard.press("Control+s")
-    expect(dialog).to_contain_text("Nothing is created yet.")
+    expect(dialog).to_contain_text("The znode was not created.")
     assert "Line 1, column 12: expected a key in quotes" in questions.asked[0]
     questions.answer = True
     page.keyboard.press("Control+s")
@@ -138,7 +138,7 @@ def test_a_place_in_the_data_is_found_and_shown(page: Any, address: str, zk: Any
     expect(page.get_by_role("heading", name="/", exact=True)).to_be_visible()
     page.keyboard.press("/")
     page.keyboard.type(f'"{root[1:]}"')
-    expect(page.get_by_role("dialog")).to_contain_text("but not their data")
+    expect(page.get_by_role("dialog")).to_contain_text("names only")
     page.keyboard.press("Enter")  # it leads nowhere, also later
     page.keyboard.press("Tab")
     page.keyboard.press("Space")

@@ -22,11 +22,11 @@ def test_a_stuck_lock_is_released_after_a_question(
         card = page.locator(".lock", has_text=root)
         expect(card.locator(".holder")).to_contain_text("stuck")
         card.get_by_role("button", name="Release").click()
-        expect(page.get_by_role("dialog")).to_contain_text("first make sure that its program has ended")
+        expect(page.get_by_role("dialog")).to_contain_text("make sure that it has exited")
         page.get_by_role("button", name="Cancel").click()
         assert zk.children(f"{root}/lock") != []
         card.get_by_role("button", name="Release").click()
-        page.get_by_role("button", name="Release it").click()
+        page.get_by_role("button", name="Release lock").click()
         expect(page.get_by_text(f"Released {root}/lock")).to_be_visible()
         with blocking.Lock(other, f"{root}/lock", data=b"next"):
             expect(card.locator(".holder")).to_contain_text("next")
@@ -43,7 +43,7 @@ def test_the_connected_clients(page: Any, address: str, zk: Any) -> None:
     page.get_by_label("Filter the clients").fill(session)
     expect(rows).to_have_count(1)
     page.get_by_label("Filter the clients").fill("nobody")
-    expect(page.locator(".clients")).to_contain_text("No client has this in its address or session.")
+    expect(page.locator(".clients")).to_contain_text("No client matches the filter.")
 
 
 def test_a_lock_that_changes_before_it_is_watched(page: Any, address: str, zk: Any, root: str) -> None:

@@ -18,7 +18,7 @@ def test_children_stand_in_columns(page: Any, address: str, zk: Any, root: str) 
 
 def test_what_is_said_of_no_locks_is_in_the_middle(page: Any, address: str) -> None:
     page.goto(f"{address}#/locks")
-    box = page.get_by_text("Nobody holds a lock").bounding_box()
+    box = page.get_by_text("No locks are held").bounding_box()
     assert abs(box["x"] + box["width"] / 2 - WIDE["width"] / 2) < 20
 
 
@@ -36,7 +36,7 @@ def test_nothing_is_wider_than_a_phone(page: Any, address: str, zk: Any, root: s
         )""")
 
     assert not is_too_wide()
-    page.get_by_label("Choose a").check()
+    page.get_by_label("Select a").check()
     page.get_by_role("button", name="Edit").click()
     expect(page.locator(".code-row").first).to_be_visible()
     assert not is_too_wide()
@@ -79,7 +79,7 @@ def test_a_finger_finds_everything(page: Any, address: str, zk: Any, root: str) 
     # Beside the box is still the box; the rest of the row leads to the child.
     row = phone.get_by_role("listitem").filter(has_text="b").last
     row.tap(position={"x": 36, "y": 10})
-    expect(phone.get_by_label("Choose b")).to_be_checked()
+    expect(phone.get_by_label("Select b")).to_be_checked()
     row.tap(position={"x": 250, "y": 5})
     expect(phone.get_by_role("heading", name=f"{root}/b")).to_be_visible()
     phone.get_by_role("link", name="Back to the tree").tap()
@@ -92,6 +92,6 @@ def test_a_text_that_is_too_large(page: Any, address: str, root: str) -> None:
     page.get_by_role("button", name="Edit").click()
     page.get_by_role("textbox", name="Data").fill("x" * 1_200_000)
     page.get_by_role("button", name="Save").click()
-    expect(page.locator(".notice-bad")).to_contain_text("This is probably too large: 1.2 MB")
+    expect(page.locator(".notice-bad")).to_contain_text("probably too large: it has 1.2 MB")
     page.get_by_role("textbox", name="Data").fill("")
     page.get_by_role("button", name="Cancel").click()

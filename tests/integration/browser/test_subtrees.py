@@ -34,12 +34,14 @@ def test_binary_data_is_shown_saved_and_replaced(
     file = tmp_path / "new.key"
     file.write_bytes(b"\xff" * 900)
     with page.expect_file_chooser() as chooser:
-        page.get_by_role("button", name="Replace the data by a file").click()
+        page.get_by_role("button", name="Replace the data with a file").click()
     chooser.value.set_files(file)
-    expect(page.get_by_role("dialog")).to_contain_text("(256 bytes) is replaced by new.key (900 bytes)")
+    expect(page.get_by_role("dialog")).to_contain_text(
+        "(256 bytes) will be replaced with new.key (900 bytes)"
+    )
     page.get_by_role("button", name="Replace", exact=True).click()
     expect(page.locator(".hex-row").first).to_contain_text("ff ff ff")
-    expect(page.get_by_role("button", name="Replace the data by a file")).to_be_focused()
+    expect(page.get_by_role("button", name="Replace the data with a file")).to_be_focused()
     assert zk.get(f"{tree}/key")[0] == b"\xff" * 900
 
 
@@ -48,11 +50,11 @@ def test_an_upload_replaces_nothing_that_others_wrote(
 ) -> None:
     page.goto(f"{address}#/tree{tree}/key")
     with page.expect_file_chooser() as chooser:
-        page.get_by_role("button", name="Replace the data by a file").click()
+        page.get_by_role("button", name="Replace the data with a file").click()
     zk.set(f"{tree}/key", b"theirs")
     chooser.value.set_files({"name": "a", "mimeType": "", "buffer": b"mine"})
     page.get_by_role("button", name="Replace", exact=True).click()
-    expect(page.get_by_role("dialog")).to_contain_text("Somebody else has changed this znode meanwhile")
+    expect(page.get_by_role("dialog")).to_contain_text("Another client changed this znode")
     assert zk.get(f"{tree}/key")[0] == b"theirs"
 
 
@@ -121,7 +123,9 @@ def test_a_long_change_is_stopped(page: Any, address: str, zk: Any, tree: str) -
     page.get_by_role("button", name="Delete 3 znodes").click()
     page.keyboard.press("Escape")
     page.get_by_role("button", name="Stop").click()
-    expect(page.get_by_role("dialog")).to_contain_text("Stopped. A part of it may be done.")
+    expect(page.get_by_role("dialog")).to_contain_text(
+        "Stopped. Changes that were already made have not been undone."
+    )
     for request in waiting:
         request.abort()  # or `unroute` sends it to the server
     page.unroute(CHANGES)
@@ -138,13 +142,13 @@ def test_wrong_files_and_paths_are_explained(page: Any, address: str, zk: Any, r
     chooser.value.set_files({"name": "notes.txt", "mimeType": "", "buffer": b"no export"})
     page.get_by_role("button", name="Import", exact=True).click()
     dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text("The file is damaged, or no export")
+    expect(dialog).to_contain_text("The file is not a valid export")
     dialog.get_by_role("button", name="Cancel").click()
     page.get_by_role("button", name="More").click()
     page.get_by_role("menuitem", name="Copy").click()
     for path, why in {
         "config": "Invalid path: it must start with '/'.",
-        f"{tree}/a": f"To: expected a path that is not below {tree}.",
+        f"{tree}/a": f"To: expected a path outside {tree}.",
         root: "The znode already exists.",
     }.items():
         page.get_by_label("New path").fill(path)

@@ -36,5 +36,5 @@ def test_an_earlier_version_comes_back(page: Any, tmp_path: Path) -> None:
         page.get_by_role("button", name="Earlier versions").click()
         page.get_by_role("option", name="version 0").click()
         page.get_by_role("button", name="Edit this text").click()
-        page.get_by_role("button", name="Create it again with mine").click()
+        page.get_by_role("button", name="Recreate with my version").click()
         expect(page.locator(".text")).to_have_text("it was here")

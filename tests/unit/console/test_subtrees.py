@@ -40,7 +40,7 @@ async def test_copy(page: httpx2.AsyncClient, zk: coord.Client) -> None:
     again = await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x"})
     assert again["error"]["kind"] == "node_exists"
     inside = await work(page, "POST", "api/copy", json={"path": "/a", "to": "/a/b/new"})
-    assert inside["error"]["message"] == "to: expected a path that is not below /a"
+    assert inside["error"]["message"] == "to: expected a path outside /a"
 
 
 async def test_move(page: httpx2.AsyncClient, zk: coord.Client) -> None:
@@ -56,10 +56,10 @@ async def test_a_move_takes_nothing_from_a_running_program(
     await fill(zk)
     await zk.create("/a/d/worker", ephemeral=True)
     refused = await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x", "move": True})
-    assert "/a/d/worker is ephemeral" in refused["error"]["message"]
+    assert "/a/d/worker: it is ephemeral" in refused["error"]["message"]
     assert await zk.exists("/x") is None
     assert (await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x"}))["end"] == [
-        "ephemeral znodes left out: 1"
+        "ephemeral znodes skipped: 1"
     ]
 
 
@@ -80,10 +80,10 @@ async def test_export_and_import(page: httpx2.AsyncClient, zk: coord.Client) -> 
     assert await work(page, "POST", "api/import?path=/x&on_conflict=fail", content=file) == {"end": []}
     assert await paths(zk, "/x") == ["/x", "/x/b", "/x/b/c", "/x/d"]
     again = await work(page, "POST", "api/import?path=/x&on_conflict=fail", content=file)
-    assert again["error"]["message"] == "/x exists; nothing is imported"
+    assert again["error"]["message"] == "/x exists; nothing was imported"
     assert await work(page, "POST", "api/import?path=/x&on_conflict=skip", content=file) == {"end": []}
     torn = await work(page, "POST", "api/import?path=/y&on_conflict=fail", content=file[:100])
-    assert "or no export: line 2: not JSON (the file ends there)" in torn["error"]["message"]
+    assert "not a valid export: line 2: not JSON (the file ends there)" in torn["error"]["message"]
     assert await zk.exists("/y") is None
 
 
@@ -92,7 +92,7 @@ async def test_some_children_are_deleted(page: httpx2.AsyncClient, zk: coord.Cli
         await zk.create(path, make_parents=True)
     change = {"path": "/a", "names": ["1", "3", "gone"], "below": 2}
     refused = await work(page, "DELETE", "api/children", json=change)
-    assert refused["error"]["message"] == "there are 3 znodes below now, and not 2"
+    assert refused["error"]["message"] == "the subtree has grown from 2 to 3 descendants"
     assert await work(page, "DELETE", "api/children", json={**change, "below": 3}) == {"end": []}
     assert await paths(zk, "/a") == ["/a", "/a/2"]
 
@@ -109,8 +109,8 @@ async def test_access_to_all_that_is_below(page: httpx2.AsyncClient, zk: coord.C
 @pytest.mark.parametrize("move", [False, True])
 async def test_a_copy_continues_the_sequence(page: httpx2.AsyncClient, zk: coord.Client, move: bool) -> None:
     await zk.create("/a")
-    names = [await zk.create("/a/item-", sequence=True) for _ in range(4)]
+    names = [await zk.create("/a/item-", sequential=True) for _ in range(4)]
     for name in names[:3]:
         await zk.delete(name)
     assert await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x", "move": move}) == {"end": []}
-    assert await zk.create("/x/item-", sequence=True) == "/x/item-0000000004"
+    assert await zk.create("/x/item-", sequential=True) == "/x/item-0000000004"

@@ -3,7 +3,7 @@
 import { read } from "../api.js";
 import { button, element } from "../dom.js";
 import { allow } from "./allow.js";
-import { count, number, timeAgo } from "../words.js";
+import { number, snapshotNote, timeAgo } from "../words.js";
 
 const SHOWN = 100;
 const COLUMNS = ["Client", "Session", "Connected", "Requests", "Latency", "Server"];
@@ -23,7 +23,7 @@ export function clientsCard() {
         onclick: async () => {
             ask.disabled = true;
             try {
-                found = await read("connections");
+                found = { ...(await read("connections")), time: Date.now() };
                 find.hidden = found.clients.length === 0;
                 rows.replaceChildren(...table(found, find.value));
             } catch (error) {
@@ -45,7 +45,7 @@ export function clientsCard() {
     );
 }
 
-function table({ clients, total, untold }, text) {
+function table({ clients, total, untold, time }, text) {
     const wanted = text.trim().toLowerCase();
     const matching = clients.filter((one) => `${one.address} ${one.session}`.toLowerCase().includes(wanted));
     const head = element(
@@ -71,10 +71,11 @@ function table({ clients, total, untold }, text) {
             element(
                 "p",
                 { class: "hint" },
-                total ? "No client has this in its address or session." : "Nobody is connected.",
+                total ? "No client matches the filter." : "No clients are connected.",
             ),
-        rest > 0 && element("p", { class: "hint" }, `and ${number(rest)} more, less busy ones`),
+        rest > 0 && element("p", { class: "hint" }, `and ${number(rest)} more with fewer requests`),
         untold.length > 0 && allow("To list all clients", "cons", untold.join(", ")),
+        snapshotNote(time),
     ].filter(Boolean);
 }
 
@@ -85,8 +86,8 @@ function row({ address, session, since_ms, requests, waiting, mean_ms, max_ms, s
         element("td", { class: "mono" }, address),
         element("td", { class: "mono" }, session),
         element("td", {}, timeAgo(since_ms)),
-        element("td", {}, number(requests), waiting > 0 && ` (${count(waiting, "waits", "wait")})`),
-        element("td", {}, `${mean_ms} ms, at most ${max_ms} ms`),
+        element("td", {}, number(requests), waiting > 0 && ` (${number(waiting)} queued)`),
+        element("td", {}, `avg ${mean_ms} ms, max ${max_ms} ms`),
         element("td", { class: "mono" }, server),
     );
 }

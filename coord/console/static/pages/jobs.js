@@ -3,10 +3,17 @@
 import { read, readLines, send } from "../api.js";
 import { linkTo } from "../address.js";
 import { button, element } from "../dom.js";
+import { live } from "../live.js";
 import { notice, reportProblem } from "../notices.js";
 import { count, moment, number, timeAgo } from "../words.js";
+import { Poller } from "./poller.js";
 
-const EVERY = 4000; // ms
+const CONFIRMATIONS = {
+    start: "Requested a run of",
+    pause: "Paused",
+    resume: "Resumed",
+    skip: "Skipped the current run of",
+};
 
 export class JobsPage {
     /** `facts`: see `Console.describe`. */
@@ -14,52 +21,51 @@ export class JobsPage {
         this.writable = writable;
         this.status = element("p", { class: "soft", role: "status" });
         this.list = element("div", {});
-        const again = button("Search again", { onclick: () => this.search() });
+        const again = button("Search again", { onclick: () => this.show() });
         const head = element("div", { class: "page-head" }, element("h1", {}, "Jobs"), this.status, again);
-        this.box = element("section", { class: "page" }, head, this.list);
+        this.box = element("section", { class: "page" });
+        this.poller = new Poller(this.box, () => (this.isComplete ? this.refresh() : this.search()));
+        this.box.append(head, this.poller.warning, this.list);
         this.cards = new Map(); // path of the timetable -> card
+        live.addEventListener("outage", () => (this.isComplete = false));
     }
 
-    async show() {
-        this.hide();
-        this.timer = setInterval(() => document.hidden || this.refresh(), EVERY);
-        await this.search();
+    show() {
+        this.isComplete = false;
+        return this.poller.start();
     }
 
     hide() {
+        this.poller.stop();
         this.searching?.abort();
-        clearInterval(this.timer);
     }
 
+    /** Finds all timetables. The cards of the previous search stay until the first result arrives. */
     async search() {
         this.searching?.abort();
-        this.searching = new AbortController();
-        this.cards.clear();
-        this.list.replaceChildren();
-        try {
-            for await (const { path, seen, end } of readLines("timetables", {}, this.searching.signal)) {
-                if (path) await this.draw(path);
-                this.status.textContent = end
-                    ? `${count(this.cards.size, "timetable")} in ${count(seen, "znode")}`
-                    : `searched ${number(seen)} znodes …`;
+        const { signal } = (this.searching = new AbortController());
+        let isFirst = true;
+        for await (const { path, seen, end } of readLines("timetables", {}, signal)) {
+            if (isFirst) {
+                this.cards.clear();
+                this.list.replaceChildren();
             }
-            if (this.cards.size === 0) this.list.replaceChildren(nothing());
-        } catch (error) {
-            reportProblem(error);
+            isFirst = false;
+            if (path) await this.draw(path, signal);
+            this.status.textContent = end
+                ? `${count(this.cards.size, "timetable")} in ${count(seen, "znode")}`
+                : `searched ${number(seen)} znodes …`;
         }
+        if (this.cards.size === 0) this.list.replaceChildren(nothing());
+        this.isComplete = true;
     }
 
-    async refresh() {
-        try {
-            await Promise.all([...this.cards.keys()].map((path) => this.draw(path)));
-        } catch (error) {
-            this.hide();
-            reportProblem(error);
-        }
+    refresh() {
+        return Promise.all([...this.cards.keys()].map((path) => this.draw(path, this.searching.signal)));
     }
 
-    async draw(path) {
-        const { jobs } = await read("timetable", { path });
+    async draw(path, signal) {
+        const { jobs } = await read("timetable", { path }, signal);
         const text = JSON.stringify(jobs);
         const known = this.cards.get(path);
         if (known?.text === text) return; // what is selected stays selected
@@ -67,7 +73,7 @@ export class JobsPage {
             "section",
             { class: "card timetable" },
             element("div", { class: "card-head" }, element("h2", { class: "mono" }, path)),
-            this.table(path, jobs),
+            element("div", { class: "wide-table" }, this.table(path, jobs)),
         );
         if (known) known.card.replaceWith(card);
         else this.list.append(card);
@@ -75,7 +81,7 @@ export class JobsPage {
     }
 
     table(timetable, jobs) {
-        const head = ["Job", "Due", "Next", "Last run", ""].map((name) =>
+        const head = ["Job", "Schedule", "Next run", "Last run", ""].map((name) =>
             element("th", { scope: "col" }, name),
         );
         const rows = jobs.map((job) => {
@@ -84,10 +90,10 @@ export class JobsPage {
                 "tr",
                 { class: job.last && job.last.outcome !== "done" ? "row-warn" : null },
                 element("td", {}, element("a", { href: linkTo("tree", path) }, job.name)),
-                element("td", { class: "mono" }, job.schedules.join("; ")),
-                element("td", {}, next(job)),
-                element("td", {}, last(job)),
-                element("td", {}, this.writable && this.orders(path, job)),
+                element("td", { class: "mono", "data-label": "Schedule" }, job.schedules.join("; ")),
+                element("td", { "data-label": "Next run" }, next(job)),
+                element("td", { "data-label": "Last run" }, element("span", {}, last(job))),
+                element("td", {}, this.writable && element("div", { class: "job-actions" }, this.orders(path, job))),
             );
         });
         return element(
@@ -106,7 +112,7 @@ export class JobsPage {
                 onclick: async () => {
                     try {
                         await send("POST", "timetable", { path, order: name });
-                        notice(`${text}: ${path}`);
+                        notice(`${CONFIRMATIONS[name]} ${path}`);
                         await this.refresh();
                     } catch (error) {
                         reportProblem(error);
@@ -137,6 +143,6 @@ function nothing() {
         "div",
         { class: "empty" },
         element("p", {}, "There are no jobs."),
-        element("p", {}, "Those of a Timetable and of `coord once` appear here."),
+        element("p", {}, "Jobs that are scheduled with Timetable or “coord once” appear here."),
     );
 }

@@ -2,45 +2,41 @@
 
 import { read } from "../api.js";
 import { element } from "../dom.js";
-import { reportProblem } from "../notices.js";
 import { count, number } from "../words.js";
+import { Poller } from "./poller.js";
 
-const EVERY = 4000; // ms
 const TOPICS_SHOWN = 200;
 
 export class KafkaPage {
     constructor() {
         this.box = element("section", { class: "page" });
+        this.list = element("div");
+        this.poller = new Poller(this.box, () => this.refresh());
+        this.box.append(this.poller.warning, this.list);
         this.open = new Set(); // names of the opened topics
     }
 
-    async show() {
-        this.hide();
-        this.box.replaceChildren(
+    show() {
+        this.drawn = null;
+        this.list.replaceChildren(
             element("p", { class: "empty", "aria-busy": true }, "Looking for brokers …"),
         );
-        await this.refresh();
-        this.timer = setInterval(() => document.hidden || this.refresh(), EVERY);
+        return this.poller.start();
     }
 
     hide() {
-        clearInterval(this.timer);
+        this.poller.stop();
     }
 
     async refresh() {
-        try {
-            const { clusters } = await read("clusters");
-            const found = await Promise.all(clusters.map((chroot) => read("cluster", { chroot })));
-            const text = JSON.stringify(found);
-            if (text === this.drawn && this.box.querySelector("h1")) return; // what is selected stays selected
-            this.drawn = text;
-            this.box.replaceChildren(
-                ...(found.length ? found.flatMap((one) => this.cluster(one)) : [nothing()]),
-            );
-        } catch (error) {
-            this.hide();
-            reportProblem(error);
-        }
+        const { clusters } = await read("clusters");
+        const found = await Promise.all(clusters.map((chroot) => read("cluster", { chroot })));
+        const text = JSON.stringify(found);
+        if (text === this.drawn) return; // what is selected stays selected
+        this.drawn = text;
+        this.list.replaceChildren(
+            ...(found.length ? found.flatMap((one) => this.cluster(one)) : [nothing()]),
+        );
     }
 
     cluster({ chroot, brokers, controller, topics }) {
@@ -62,7 +58,7 @@ export class KafkaPage {
                 leaderless > 0 &&
                     element("span", { class: "badge badge-bad" }, `${number(leaderless)} without a leader`),
                 lagging > 0 &&
-                    element("span", { class: "badge badge-warn" }, `${number(lagging)} not in sync`),
+                    element("span", { class: "badge badge-warn" }, `${number(lagging)} under-replicated`),
             ),
             element("div", { class: "brokers" }, brokers.map(brokerCard)),
             element(
@@ -75,7 +71,7 @@ export class KafkaPage {
                     element(
                         "p",
                         { class: "hint" },
-                        `and ${number(topics.length - TOPICS_SHOWN)} more, in the tree`,
+                        `and ${number(topics.length - TOPICS_SHOWN)} more; the Tree view lists them all`,
                     ),
             ),
         ];
@@ -94,7 +90,7 @@ export class KafkaPage {
                 {},
                 element("span", { class: "topic-name" }, name),
                 bad > 0 && element("span", { class: "badge badge-bad" }, `${bad} without a leader`),
-                lagging > 0 && element("span", { class: "badge badge-warn" }, `${lagging} not in sync`),
+                lagging > 0 && element("span", { class: "badge badge-warn" }, `${lagging} under-replicated`),
                 element("span", { class: "soft" }, count(partitions.length, "partition")),
             ),
             rows,
@@ -125,7 +121,7 @@ function brokerCard({ broker, rack, endpoints, leads, controller }) {
         element(
             "p",
             { class: "mono" },
-            endpoints === null ? "its registration cannot be read" : endpoints.join(" "),
+            endpoints === null ? "The broker's registration cannot be read." : endpoints.join(" "),
         ),
         element("p", { class: "soft" }, `leads ${count(leads, "partition")}`, rack && ` · ${rack}`),
     );
@@ -152,11 +148,11 @@ function nothing() {
     return element(
         "div",
         { class: "empty" },
-        element("h1", { class: "soft" }, "No Kafka here"),
+        element("h1", { class: "soft" }, "No Kafka brokers found"),
         element(
             "p",
             {},
-            "Brokers appear here when they register in /brokers/ids, or in the same place below a znode like /kafka.",
+            "Brokers appear here when they register in /brokers/ids, either at the root or under a chroot such as /kafka.",
         ),
     );
 }

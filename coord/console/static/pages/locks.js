@@ -4,8 +4,8 @@ import { read, readLines } from "../api.js";
 import { linkTo, parentOf } from "../address.js";
 import { button, element } from "../dom.js";
 import { live } from "../live.js";
-import { reportProblem } from "../notices.js";
 import { count, number, timeAgo } from "../words.js";
+import { Poller } from "./poller.js";
 import { openRelease } from "./release.js";
 
 const SHOWN = 5; // waiting ones, before the rest is folded
@@ -16,39 +16,49 @@ export class LocksPage {
         this.writable = writable;
         this.status = element("p", { class: "soft", role: "status" });
         this.list = element("div", { class: "locks" });
-        const again = button("Search again", { onclick: () => this.search() });
+        const again = button("Search again", { onclick: () => this.show() });
         const head = element("div", { class: "page-head" }, element("h1", {}, "Locks"), this.status, again);
-        this.box = element("section", { class: "page" }, head, this.list);
+        this.box = element("section", { class: "page" });
+        // Watches keep the cards current, so the poller only repeats the search after a failure.
+        this.poller = new Poller(this.box, async () => this.isComplete || this.search());
+        this.box.append(head, this.poller.warning, this.list);
         this.cards = new Map(); // path -> {card, paths}
         live.addEventListener("znode", ({ detail }) => this.changed(detail));
+        live.addEventListener("outage", () => (this.isComplete = false));
     }
 
     show() {
-        return this.search();
+        this.isComplete = false;
+        return this.poller.start();
     }
 
     hide() {
+        this.poller.stop();
         this.searching?.abort();
+        this.cards.clear();
+        this.list.replaceChildren();
         live.watch("locks", []);
     }
 
+    /** Finds all locks. The cards of the previous search stay until the first result arrives. */
     async search() {
         this.searching?.abort();
         this.searching = new AbortController();
-        this.cards.clear();
-        this.list.replaceChildren();
-        try {
-            for await (const { lock, seen, end } of readLines("locks", {}, this.searching.signal)) {
-                if (lock) this.draw(lock);
-                const found = this.cards.size ? count(this.cards.size, "lock") : "none yet";
-                this.status.textContent = end
-                    ? `${count(this.cards.size, "lock")} in ${count(seen, "znode")}`
-                    : `${found} · searched ${number(seen)} znodes …`;
+        let isFirst = true;
+        for await (const { lock, seen, end } of readLines("locks", {}, this.searching.signal)) {
+            if (isFirst) {
+                this.cards.clear();
+                this.list.replaceChildren();
             }
-            if (this.cards.size === 0) this.list.replaceChildren(nothing());
-        } catch (error) {
-            reportProblem(error);
+            isFirst = false;
+            if (lock) this.draw(lock);
+            const found = this.cards.size ? count(this.cards.size, "lock") : "none yet";
+            this.status.textContent = end
+                ? `${count(this.cards.size, "lock")} in ${count(seen, "znode")}`
+                : `${found} · searched ${number(seen)} znodes …`;
         }
+        if (this.cards.size === 0) this.list.replaceChildren(nothing());
+        this.isComplete = true;
     }
 
     draw(lock) {
@@ -76,17 +86,21 @@ export class LocksPage {
         for (const [lock, { paths, seen }] of this.cards) {
             if (!paths.has(path) || (seen.has(path) && seen.get(path) === stat?.cversion)) continue;
             seen.set(path, stat?.cversion);
-            await read("lock", { path: lock }).then((found) => this.redraw(found), reportProblem);
+            await read("lock", { path: lock }).then(
+                (found) => this.redraw(found),
+                () => this.box.isConnected && this.show(),
+            );
         }
     }
 
     redraw(lock) {
-        if (this.cards.get(lock.path)?.drawn !== JSON.stringify(lock)) this.draw(lock);
+        const known = this.cards.get(lock.path);
+        if (known && known.drawn !== JSON.stringify(lock)) this.draw(lock);
     }
 }
 
 function lockCard({ path, holders, waiting }, writable) {
-    const rows = waiting.map((one, at) => place(one, String(at + 1), "waits"));
+    const rows = waiting.map((one, at) => place(one, String(at + 1), "waiting"));
     const rest = rows.splice(SHOWN);
     return element(
         "section",
@@ -101,8 +115,8 @@ function lockCard({ path, holders, waiting }, writable) {
         element(
             "ul",
             { class: "places" },
-            holders.map((one) => place(one, null, "holds", writable && (() => openRelease(path, one)))),
-            holders.length === 0 && element("li", { class: "soft" }, "Nobody holds it."),
+            holders.map((one) => place(one, null, "holding", writable && (() => openRelease(path, one)))),
+            holders.length === 0 && element("li", { class: "soft" }, "This lock is not held."),
             rows,
         ),
         rest.length > 0 &&
@@ -117,7 +131,7 @@ function lockCard({ path, holders, waiting }, writable) {
 
 /** `release` asks whether to end a holder's hold; false if that is impossible. */
 function place({ who, path, kind, since_ms, session }, mark, verb, release = false) {
-    const what = kind === "read" || kind === "write" ? `${verb} to ${kind}` : verb;
+    const what = kind === "read" || kind === "write" ? `${verb} (${kind})` : verb;
     return element(
         "li",
         { class: mark === null ? "holder" : "" },
@@ -127,7 +141,7 @@ function place({ who, path, kind, since_ms, session }, mark, verb, release = fal
             { class: "place-who", href: linkTo("tree", path), title: `${who}\nsession ${session}` },
             who,
         ),
-        element("span", { class: "soft" }, what, " · came ", timeAgo(since_ms)), // no server knows since when it holds
+        element("span", { class: "soft" }, what, " · requested ", timeAgo(since_ms)), // no server knows since when it holds
         release && button("Release", { class: "button release", name: path, onclick: release }),
     );
 }
@@ -136,7 +150,7 @@ function nothing() {
     return element(
         "div",
         { class: "empty" },
-        element("p", {}, "Nobody holds a lock, or waits for one."),
-        element("p", {}, "Locks, semaphores and elections of coord, kazoo and Curator appear here."),
+        element("p", {}, "No locks are held or requested."),
+        element("p", {}, "Locks, semaphores and elections appear here, whether they use coord, kazoo or Curator."),
     );
 }

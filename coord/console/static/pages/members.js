@@ -17,24 +17,25 @@ const ROLES = {
     standalone: ["Standalone", ""],
     "read-only": ["Read-only", "badge-warn"],
     waiting: ["No leader", "badge-warn"],
-    silent: ["No answer", "badge-bad"],
+    silent: ["Unreachable", "badge-bad"],
 };
 const CHARTS = [
     ["Requests", (one) => one.received_per_s, (value) => `${number(Math.round(value))}/s`],
-    ["Reads take", (one) => one.read_ms, milliseconds],
-    ["Writes take", (one) => one.write_ms, milliseconds],
+    ["Read latency", (one) => one.read_ms, milliseconds],
+    ["Write latency", (one) => one.write_ms, milliseconds],
 ];
 const KEPT = 180; // samples, as many as the server keeps
 
 export class MembersPage {
     constructor() {
         this.list = element("div");
-        this.box = element("section", { class: "page" }, this.list, clientsCard(), watchesCard());
+        this.box = element("section", { class: "page members-page" }, this.list, clientsCard(), watchesCard());
         this.samples = [];
         live.addEventListener("members", ({ detail }) => this.add(detail));
     }
 
     async show() {
+        this.draw();
         try {
             const { samples } = await read("members");
             this.samples = samples;
@@ -52,15 +53,15 @@ export class MembersPage {
     }
 
     draw() {
-        const newest = this.samples.at(-1);
+        const newest = live.members; // the history may end long ago
         if (!newest) {
             this.list.replaceChildren(
-                element("p", { class: "empty", "aria-busy": true }, "Asking the servers …"),
+                element("p", { class: "empty", "aria-busy": true }, "Querying the servers …"),
             );
             return;
         }
         const most = CHARTS.map(([, value]) =>
-            Math.max(...this.samples.flatMap(({ servers }) => servers.map((one) => value(one) ?? 0))),
+            Math.max(0, ...this.samples.flatMap(({ servers }) => servers.map((one) => value(one) ?? 0))),
         );
         this.list.replaceChildren(
             element(
@@ -69,6 +70,7 @@ export class MembersPage {
                 element("h1", {}, "Members"),
                 element("p", { class: "soft" }, headline(newest.servers)),
             ),
+            partialViewHint(newest.servers),
             element(
                 "div",
                 { class: "members" },
@@ -90,7 +92,7 @@ export class MembersPage {
                 "section",
                 { class: "card member" },
                 head,
-                element("p", { class: "empty" }, "This server does not answer."),
+                element("p", { class: "empty" }, "This server is not responding."),
                 server.reason && element("p", { class: "hint" }, server.reason),
             );
         const points = (value) =>
@@ -123,19 +125,38 @@ export class MembersPage {
                     ),
                 ),
             ),
-            !server.tells_all && allow("For all figures", "mntr", "this server"),
+            !server.tells_all && allow("To see all metrics", "mntr", "this server"),
         );
     }
+}
+
+/** A follower or observer serves clients only while it has a leader, even if the console cannot see that one. */
+function hasUnseenLeader(servers) {
+    const modes = servers.map((one) => one.mode);
+    return !modes.includes("leader") && (modes.includes("follower") || modes.includes("observer"));
 }
 
 function headline(servers) {
     const leader = servers.find((one) => one.mode === "leader");
     const silent = servers.filter((one) => one.mode === "silent").length;
     const parts = [count(servers.length, "server")];
-    if (silent) parts.push(`${silent} without an answer`);
-    if (leader) parts.push(`${leader.server} leads`);
-    else if (!servers.some((one) => one.mode === "standalone")) parts.push("nobody leads");
+    if (silent) parts.push(`${silent} unreachable`);
+    if (leader) parts.push(`leader: ${leader.server}`);
+    else if (hasUnseenLeader(servers)) parts.push("the leader is another member");
+    else if (silent === servers.length) parts.push("leader unknown");
+    else if (!servers.some((one) => one.mode === "standalone")) parts.push("no leader");
     return parts.join(" · ");
+}
+
+function partialViewHint(servers) {
+    if (!hasUnseenLeader(servers) || servers.some((one) => one.mode === "silent")) return "";
+    return element(
+        "p",
+        { class: "soft partial-view" },
+        "The console knows the client addresses of only some members. To see all of them, run ",
+        element("code", {}, "coord console --server"),
+        " with every member's address.",
+    );
 }
 
 function figures(server, all) {
@@ -153,11 +174,11 @@ function figures(server, all) {
         ["Znodes", told(server.znodes)],
         ["Queued", told(server.outstanding)],
         ["Lag", lag === null ? "–" : count(lag, "write")],
-        ["Running for", server.uptime_ms === null ? "–" : span(server.uptime_ms)],
+        ["Uptime", server.uptime_ms === null ? "–" : span(server.uptime_ms)],
         ["Version", server.version ?? "–"],
     ];
     if (server.tells_all) return rows;
-    const latency = avg === null ? [] : [["Latency", `${milliseconds(avg)}, at most ${milliseconds(max)}`]];
+    const latency = avg === null ? [] : [["Latency", `avg ${milliseconds(avg)}, max ${milliseconds(max)}`]];
     return [...latency, ...rows.filter(([, value]) => value !== "–")];
 }
 

@@ -17,19 +17,19 @@ export function openRelease(lock, { path, who, since_ms, session }) {
             element("strong", { class: "mono" }, lock),
             " in session ",
             element("code", {}, session),
-            ". It came ",
+            ". It requested the lock ",
             timeAgo(since_ms),
             ".",
         ),
         element(
             "p",
             {},
-            "The next one gets it at once. If the holder still works, both do so at the same time: first make sure " +
-                "that its program has ended.",
+            "The next waiter gets the lock immediately. If the holder is still running, both will run at once, " +
+                "so make sure that it has exited.",
         ),
     ];
     openDialog("Release this lock?", content, {
-        text: "Release it",
+        text: "Release lock",
         kind: "bad",
         run: async () => {
             await work("DELETE", "znode", { path, version: -1, below: 0 }, () => {});

@@ -4,7 +4,7 @@ import { read } from "../api.js";
 import { linkTo } from "../address.js";
 import { button, element } from "../dom.js";
 import { allow } from "./allow.js";
-import { count, number } from "../words.js";
+import { count, number, snapshotNote } from "../words.js";
 
 export function watchesCard() {
     const rows = element("div");
@@ -13,6 +13,7 @@ export function watchesCard() {
             ask.disabled = true;
             rows.replaceChildren(
                 await read("watches").then(table, (error) => element("p", { class: "hint" }, error.message)),
+                snapshotNote(Date.now()),
             );
             ask.disabled = false;
         },
@@ -31,8 +32,8 @@ export function watchesCard() {
 }
 
 function table({ paths, total }) {
-    if (paths === null) return allow("To count them", "wchp", "all servers");
-    if (total === 0) return element("p", { class: "hint" }, "Nobody watches a znode.");
+    if (paths === null) return allow("To count watches", "wchp", "all servers");
+    if (total === 0) return element("p", { class: "hint" }, "No watches are set.");
     return element(
         "ul",
         { class: "children" },

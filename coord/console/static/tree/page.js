@@ -1,6 +1,7 @@
 // The view "Tree": the tree on one side, the chosen znode on the other. A narrow screen shows one of them.
 
 import { element } from "../dom.js";
+import { live } from "../live.js";
 import { reportProblem } from "../notices.js";
 import { ZnodeView } from "../znode/view.js";
 import { splitter } from "./splitter.js";
@@ -13,6 +14,9 @@ export class TreePage {
         this.tree = new TreeView((byKey) => this.enter(byKey));
         this.box = element("div", { class: "split" }, this.tree.box, this.znode.box);
         this.tree.box.after(splitter(this.box));
+        live.addEventListener("recovered", () => {
+            if (!this.ready && this.box.isConnected) this.show(this.znode.path);
+        });
     }
 
     /** Shows the znode that the address names. The tree may not have it, or not yet. */

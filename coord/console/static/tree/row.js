@@ -31,10 +31,10 @@ export function drawRow({ branch, place, depth, child, path }, { open, selected 
         branch &&
             element("span", { class: "tree-toggle", "aria-hidden": "true" }, children > 0 && icon("chevron")),
         element("span", { class: "tree-name", title: child.name }, child.name),
-        !child.stat && element("span", { class: "tree-locked", title: "You may not read it" }, icon("lock")),
+        !child.stat && element("span", { class: "tree-locked", title: "No read permission" }, icon("lock")),
         child.stat?.session &&
             element("span", { class: "mark", title: "Ephemeral: deleted when its session ends" }),
         children > 0 &&
-            element("span", { class: "tree-count", title: `${number(children)} below it` }, number(children)),
+            element("span", { class: "tree-count", title: `Children: ${number(children)}` }, number(children)),
     );
 }

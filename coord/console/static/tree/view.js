@@ -24,7 +24,7 @@ export class TreeView {
         this.above = element("button", {
             type: "button",
             tabindex: -1,
-            title: "Go to it",
+            title: "Go to this znode",
             onclick: () => goTo("tree", this.above.textContent),
         });
         this.box.append(
@@ -35,12 +35,16 @@ export class TreeView {
         this.box.addEventListener("click", (event) => this.clicked(event));
         this.box.addEventListener("dblclick", (event) => this.clicked(event, true));
         live.addEventListener("znode", ({ detail }) => this.changed(detail));
+        live.addEventListener("recovered", () => {
+            // The stream now reports every open branch again. Without a known zxid, each one is reread.
+            for (const { stat } of this.root.all()) if (stat) stat.pzxid = undefined;
+        });
     }
 
     /** Called when the box is in the page, since the height of rows depends on the style. */
     async start() {
         const height = parseFloat(getComputedStyle(this.box).getPropertyValue("--row"));
-        this.list = new VirtualList(
+        this.list ??= new VirtualList(
             this.box,
             height,
             (index) => this.draw(index),

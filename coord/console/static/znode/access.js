@@ -8,7 +8,7 @@ export const PERMISSIONS = {
     w: "write",
     c: "create children",
     d: "delete children",
-    a: "change access",
+    a: "change the ACL",
 };
 
 /** `entries` is null if this visitor may not read the ACL. `edit` is null if the console is read-only. */
@@ -27,25 +27,25 @@ export function accessCard(entries, edit) {
         element(
             "div",
             { class: "card-head" },
-            element("h2", {}, "Access"),
+            element("h2", {}, "Access (ACL)"),
             edit &&
                 entries &&
                 element("div", { class: "card-tools" }, button("Change", { onclick: edit }, icon("key"))),
         ),
         entries === null
-            ? element("p", { class: "empty" }, "You may not read who has access.")
+            ? element("p", { class: "empty" }, "You do not have permission to read the ACL.")
             : element("ul", { class: "access" }, rows),
     );
 }
 
 function may(perms) {
-    if (Object.keys(PERMISSIONS).every((letter) => perms.includes(letter))) return "may do everything";
+    if (Object.keys(PERMISSIONS).every((letter) => perms.includes(letter))) return "all permissions";
     const verbs = Object.entries(PERMISSIONS)
         .filter(([letter]) => perms.includes(letter))
         .map(([, verb]) => verb);
-    if (verbs.length === 0) return "may do nothing";
+    if (verbs.length === 0) return "no permissions";
     const last = verbs.pop();
-    return `may ${verbs.length ? `${verbs.join(", ")} and ${last}` : last}`;
+    return `can ${verbs.length ? `${verbs.join(", ")} and ${last}` : last}`;
 }
 
 function who({ scheme, id }) {

@@ -34,7 +34,7 @@ export function openAccess({ path, acl, stat }, user, done) {
         const anyAdmin = [...entries.values()].some((value) => value().perms.includes("a"));
         warning.textContent = anyAdmin
             ? ""
-            : "Nobody will be able to change the access again, except for the super user.";
+            : "Only the superuser will be able to change this ACL again.";
     }
 
     acl.forEach(add);
@@ -49,10 +49,10 @@ export function openAccess({ path, acl, stat }, user, done) {
         element("p", { class: "mono" }, path),
         rows,
         more,
-        stat.children > 0 && check("The same for everything below it", below),
+        stat.children > 0 && check("Apply to all descendants", below),
         warning,
     ];
-    openDialog("Who has access", content, {
+    openDialog("Change the ACL", content, {
         text: "Save",
         isLong: true,
         run: async (tell, signal) => {
@@ -64,7 +64,7 @@ export function openAccess({ path, acl, stat }, user, done) {
             const fields = { path, version: stat.aversion, acl: changed, below: below.checked };
             try {
                 await save(fields, tell, signal);
-                notice(`Changed the access of ${path}${below.checked ? " and everything below it" : ""}`);
+                notice(`Changed the ACL of ${path}${below.checked ? " and its descendants" : ""}`);
             } finally {
                 done(); // a part of it may be changed, and nothing else tells of it
             }
@@ -77,8 +77,8 @@ async function save(fields, tell, signal) {
         await work("PUT", "acl", fields, tell, signal);
     } catch (error) {
         if (error.kind === "bad_version")
-            throw new Error("Somebody else has changed the access meanwhile. Close this, and look again.");
-        if (error.kind !== "locks_out" || !confirm(`${error.message}\n\nSave it all the same?`)) throw error;
+            throw new Error("Another client has changed the ACL. Close this dialog and review the change.");
+        if (error.kind !== "locks_out" || !confirm(`${error.message}\n\nSave anyway?`)) throw error;
         await work("PUT", "acl", { ...fields, even_without_me: true }, tell, signal);
     }
 }

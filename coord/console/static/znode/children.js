@@ -14,8 +14,8 @@ const TOOLS_FROM = 4; // fewer children are found without
 const AGAIN = 300; // ms: many may change at once
 const ORDERS = {
     name: "By name",
-    newest: "Last changed first",
-    oldest: "Last changed last",
+    newest: "Newest change first",
+    oldest: "Oldest change first",
     largest: "Largest first",
     children: "Most children first",
 };
@@ -107,7 +107,7 @@ export class ChildrenCard {
             "Show more",
         );
         this.more.replaceChildren(
-            matching === 0 ? "No child has this in its name." : rest > 0 ? `and ${number(rest)} more. ` : "",
+            matching === 0 ? "No child matches the filter." : rest > 0 ? `and ${number(rest)} more. ` : "",
             rest > 0 && this.shown < SHOWN_MAX ? next : "",
         );
         this.drawChoice();
@@ -153,8 +153,8 @@ export class ChildrenCard {
         const others = this.chosen.size - inSight;
         this.choice.hidden = this.chosen.size === 0;
         const rest = others ? `, ${number(others)} not listed` : "";
-        this.count.textContent = `${number(this.chosen.size)} chosen${rest}`;
-        this.all.textContent = inSight < boxes.length ? `Choose all ${number(boxes.length)}` : "Choose none";
+        this.count.textContent = `${number(this.chosen.size)} selected${rest}`;
+        this.all.textContent = inSight < boxes.length ? `Select all ${number(boxes.length)}` : "Select none";
     }
 
     /** Deletes the chosen ones. Others may come with their names: these are not chosen. */
@@ -177,7 +177,7 @@ export class ChildrenCard {
         const what =
             data ??
             (!stat
-                ? "You may not read it."
+                ? "No read permission"
                 : stat.size
                   ? size(stat.size)
                   : stat.children
@@ -197,7 +197,7 @@ export class ChildrenCard {
                         { class: "tick", onmousedown: (event) => event.shiftKey && event.preventDefault() },
                         element("input", {
                             type: "checkbox",
-                            "aria-label": `Choose ${name}`,
+                            "aria-label": `Select ${name}`,
                             value: name,
                             checked: this.chosen.has(name),
                             onclick: (event) => this.ticked(event),

@@ -12,16 +12,16 @@ const QUIET = 500; // ms: a click that was meant for what was in this place befo
  * it; null if that is impossible.
  */
 export function showConflict(now, mine, discard, replace) {
-    const keep = now === null ? "Create it again with mine" : "Replace theirs with mine";
+    const keep = now === null ? "Recreate with my version" : "Overwrite with my version";
     const buttons = [
-        button("Discard mine", { disabled: true, onclick: discard }),
+        button("Discard my changes", { disabled: true, onclick: discard }),
         replace && button(keep, { class: "button button-bad", disabled: true, onclick: replace }),
     ].filter(Boolean);
     setTimeout(() => buttons.forEach((one) => (one.disabled = false)), QUIET);
     return element(
         "div",
         { class: "conflict", role: "alert" },
-        element("p", {}, element("strong", {}, what(now)), " Nothing of yours is saved yet."),
+        element("p", {}, element("strong", {}, what(now)), " Your changes have not been saved."),
         now?.stat && sideBySide(`In ZooKeeper: version ${now.stat.version}`, theirs(now), "Yours", mine),
         element("div", { class: "card-tools" }, buttons),
     );
@@ -32,17 +32,17 @@ export function showTrouble(message, again) {
     return element(
         "div",
         { class: "conflict", role: "alert" },
-        element("p", {}, element("strong", {}, "Somebody else has changed this znode. "), message),
+        element("p", {}, element("strong", {}, "Another client changed this znode. "), message),
         element("div", { class: "card-tools" }, button("Try again", { onclick: again })),
     );
 }
 
 function what(now) {
     if (now === null) return "This znode has been deleted.";
-    if (now.stat === null) return "Somebody else has changed who may read this znode. You may not.";
-    return ["Somebody else has changed this znode ", timeAgo(now.stat.changed_ms), "."];
+    if (now.stat === null) return "Another client changed the ACL, and you can no longer read this znode.";
+    return ["Another client changed this znode ", timeAgo(now.stat.changed_ms), "."];
 }
 
 function theirs({ data }) {
-    return textOf(fromBase64(data)) ?? "(not a text)";
+    return textOf(fromBase64(data)) ?? "(binary data)";
 }

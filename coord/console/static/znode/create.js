@@ -12,7 +12,7 @@ function pathOf(parent, name) {
     const start = join(parent, "");
     if (!name.startsWith("/")) return start + name;
     if (name.startsWith(start)) return name;
-    throw new Error(`This path is not below ${parent}. Leave the first slash out, or begin with ${start}`);
+    throw new Error(`The path must be under ${parent}. Omit the leading slash, or start with ${start}`);
 }
 
 /** `user`: who is logged in, or null. */
@@ -26,17 +26,17 @@ export function openCreate(parent, user) {
     const data = element("textarea", { rows: 5, spellcheck: "false" });
     const [sequential, container, own] = [element("input"), element("input"), element("input")];
     const content = [
-        field("Name", name, `Below ${parent}. With slashes, it creates what is missing on the way.`),
+        field("Name", name, `Relative to ${parent}. Missing parents are created.`),
         field("Data", data),
-        check("Append a number, higher each time (sequential)", sequential),
-        check("Delete it after its last child (container)", container),
-        user !== null && check(`Only ${user} may use it`, own),
+        check("Sequential: append a sequence number to the name", sequential),
+        check("Container: delete it when its last child is deleted", container),
+        user !== null && check(`Restrict access to ${user}`, own),
     ];
     openDialog("New znode", content, {
         text: "Create",
         run: async () => {
             if (!name.value && !sequential.checked) throw new Error("The new znode needs a name.");
-            if (!mayWrite(data.value)) throw new Error("Nothing is created yet.");
+            if (!mayWrite(data.value)) throw new Error("The znode was not created.");
             const { path } = await send("POST", "znode", {
                 path: pathOf(parent, name.value),
                 data: toBase64(new TextEncoder().encode(data.value)),

@@ -66,8 +66,8 @@ export function dataCard(bytes, { save, edit, upload, form, choose }) {
                 "",
                 {
                     class: "icon-button",
-                    "aria-label": "Replace the data by a file",
-                    title: "Replace by a file",
+                    "aria-label": "Replace the data with a file",
+                    title: "Replace with a file",
                     onclick: upload,
                 },
                 icon("upload"),
@@ -106,7 +106,7 @@ function showText(text) {
         const rest = element(
             "button",
             { type: "button", class: "link", onclick: () => rest.replaceWith(text.slice(SHOWN)) },
-            `\nShow the other ${size(text.length - SHOWN)}`,
+            `\nShow the remaining ${size(text.length - SHOWN)}`,
         );
         box.append(rest);
     }
@@ -118,6 +118,6 @@ export async function copy(text) {
         await navigator.clipboard.writeText(text);
         notice("Copied");
     } catch {
-        notice("The browser does not allow to copy. Over plain HTTP it does so only on localhost.", "bad");
+        notice("The browser blocked access to the clipboard. Copying requires HTTPS or localhost.", "bad");
     }
 }

@@ -87,7 +87,7 @@ export function editorCard(path, found, done) {
             field.mark(line - 1);
         } else {
             hint.textContent =
-                end === null ? "Its lines end in different ways. Saving makes them alike." : "";
+                end === null ? "The data has mixed line endings. Saving normalizes them." : "";
             field.mark(-1);
         }
     }
@@ -129,7 +129,7 @@ export function editorCard(path, found, done) {
     }
 
     function cancel() {
-        if (field.text === unchanged || confirm("Discard what you have written?")) finish();
+        if (field.text === unchanged || confirm("Discard your changes?")) finish();
     }
 
     /** Writes the text over `over`, a state of the znode that the user has seen; null if it is deleted. */

@@ -7,10 +7,10 @@ export function factsCard(stat) {
     const rows = [
         ["Created", timeAgo(stat.created_ms)],
         ["Changed", stat.version === 0 ? "never" : timeAgo(stat.changed_ms)],
-        ["Lives", lifetime(stat)],
+        ["Lifetime", lifetime(stat)],
         [
             "Versions",
-            `data ${number(stat.version)}, children ${number(stat.cversion)}, access ${number(stat.aversion)}`,
+            `data ${number(stat.version)}, children ${number(stat.cversion)}, ACL ${number(stat.aversion)}`,
         ],
     ];
     const exact = [
@@ -29,7 +29,7 @@ export function factsCard(stat) {
         element(
             "details",
             { class: "more" },
-            element("summary", {}, "Exact times and transactions"),
+            element("summary", {}, "Timestamps and zxids"),
             list(exact),
         ),
     );
@@ -48,7 +48,7 @@ export function summary(stat, isPacked) {
         isPacked &&
             element(
                 "span",
-                { class: "badge", title: "The data is compressed, and shown as it is inside" },
+                { class: "badge", title: "The data is stored compressed and shown decompressed" },
                 "gzip",
             ),
         parts.map((part) => element("span", {}, part)),
@@ -57,8 +57,8 @@ export function summary(stat, isPacked) {
 
 function lifetime({ session }) {
     return session === null
-        ? "until it is deleted"
-        : ["until session ", element("code", {}, session), " ends"];
+        ? "persistent"
+        : ["ephemeral, until session ", element("code", {}, session), " ends"];
 }
 
 function list(rows) {

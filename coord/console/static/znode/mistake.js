@@ -16,5 +16,5 @@ export function inWords(text, mistake) {
 /** Returns whether to write the text. */
 export function mayWrite(text, isJson = isMeantAsJson(text)) {
     const mistake = isJson && text.trim() !== "" ? atOnce(checking(text)) : null;
-    return !mistake || confirm(`This is no valid JSON. ${inWords(text, mistake)}.\n\nSave it all the same?`);
+    return !mistake || confirm(`The data is not valid JSON. ${inWords(text, mistake)}.\n\nSave anyway?`);
 }

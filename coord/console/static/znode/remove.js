@@ -66,7 +66,7 @@ function open(title, content, below, chosen, run) {
     const all = below === null ? "Delete all" : `Delete ${count(below + chosen, "znode")}`;
     const undone = element("p", { class: "soft" }, "This cannot be undone.");
     openDialog(title, [content, undone], {
-        text: below + chosen === 1 ? "Delete it" : all,
+        text: below + chosen === 1 ? "Delete znode" : all,
         kind: "bad",
         isLong: true,
         run,
@@ -79,7 +79,7 @@ async function countBelow(paths) {
 }
 
 function inWords(below) {
-    return below === null ? "everything below" : `${count(below, "znode")} below`;
+    return below === null ? "all descendants" : count(below, "descendant");
 }
 
 /** The first of the children that will go: [name, number of its own children]. */

@@ -20,8 +20,8 @@ export function openCopy(path, isMove) {
     });
     to.value = isMove ? path : `${path}-copy`;
     const hint = isMove
-        ? "Everything below it moves, too. Programs go on using the old path."
-        : "Everything below it is copied, too, with the same access.";
+        ? "The whole subtree is moved. Applications that use the old path are not redirected."
+        : "The whole subtree is copied with its ACLs.";
     openDialog(
         isMove ? "Move or rename" : "Copy",
         [element("p", { class: "mono" }, path), field("New path", to, hint)],
@@ -29,7 +29,7 @@ export function openCopy(path, isMove) {
             text: isMove ? "Move" : "Copy",
             isLong: true,
             run: async (tell, signal) => {
-                if (to.value === path) throw new Error("This is its path already.");
+                if (to.value === path) throw new Error("The new path must differ from the current one.");
                 const notes = await work("POST", "copy", { path, to: to.value, move: isMove }, tell, signal);
                 if (isMove) moveDrafts(path, to.value);
                 notice([`${isMove ? "Moved" : "Copied"} to ${to.value}`, ...notes].join("; "));
@@ -46,14 +46,14 @@ export function openExport(path) {
             "p",
             {},
             element("strong", { class: "mono" }, path),
-            " and everything below it is saved as a file.",
+            " and its descendants are saved to a file.",
         ),
         element(
             "p",
             { class: "soft" },
-            "“Import” and the command ",
+            "To load the file, use “Import” or ",
             element("code", {}, "coord import"),
-            " read it.",
+            ".",
         ),
     ];
     const dialog = openDialog("Export", content, {
@@ -65,11 +65,11 @@ export function openExport(path) {
             saveFile(name, file);
             notice(`Exported to ${name}`);
             if (ephemerals)
-                notice(`${count(ephemerals, "ephemeral znode is", "ephemeral znodes are")} left out.`);
+                notice(`${count(ephemerals, "ephemeral znode was", "ephemeral znodes were")} skipped.`);
             if (hidden)
                 notice(
-                    `The server hides the passwords in ${count(hidden, "access list")}. Imported, they would lock ` +
-                        "their owners out: log in as who may change them, and export again.",
+                    `The server hid the password hashes in ${count(hidden, "ACL")}, so importing this file would ` +
+                        "lock their owners out. Log in as a user with admin permission and export again.",
                     "bad",
                 );
         },
@@ -90,8 +90,8 @@ export async function openImport(parent) {
         "select",
         {},
         element("option", { value: "fail" }, "Import nothing"),
-        element("option", { value: "skip" }, "Leave it as it is"),
-        element("option", { value: "replace" }, "Replace its data and access"),
+        element("option", { value: "skip" }, "Skip it"),
+        element("option", { value: "replace" }, "Replace its data and ACL"),
     );
     openDialog(
         "Import",

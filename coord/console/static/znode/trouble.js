@@ -11,9 +11,9 @@ import { reportProblem } from "../notices.js";
 export function refused(user) {
     const why =
         user === null
-            ? "You may not read this znode. Log in as a user who may."
-            : `The user ${user} may not read this znode, or the password was wrong: ZooKeeper accepts any. ` +
-              "Log in again.";
+            ? "You do not have permission to read this znode. Log in as a user who does."
+            : `Either ${user} does not have permission to read this znode, or the password was wrong. ` +
+              "ZooKeeper does not reject wrong passwords, so try logging in again.";
     return element(
         "section",
         { class: "card empty" },
@@ -32,13 +32,13 @@ export function trouble(error, path, again, earlier) {
             button("Try again", { class: "button again", onclick: again }),
         );
     }
-    const up = button("Go up", {
+    const up = button("Go to parent", {
         onclick: () => nearest(path).then((above) => goTo("tree", above), reportProblem),
     });
     return element(
         "div",
         { class: "empty" },
-        element("p", {}, "There is no such znode. It may have been deleted."),
+        element("p", {}, "This znode does not exist. It may have been deleted."),
         up,
         earlier && button("Earlier versions", { onclick: earlier }),
     );

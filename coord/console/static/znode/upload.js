@@ -17,7 +17,7 @@ export async function openUpload({ path, stat }) {
         {},
         `The data of `,
         element("strong", { class: "mono" }, path),
-        ` (${size(stat.size)}) is replaced by ${file.name} (${size(file.size)}).`,
+        ` (${size(stat.size)}) will be replaced with ${file.name} (${size(file.size)}).`,
     );
     openDialog("Upload", content, {
         text: "Replace",
@@ -29,7 +29,7 @@ export async function openUpload({ path, stat }) {
             } catch (error) {
                 if (error.kind !== "bad_version") throw error;
                 throw new Error(
-                    "Somebody else has changed this znode meanwhile. Close this, and look at it.",
+                    "Another client changed this znode. Close this dialog and review the change.",
                 );
             }
             notice(`Uploaded ${file.name}`);

@@ -21,7 +21,7 @@ export function openVersions(path, found, take) {
         "aria-label": "Versions",
         onkeydown: pressed,
     });
-    const status = element("p", { class: "soft", role: "status" }, "Looking into the archive …");
+    const status = element("p", { class: "soft", role: "status" }, "Searching the archive …");
     const shown = element("div", { class: "version" });
     const searching = new AbortController();
     const dialog = openDialog("Earlier versions", [
@@ -42,9 +42,9 @@ export function openVersions(path, found, take) {
             }
             status.textContent =
                 {
-                    all: list.childElementCount ? "" : "The archive has no version that you may read.",
-                    many: "There may be older ones. The command coord inspect --log finds them all.",
-                }[end ?? ""] ?? "The search ended early: perhaps there is too little memory.";
+                    all: list.childElementCount ? "" : "The archive has no version that you have permission to read.",
+                    many: "Older versions may exist. To list them all, run coord inspect --log.",
+                }[end ?? ""] ?? "The search stopped early, possibly because it ran out of memory.";
         } catch (error) {
             if (error.name !== "AbortError") status.textContent = error.message;
         }
@@ -95,8 +95,8 @@ export function openVersions(path, found, take) {
         );
         shown.replaceChildren(
             then === null || now === null
-                ? element("p", { class: "soft" }, `${name} has ${size(bytes.length)}, which are not a text.`)
-                : sideBySide(name, then, found ? "Now" : "Now deleted", now),
+                ? element("p", { class: "soft" }, `${name} holds ${size(bytes.length)} of binary data.`)
+                : sideBySide(name, then, found ? "Current" : "Current (deleted)", now),
             tools,
         );
     }

@@ -26,7 +26,7 @@ import { refused, trouble } from "./trouble.js";
 import { openUpload } from "./upload.js";
 import { openVersions } from "./versions.js";
 
-const NO_TEXT = "Its data is not a text, so it cannot be edited. It can be replaced by a file.";
+const NO_TEXT = "This znode holds binary data, which cannot be edited here. Upload a file to replace it.";
 const WAIT = 90; // ms: whoever runs through the tree by keys does not want each znode
 
 export class ZnodeView {
@@ -64,7 +64,7 @@ export class ZnodeView {
 
     show(path) {
         if (path === this.path) return;
-        if (draftOf(this.path)) notice(`What you have written for ${this.path} is kept here, but not saved.`);
+        if (draftOf(this.path)) notice(`Your unsaved changes to ${this.path} are kept as a draft in this tab.`);
         this.forget(path);
         this.box.inert = true; // its buttons belong to the znode before
         live.watch("znode", [path]);
@@ -186,17 +186,17 @@ export class ZnodeView {
             writable &&
                 button(
                     "New",
-                    { title: "New znode below this one", onclick: () => openCreate(path, this.user) },
+                    { title: "Create a child znode", onclick: () => openCreate(path, this.user) },
                     icon("plus"),
                 ),
             writable && button("Delete", { disabled: isRoot, onclick: () => this.remove() }, icon("trash")),
             menu("More", [
                 writable && !isRoot && ["Copy …", () => openCopy(path, false)],
                 writable && !isRoot && ["Move or rename …", () => openCopy(path, true)],
-                writable && this.found.acl && ["Change access …", () => this.changeAccess()],
+                writable && this.found.acl && ["Change the ACL …", () => this.changeAccess()],
                 this.hasArchive && ["Earlier versions …", () => this.openVersions()],
                 ["Export", () => openExport(path)],
-                writable && ["Import below it …", () => openImport(path).catch(reportProblem)],
+                writable && ["Import …", () => openImport(path).catch(reportProblem)],
             ]),
         ];
     }

@@ -32,11 +32,11 @@ extensions = [
 # One line for each public module: its page of the reference is made of what its ``__all__`` names.
 api_modules = {
     "coord": "the client",
-    "recipes": "locks and all the rest",
-    "coord.errors": "what can go wrong",
-    "coord.testing": "servers for tests",
-    "coord.blocking": "for threads",
-    "coord.aio": "for asyncio",
+    "recipes": "locks, elections, queues and more",
+    "coord.errors": "exceptions",
+    "coord.testing": "test servers",
+    "coord.blocking": "the API for threads",
+    "coord.aio": "the API for asyncio",
     "coord.opentelemetry": "spans and metrics",
     "pytest_coord": "the pytest plugin",
 }
@@ -51,10 +51,21 @@ api_besides = {
     ],
 }
 
+# The sections of the page on coord.contrib: the heading, the module, and the names that users need.
+api_contrib = {
+    "APScheduler": ("coord.contrib.apscheduler", ["OnceExecutor", "current_grant"]),
+    "Celery": ("coord.contrib.celery", ["Scheduler"]),
+    "Django": ("coord.contrib.django.apps", []),
+    "FastAPI and Starlette": ("coord.contrib.starlette", ["lifespan", "client", "blocking_client"]),
+    "PyTorch": ("coord.contrib.torchrun", ["backend"]),
+}
+autodoc_mock_imports = ["apscheduler", "celery", "django", "kombu", "torch"]
+
 nitpicky = True
 nitpick_ignore_regex = [  # what signatures name and nobody needs to know more of
     ("py:class", r"coord\.recipes\.grants\.grant\.OwnZnode"),
-    ("py:class", r"coord\.(server|bridge|testing)\..*"),
+    ("py:class", r"coord\.(server|bridge|testing|contrib)\..*"),
+    ("py:class", r"(starlette|torch)\..*"),
     ("py:class", r"coord\.security\.tls_settings\.Store"),
 ]
 default_role = "name"  # `Lock` in a docstring is a link where it can be one

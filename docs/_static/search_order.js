@@ -1,7 +1,10 @@
-// The order of search results. Sphinx' own, except that guides come before the methods and attributes of classes.
+// The order of search results. It is Sphinx's own, except that the guides come before the reference, the
+// internals, and the methods and attributes of classes.
 var Scorer = {
-  score: ([, , , description, score, , kind]) =>
-    kind === "object" && /^Python (method|property|attribute)/.test(description) ? score - 25 : score,
+  score: ([page, , , description, score, , kind]) => {
+    if (kind === "object") return score - (/^Python (method|property|attribute)/.test(description) ? 25 : 2);
+    return /^(design|reference)\//.test(page) ? score - 6 : score;
+  },
   objNameMatch: 11,
   objPartialMatch: 6,
   objPrio: { 0: 15, 1: 5, 2: -5 },

@@ -3,18 +3,20 @@
 Owns which page documents what, and in which order. The pages are written to ``reference/api/`` when a build
 begins, and are not kept.
 
-A public name is documented as what users import (`coord.Client`), under the module that defines it: its
-docstring has the contract of what follows.
+A public name is documented under the name that users import (`coord.Client`). If comments divide a module's
+``__all__`` into groups, each group is a section. Otherwise each defining module is one.
 """
 
 from __future__ import annotations
 
+import ast
 import inspect
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum
 from importlib import import_module
+from itertools import pairwise
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
@@ -22,6 +24,7 @@ from typing import Any, Final
 from sphinx.application import Sphinx
 
 FOLDER: Final = Path("reference", "api")
+CONTRIB: Final = "coord.contrib"
 WITHOUT: Final = "object, tuple, int, str, Enum, IntEnum, IntFlag, Exception, AsyncResource, ReceiveChannel"
 """Classes whose members are not ours to document."""
 
@@ -30,14 +33,15 @@ def write_pages(app: Sphinx) -> None:
     folder = Path(app.srcdir) / FOLDER
     folder.mkdir(parents=True, exist_ok=True)
     modules: dict[str, str] = app.config.api_modules
-    wanted = {f"{name}.rst" for name in modules}
-    for stale in [one for one in folder.iterdir() if one.name not in wanted]:
-        stale.unlink()
+    pages = {f"{CONTRIB}.rst": contrib_page(app.config.api_contrib)}
     for name, title in modules.items():
         elsewhere = told_elsewhere(name, list(modules))
         besides = app.config.api_besides.get(name, [])
-        text = page(import_module(name), f"{name}: {title}", elsewhere, besides)
-        file = folder / f"{name}.rst"
+        pages[f"{name}.rst"] = page(import_module(name), f"{name}: {title}", elsewhere, besides)
+    for stale in [one for one in folder.iterdir() if one.name not in pages]:
+        stale.unlink()
+    for name, text in pages.items():
+        file = folder / name
         if not file.exists() or file.read_text(encoding="utf-8") != text:
             file.write_text(text, encoding="utf-8")
 
@@ -58,19 +62,56 @@ def page(module: ModuleType, title: str, elsewhere: Sequence[str] = (), besides:
     lines = [title, "=" * len(title), "", f".. automodule:: {module.__name__}", "   :no-members:", ""]
     lines += [f".. py:currentmodule:: {module.__name__}", ""]
     if elsewhere:
-        listed = ", ".join(f"`{name}`" for name in sorted(elsewhere))
-        lines += [f"By the same names as elsewhere in this reference: {listed}.", ""]
-    homes = _homes(module, [name for name in public_names(module) if name not in elsewhere])
-    for home, names in homes.items():
-        if len(homes) > 1:
-            lines += _heading(home, module.__name__)
+        lines += [f"These names are documented on other pages: {_listed(sorted(elsewhere))}.", ""]
+    groups = {
+        heading: [name for name in names if name not in elsewhere]
+        for heading, names in _groups(module).items()
+    }
+    sections = groups or _homes(module, [name for name in public_names(module) if name not in elsewhere])
+    if groups:
+        lines += [*(f"- **{heading}:** {_listed(names)}" for heading, names in groups.items()), ""]
+    elif own := sorted(name for names in sections.values() for name in names):
+        lines += [f"On this page: {_listed(own)}.", ""]
+    for heading, names in sections.items():
+        if groups:
+            lines += _section(heading)
+        elif len(sections) > 1:
+            lines += _heading(heading, module.__name__)
         for name in names:
             lines += _documented(module, name)
     if besides:
-        lines += ["", "Met, not imported", "-----------------", ""]
+        lines += [*_section("Supporting classes"), "You do not need to import these classes.", ""]
     for full in besides:
         lines += [f".. autoclass:: {full}", "   :members:", f"   :inherited-members: {WITHOUT}", ""]
     return "\n".join(lines)
+
+
+def contrib_page(integrations: Mapping[str, tuple[str, Sequence[str]]]) -> str:
+    """Return the page of the integrations. They are not imported here, because their frameworks may be
+    missing."""
+    title = f"{CONTRIB}: framework integrations"
+    lines = [title, "=" * len(title), ""]
+    for heading, (module, members) in integrations.items():
+        lines += [*_section(heading), f".. automodule:: {module}", ""]
+        for member in members:
+            kind = "autoclass" if member[0].isupper() else "autofunction"
+            lines += [f".. {kind}:: {module}.{member}", ""]
+    return "\n".join(lines)
+
+
+def _listed(names: Sequence[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
+
+
+def _section(title: str) -> list[str]:
+    return ["", title, "-" * len(title), ""]
+
+
+def _groups(module: ModuleType) -> dict[str, list[str]]:
+    """Return the names in ``__all__`` by the comment above them. The result is empty without comments."""
+    listing = _source(module.__name__).partition("\n__all__ = [")[2].partition("]")[0]
+    groups = [group.partition("\n") for group in listing.split("# ")[1:]]
+    return {heading.partition(":")[0]: re.findall(r'"(\w+)"', names) for heading, _, names in groups}
 
 
 def _homes(module: ModuleType, public: Sequence[str]) -> dict[str, list[str]]:
@@ -127,7 +168,7 @@ def _heading(home: str, module: str) -> list[str]:
     title = home.removeprefix(module + ".")
     paragraphs = (inspect.getdoc(import_module(home)) or "").split("\n\n")
     told = "\n\n".join(one for one in paragraphs if not one.startswith("Owns "))  # which is for contributors
-    return ["", title, "-" * len(title), "", *separated(told).splitlines(), ""]
+    return [*_section(title), *separated(told).splitlines(), ""]
 
 
 def _documented(module: ModuleType, name: str) -> list[str]:
@@ -149,11 +190,18 @@ def _documented(module: ModuleType, name: str) -> list[str]:
 
 
 def _data_doc(module: ModuleType, name: str) -> str:
-    """The text under a constant, and its value where that is short."""
-    home = _home(module, name)
-    text = _source(home).partition(f"\n{name}")[2].split("\n", 1)[-1]
-    said = text.split('"""')[1] if text.startswith('"""') else ""
-    return " ".join(said.split()) or f"``{getattr(module, name)!r}``"
+    """Return the docstring below a constant's assignment, or an empty string if there is none."""
+    for home in sorted(one for one in sys.modules if one.partition(".")[0] == "coord"):
+        if vars(sys.modules[home]).get(name) is not getattr(module, name):
+            continue
+        for statement, following in pairwise(ast.parse(_source(home)).body):
+            match statement, following:
+                case (
+                    ast.AnnAssign(target=ast.Name(id=found)) | ast.Assign(targets=[ast.Name(id=found)]),
+                    ast.Expr(value=ast.Constant(value=str(text))),
+                ) if found == name:
+                    return separated(" ".join(text.split()))
+    return ""
 
 
 def without_constructor(
@@ -187,6 +235,7 @@ def _separated(match: re.Match[str]) -> str:
 def setup(app: Sphinx) -> dict[str, Any]:
     app.add_config_value("api_modules", {}, "env")
     app.add_config_value("api_besides", {}, "env")
+    app.add_config_value("api_contrib", {}, "env")
     app.connect("builder-inited", write_pages)
     app.connect("autodoc-process-signature", without_constructor)
     app.connect("autodoc-process-docstring", mend)

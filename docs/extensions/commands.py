@@ -9,7 +9,7 @@ from __future__ import annotations
 import io
 import os
 from contextlib import redirect_stdout, suppress
-from typing import Any
+from typing import Any, Final
 from unittest.mock import patch
 
 from docutils import nodes
@@ -17,6 +17,9 @@ from sphinx.application import Sphinx
 from sphinx.util.docutils import SphinxDirective
 
 from coord.__main__ import main
+
+PLACEHOLDER: Final = "<!-- The site inserts the help of every command here. -->"
+"""Stands for the directive in a page, because a Git host would show the directive as raw text."""
 
 
 class Commands(SphinxDirective):
@@ -45,6 +48,11 @@ def help_of(command: str) -> str:
     return out.getvalue().rstrip()
 
 
+def expand_placeholder(app: Sphinx, page: str, source: list[str]) -> None:
+    source[0] = source[0].replace(PLACEHOLDER, "```{commands}\n```")
+
+
 def setup(app: Sphinx) -> dict[str, Any]:
     app.add_directive("commands", Commands)
+    app.connect("source-read", expand_placeholder)
     return {"parallel_read_safe": True}

@@ -12,7 +12,7 @@ import { send } from "./api.js";
 import { reportProblem } from "./notices.js";
 
 const SEND_AFTER = 150; // ms: scrolling changes the paths all the time
-const CONNECT_GRACE = 2000; // ms: connecting for longer than this is an outage
+const CONNECT_GRACE = 5000; // ms: connecting for longer than this is an outage
 const IDLE_TIMEOUT = 45_000; // ms: the server sends a heartbeat every 20 seconds
 const UNREACHABLE = { kind: "bad", text: "the console's server is unreachable" };
 

@@ -1,4 +1,7 @@
-"""What Django has to know of the app. It connects to nothing."""
+"""The Django app. Add ``coord.contrib.django`` to ``INSTALLED_APPS`` to get ``manage.py migrate_once``.
+
+Loading the app does not open a connection.
+"""
 
 from __future__ import annotations
 

@@ -7,6 +7,7 @@ the tables are complete.
 from __future__ import annotations
 
 import inspect
+import json
 import re
 import subprocess
 import sys
@@ -21,6 +22,7 @@ import pytest
 
 import coord
 import recipes
+from coord.cli.command_line import cli
 from coord.config.keys import KEYS
 from docs.check_links import check
 from docs.extensions import drawings, graph, house, sequence, settings
@@ -30,6 +32,7 @@ from tests.repository.docs.readers import Environments, ReadersPage
 from tests.repository.test_tidy import MAY_IMPORT
 from tests.support.extent import NIGHTLY, by_night
 from tests.support.servers import Flavour, ServerProcess
+from tests.support.tools import require_module
 
 ROOT = Path(__file__).parents[3]
 DOCS = ROOT / "docs"
@@ -232,20 +235,59 @@ def test_every_key_of_zoo_cfg_has_a_meaning() -> None:
 # -- the site -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.site
-def test_the_site_is_whole(tmp_path: Path) -> None:
-    """As `make docs` builds it: every link leads somewhere, and the reference has every public name."""
+SEARCHES = {
+    "distributed lock": "howto/locks",
+    "leader election": "howto/elections",
+    "barrier": "howto/work",
+    "service discovery": "howto/discovery",
+    "cron": "howto/timetable",
+    "embedded": "howto/local",
+    "rolling upgrade": "howto/changing",
+    "split brain": "howto/recovery",
+    "disaster recovery": "howto/recovery",
+    "backpressure": "howto/growing",
+    "mTLS": "howto/secure",
+    "dead letter": "howto/work",
+    "consensus": "design/agreement",
+}
+"""Search terms, each with the page that must be among its first three results."""
+
+
+def test_the_command_reference_lists_every_command() -> None:
+    listed = re.findall(r"^\| `([\w-]+)` \|", text_of(DOCS / "reference" / "commands.md"), re.MULTILINE)
+    assert set(listed) == {name for name, command in cli.all_commands().items() if not command.hidden}
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The site as `make docs` builds it, which must give no warning."""
+    directory = tmp_path_factory.mktemp("site")
     build = [sys.executable, "-m", "sphinx", "--fail-on-warning", "--nitpicky", "--keep-going", "-q"]
     done = subprocess.run(
-        [*build, "-b", "html", str(DOCS), str(tmp_path)], cwd=ROOT, capture_output=True, text=True
+        [*build, "-b", "html", str(DOCS), str(directory)], cwd=ROOT, capture_output=True, text=True
     )
     assert done.returncode == 0, done.stderr
-    problems, _ = check(tmp_path)
+    return directory
+
+
+@pytest.mark.site
+def test_the_site_is_whole(site: Path) -> None:
+    """Every link leads somewhere, and the reference has every public name."""
+    problems, _ = check(site)
     assert problems == []
-    pages = [text_of(page) for page in (tmp_path / "reference" / "api").glob("*.html")]
+    pages = [text_of(page) for page in (site / "reference" / "api").glob("*.html")]
     anchors = {anchor for page in pages for anchor in re.findall(r'id="([\w.]+)"', page)}
     names = {anchor.rpartition(".")[2] for anchor in anchors}
-    assert {*coord.__all__, *recipes.__all__} - names == set()
+    assert {*coord.__all__, *recipes.__all__, "OnceExecutor", "lifespan"} - names == set()
+
+
+@pytest.mark.site
+def test_the_search_finds_the_right_pages(site: Path) -> None:
+    """Runs the site's JavaScript in the Node.js that Playwright ships."""
+    node = Path(require_module("playwright").__file__).parent / "driver" / "node"
+    script = Path(__file__).with_name("search.js")
+    found = json.loads(subprocess.check_output([node, script, site, *SEARCHES]))
+    assert {term: found[term][:3] for term, page in SEARCHES.items() if page not in found[term][:3]} == {}
 
 
 def test_a_broken_link_is_found(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ export function openCreate(parent, user) {
     const content = [
         field("Name", name, `Relative to ${parent}. Missing parents are created.`),
         field("Data", data),
-        check("Sequential: append a sequence number to the name", sequential),
+        check("Sequential: append a sequence number", sequential),
         check("Container: delete it when its last child is deleted", container),
         user !== null && check(`Restrict access to ${user}`, own),
     ];

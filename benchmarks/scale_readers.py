@@ -82,7 +82,7 @@ def _readers(server: ServerProcess, count: int) -> list[int]:
         if server.has_ended() or time.monotonic() > ends:
             raise OSError(f"the readers do not serve: {server.last_words()}")
         time.sleep(0.05)
-    return [int(pid) for pid in re.findall(r"a reader begins reader=\d+ pid=(\d+)", log)]
+    return [int(pid) for pid in re.findall(r"starting a reader reader=\d+ pid=(\d+)", log)]
 
 
 def _clients(server: ServerProcess, processes: int) -> list[socket.socket]:

@@ -32,7 +32,7 @@ DATA: Final = bytes(100)
 PROBE_SECONDS_MAX: Final = 120.0
 """for a million znodes; more of them get more time, also for a restart"""
 SNAPSHOTS: Final = 2
-_MADE: Final = re.compile(r"snapshot made|Snapshot taken in")
+_MADE: Final = re.compile(r"snapshot written|Snapshot taken in")
 """what the two servers log when a snapshot is complete"""
 
 

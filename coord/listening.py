@@ -78,7 +78,10 @@ def warn_if_only_here(name: str, address: str) -> None:
     """Log if others cannot connect by a name that was meant for them: Debian gives the name of a machine the
     address 127.0.1.1."""
     if ip_address(address).is_loopback and not is_address(name) and "localhost" not in name:
-        text = "only this machine can connect to a name: write its address for others into /etc/hosts"
+        text = (
+            "this host name resolves to a loopback address, so other machines cannot connect: correct it in "
+            "/etc/hosts"
+        )
         log.warning(text, extra=fields(name=name, address=address))
 
 

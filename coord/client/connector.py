@@ -549,7 +549,7 @@ def _sole_exception(error: BaseException) -> BaseException:
 
 
 def _reason(error: Exception) -> str:
-    return str(error) or tls_fault(error, established=True) or "the connection broke"
+    return str(error) or tls_fault(error, established=True) or "the connection was lost"
 
 
 def reply_of(call: Call) -> bytes:

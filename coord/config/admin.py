@@ -87,7 +87,7 @@ _ADMIN_KEYS: Final[Group] = {
 }
 _HOST: Final = f"{METRICS}httpHost"
 _ONLY_HTTP: Final = (
-    "this port speaks only HTTP; for HTTPS remove the metricsProvider lines, and write admin.serverPort=, "
+    "this port supports only HTTP; for HTTPS, remove the metricsProvider lines and set admin.serverPort=, "
     "admin.forceHttps=true and ssl.quorum.keyStore.location="
 )
 _METRICS_KEYS: Final[Group] = {
@@ -107,7 +107,7 @@ def add_admin(settings: dict[str, Any], notes: Notes) -> None:
     ]
     if _has_no_port(settings, f"{ADMIN}serverPort"):
         if settings.get("admin_enable_server"):
-            notes.warning(f"{where['admin.serverPort']}: opens no port, whatever admin.enableServer says")
+            notes.warning(f"{where['admin.serverPort']}: opens no port, regardless of admin.enableServer")
         settings["admin_enable_server"] = False
     guard = _guard(settings)
     found = take_group(settings, ADMIN, _ADMIN_KEYS, notes)
@@ -117,10 +117,10 @@ def add_admin(settings: dict[str, Any], notes: Notes) -> None:
     if settings["admin_enable_server"] and need_client_auth and not only:
         needs = where["admin.needClientAuth"]
         if not both:
-            raise ConfigError(f"{needs}: needs admin.forceHttps=true, and certificates in ssl.quorum.*")
+            raise ConfigError(f"{needs}: requires admin.forceHttps=true and certificates in ssl.quorum.*")
         notes.warning(
-            f"{where['admin.portUnification']}: contradicts {needs}, which is stricter and counts: only "
-            "HTTPS is served"
+            f"{where['admin.portUnification']}: contradicts {needs}, which is stricter and takes "
+            "precedence: only HTTPS is served"
         )
         found["https_only"] = True
     if settings["admin_enable_server"] and (both or only):
@@ -132,8 +132,8 @@ def add_admin(settings: dict[str, Any], notes: Notes) -> None:
     _add_metrics(settings, notes)
     if guard and "metrics" in settings and settings["metrics"].address in ALL_INTERFACES:
         notes.warning(
-            f"{guard}: does not protect the metrics: everybody can read them on port "
-            f"{settings['metrics'].port}, without TLS; {_HOST}=127.0.0.1 closes it to other machines"
+            f"{guard}: does not protect the metrics: anyone can read them on port "
+            f"{settings['metrics'].port} without TLS; set {_HOST}=127.0.0.1 to allow local access only"
         )
 
 
@@ -152,8 +152,8 @@ def look_at_admin_port(config: Config, notes: Notes) -> None:
     demands = admin.https_only and admin.tls is not None and admin.tls.demands_certificates
     if is_open and not demands and clients_are_proven(config):
         notes.warning(
-            f"everybody can see on port {admin.port} which clients and znodes there are; "
-            f"{ADMIN}serverAddress=127.0.0.1 closes it to other machines"
+            f"anyone can list clients and znodes on port {admin.port}; set {ADMIN}serverAddress=127.0.0.1 "
+            "to allow local access only"
         )
 
 
@@ -171,7 +171,7 @@ def _refuse_wishes(unknown: Iterable[tuple[str, Unread]], admin: AdminSettings) 
     """Raise `ConfigError` if an unknown key seems to ask for a port that is closed, or less open."""
     for name, (where, text) in unknown:
         if line := _wish(name.removeprefix(ADMIN).lower(), text, admin):
-            raise ConfigError(f"{where}: not a key of zoo.cfg; did you mean {line}?")
+            raise ConfigError(f"{where}: unknown key; did you mean {line}?")
 
 
 def _wish(name: str, text: str, admin: AdminSettings) -> str:
@@ -198,9 +198,9 @@ def _add_metrics(settings: dict[str, Any], notes: Notes) -> None:
     provider = settings.pop(f"{METRICS}className", None)
     if provider is None or not provider.text.endswith("PrometheusMetricsProvider"):
         for name in [name for name in settings if name.startswith(METRICS)]:
-            notes.info(f"{settings.pop(name).where}: accepted without effect")
+            notes.info(f"{settings.pop(name).where}: accepted but has no effect")
         if provider is not None:
-            notes.info(f"{provider.where}: accepted without effect")
+            notes.info(f"{provider.where}: accepted but has no effect")
         return
     for name, unread in settings.items():
         if name.startswith((f"{METRICS}https", f"{METRICS}ssl.")) and protection_of(name, unread.text) > 0:
@@ -218,9 +218,9 @@ def _refuse_metrics_wish(name: str, unread: Unread) -> None:
     where, text = unread
     says_no = text.lower() in ("false", "no", "off")
     if protection_of(_HOST, text) > 1 or re.search("address|bind|host|interface|listen", name):
-        raise ConfigError(f"{where}: not a key of zoo.cfg; did you mean {_HOST}?")
+        raise ConfigError(f"{where}: unknown key; did you mean {_HOST}?")
     if re.search("enable|active", name) and says_no:
-        raise ConfigError(f"{where}: not a key of zoo.cfg; remove {METRICS}className to close the port")
+        raise ConfigError(f"{where}: unknown key; remove {METRICS}className to close the port")
     if re.search("auth|https|password|secure|ssl|tls|user", name) and text and not says_no:
         raise ConfigError(f"{where}: {_ONLY_HTTP}")
 
@@ -235,7 +235,7 @@ def _https(settings: dict[str, Any], demand: str) -> dict[str, Any]:
     try:
         tls = _members_tls(settings, need_client_auth=bool(demand))
         if demand and tls.trust_store is None:
-            raise ConfigError(f"{demand}: needs {MEMBERS}trustStore.location=FILE, too")
+            raise ConfigError(f"{demand}: also requires {MEMBERS}trustStore.location=FILE")
     except ConfigError as error:
         return {"problem": str(error)}
     if demand and not says_about_lists:

@@ -55,9 +55,9 @@ def add_authentication(settings: dict[str, Any], file: str, text: str, notes: No
     found = {name: settings.pop(name) for name in [*settings] if is_about_authentication(name)}
     for name, one in found.items():
         if name.startswith("authProvider") and not _OWN_PROVIDERS.fullmatch(one.text.strip()):
-            notes.warning(f"{one.where}: coord cannot load {one.text}; nobody can authenticate by it")
+            notes.warning(f"{one.where}: coord cannot load {one.text}, so no client can authenticate with it")
         elif name == _SUPER_PASSWORD and is_unfilled(one.text):
-            raise ConfigError(f"{one.where}: is a placeholder; write the password itself")
+            raise ConfigError(f"{one.where}: is a placeholder; replace it with the password")
     schemes = _enforced_schemes(found, notes)
     sasl = _sasl(found, "sasl" in schemes, notes)
     if sasl is not None:
@@ -65,24 +65,28 @@ def add_authentication(settings: dict[str, Any], file: str, text: str, notes: No
         _look_at_users(found, sasl, Path(file), notes)
         if not schemes and (sasl.users or sasl.kerberos):
             notes.info(
-                f"{found[JAAS_FILE].where}: clients need not authenticate, and ACLs decide what they may do; "
-                "sessionRequireClientSASLAuth=true demands it"
+                f"{found[JAAS_FILE].where}: authentication is optional, and ACLs decide what clients may "
+                "do; set sessionRequireClientSASLAuth=true to require it"
             )
     elif "sasl" in schemes:
         raise ConfigError(
-            f"{file}: clients must authenticate by SASL, but {JAAS_FILE} names no file with their passwords"
+            f"{file}: clients must authenticate with SASL, but {JAAS_FILE} is not set; set it to the JAAS "
+            "file with their passwords"
         )
     tls: TlsSettings | None = settings.get("tls")
     shows_certificates = tls is not None and tls.identifies_clients
     if "x509" in schemes and not shows_certificates:
-        missing = "ssl.clientAuth=need or want, and ssl.trustStore.location" if tls else "a port with TLS"
-        raise ConfigError(f"{file}: clients must authenticate by certificates, which needs {missing}")
+        missing = "ssl.clientAuth=need or want, and ssl.trustStore.location" if tls else "a TLS port"
+        raise ConfigError(f"{file}: clients must authenticate with certificates, which requires {missing}")
     if tls is not None and tls.client_auth.name == "WANT" and not schemes:
         where = place(file, text, "ssl.clientAuth")
-        notes.info(f"{where}: clients without a certificate are served, too; ssl.clientAuth=need demands one")
+        notes.info(
+            f"{where}: clients without a certificate are also accepted; set ssl.clientAuth=need to require "
+            "one"
+        )
     if _is_well_known(settings.get("super_digest", ""), settings.get("digest_algorithm", "sha1")):
         where = place(file, text, "DigestAuthenticationProvider.superDigest")
-        notes.warning(f"{where}: everybody can guess this password, and be the super user")
+        notes.warning(f"{where}: the super user's password is easy to guess; choose another one")
     if super_user := settings.get("x509_super_user"):
         found[_X509_SUPER] = Unread(place(file, text, _X509_SUPER), super_user)
     _look_at_proofs(found, has_sasl=sasl is not None, has_x509=shows_certificates, notes=notes)
@@ -102,7 +106,9 @@ def _look_at_users(found: Mapping[str, Unread], sasl: SaslSettings, file: Path, 
     for user in sorted({"super", *sasl.super_users} & sasl.users.keys()):
         if sasl.users[user] in _GUESSED:
             line = found[_SUPER_PASSWORD if user == "super" and _SUPER_PASSWORD in found else JAAS_FILE]
-            notes.warning(f"{line.where}: everybody can guess the password of {user}, a super user")
+            notes.warning(
+                f"{line.where}: the password of the super user {user} is easy to guess; choose another one"
+            )
     if sasl.users:
         warn_if_public(Path(found[JAAS_FILE].text), "the clients' passwords", notes)
     if sasl.kerberos is not None and sasl.kerberos.keytab is not None:
@@ -118,11 +124,11 @@ def _look_at_proofs(found: Mapping[str, Unread], *, has_sasl: bool, has_x509: bo
         if not text:
             continue
         if not has_sasl and _ABOUT_SASL.match(named):
-            notes.warning(f"{where}: no client can authenticate by SASL; that needs {JAAS_FILE}=, too")
+            notes.warning(f"{where}: no client can authenticate with SASL unless {JAAS_FILE}= is also set")
         elif not has_x509 and "X509AuthenticationProvider" in named:
             notes.warning(
-                f"{where}: no client can authenticate by certificate; that needs secureClientPort=, "
-                "ssl.trustStore.location= and ssl.clientAuth=need or want, too"
+                f"{where}: no client can authenticate with a certificate unless secureClientPort=, "
+                "ssl.trustStore.location= and ssl.clientAuth=need or want are also set"
             )
 
 
@@ -133,7 +139,9 @@ def _text(found: Mapping[str, Unread], name: str, default: str = "") -> str:
 def _is_on(found: Mapping[str, Unread], name: str, notes: Notes) -> bool:
     text = _text(found, name)
     if text.lower() not in ("", "true", "false"):
-        notes.warning(f"{found[name].where}: {text} does not switch it on, as in ZooKeeper; only true does")
+        notes.warning(
+            f"{found[name].where}: {text} does not enable this setting; as in ZooKeeper, only true does"
+        )
     return text.lower() == "true"
 
 
@@ -142,29 +150,31 @@ def _enforced_schemes(found: Mapping[str, Unread], notes: Notes) -> frozenset[st
     demands_sasl = _is_on(found, "sessionRequireClientSASLAuth", notes)
     switch, listed = found.get("enforce.auth.enabled"), found.get("enforce.auth.schemes")
     if listed and not switch and not demands_sasl:
-        raise ConfigError(f"{listed.where}: without effect unless there is enforce.auth.enabled=true, too")
+        raise ConfigError(f"{listed.where}: has no effect unless enforce.auth.enabled=true is also set")
     if not switch or not _is_on(found, "enforce.auth.enabled", notes):
         if switch and demands_sasl:
             _contradiction(switch, found["sessionRequireClientSASLAuth"], notes)
         elif switch and listed and listed.text:
-            notes.warning(f"{switch.where}: nobody must authenticate, whatever {listed.where} says")
+            notes.warning(f"{switch.where}: authentication is not enforced, regardless of {listed.where}")
         return frozenset({"sasl"} if demands_sasl else ())
     where = (listed or switch).where
     schemes = names(_text(found, "enforce.auth.schemes"))
     if not schemes or not schemes <= {*_SCHEMES}:
         raise ConfigError(
-            f"{where}: needs enforce.auth.schemes with one or more of {', '.join(_SCHEMES)}, in lower case"
+            f"{where}: requires enforce.auth.schemes with one or more of {', '.join(_SCHEMES)}, in lower case"
         )
     if demands_sasl and schemes != {"sasl"}:
         _contradiction(listed or switch, found["sessionRequireClientSASLAuth"], notes)
         return frozenset({"sasl"})
     if "digest" in schemes:
-        notes.warning(f"{where}: digest admits every name with any password; sasl and x509 do not")
+        notes.warning(
+            f"{where}: digest accepts any name with any password; use sasl or x509 to restrict access"
+        )
     return schemes
 
 
 def _contradiction(loose: Unread, strict: Unread, notes: Notes) -> None:
-    notes.warning(f"{loose.where}: contradicts {strict.where}, which is stricter and counts")
+    notes.warning(f"{loose.where}: contradicts {strict.where}, which is stricter and takes precedence")
 
 
 def _sasl(found: Mapping[str, Unread], required: bool, notes: Notes) -> SaslSettings | None:
@@ -184,19 +194,19 @@ def _sasl(found: Mapping[str, Unread], required: bool, notes: Notes) -> SaslSett
         login = kerberos_login(modules or ())
         users = digest_users(modules or ())
         if modules and login is None and _is_on(found, "fips-mode", notes):
-            raise ConfigError(f"{jaas.text}: asks for DIGEST-MD5, which fips-mode=true does not allow")
+            raise ConfigError(f"{jaas.text}: uses DIGEST-MD5, which fips-mode=true does not allow")
     except ConfigError as error:
         if not is_for_others:
             raise ConfigError(f"{jaas.where}: {error}") from None
-        notes.warning(f"{jaas.where}: {error}; clients cannot authenticate by SASL")
+        notes.warning(f"{jaas.where}: {error}; clients cannot authenticate with SASL")
         return None
     if modules is None:
-        notes.info(f"{jaas.text}: has no section {section}, so clients do not authenticate by SASL")
+        notes.info(f"{jaas.text}: has no section {section}, so SASL authentication is disabled")
         return None
     if password := _text(found, _SUPER_PASSWORD):
         users["super"] = password
     if login is None and not users:
-        notes.warning(f"{jaas.text}: section {section} has no users, so nobody can authenticate by SASL")
+        notes.warning(f"{jaas.text}: section {section} has no users, so no client can authenticate with SASL")
     supers = {one.text for name, one in found.items() if re.match(r"superUser(\.|$)", name) and one.text}
     lets_failed_in = _is_on(found, "allowSaslFailedClients", notes)
     if lets_failed_in and required:

@@ -34,7 +34,7 @@ def add_tls(settings: dict[str, Any], file: str, notes: Notes) -> None:
     elif settings.get("client_port_unification"):
         demand = settings.get(f"{CLIENTS}clientAuth")
         if demand and demand.text.lower() == "need":
-            notes.warning(f"{demand.where}: client.portUnification=true admits clients without TLS, too")
+            notes.warning(f"{demand.where}: client.portUnification=true also accepts clients without TLS")
         settings["tls"] = _take(settings, CLIENTS, "client.portUnification", file, notes)
     if settings.get("ssl_quorum"):
         settings["quorum_tls"] = _take(settings, MEMBERS, "sslQuorum", file)
@@ -55,11 +55,13 @@ def _look_at_trust(tls: TlsSettings | None, notes: Notes) -> None:
     file, authorities = tls.trust_store.file, accepting(tls).cert_store_stats()["x509_ca"]
     if authorities > _AUTHORITIES_MAX:
         notes.warning(
-            f"{file}: whoever has a certificate of any of {authorities} authorities is let in; clients need "
-            "an authority of their own"
+            f"{file}: a client certificate from any of {authorities} CAs is accepted; use a dedicated CA "
+            "for clients"
         )
     if has_private_key(tls.trust_store):
-        notes.warning(f"{file}: has a private key, too; who trusts a certificate needs no key")
+        notes.warning(
+            f"{file}: the trust store contains a private key; remove it, because only certificates are needed"
+        )
 
 
 def _without_use(name: str, unread: Unread, settings: Mapping[str, Any], notes: Notes) -> None:
@@ -68,19 +70,19 @@ def _without_use(name: str, unread: Unread, settings: Mapping[str, Any], notes: 
     if not is_known(name):
         near = meant(name, text or "true")
         hint = f"; did you mean {near}?" if near else ""
-        raise ConfigError(f"{where}: not a key of zoo.cfg{hint}")
+        raise ConfigError(f"{where}: unknown key{hint}")
     if name.endswith("authProvider") and text.lower() not in ("", "x509"):
-        raise ConfigError(f"{where}: coord cannot load {text}, which decides what certificates are accepted")
+        raise ConfigError(f"{where}: coord cannot load {text}, which decides which certificates are accepted")
     if asks(name, text):
         for_members = name.startswith(MEMBERS)
         key = "sslQuorum=true" if for_members else "secureClientPort=2281"
         field = "ssl_quorum" if for_members else "secure_client_port"
         if field not in settings:
             if not for_members or _has_others(settings):
-                raise ConfigError(f"{where}: no port uses it: write {key}, too, or remove the line")
-            notes.warning(f"{where}: no port uses it: an ensemble needs {key}, too")
+                raise ConfigError(f"{where}: no port uses this setting; also set {key}, or remove the line")
+            notes.warning(f"{where}: no port uses this setting; an ensemble also needs {key}")
             return
-    notes.info(f"{where}: accepted without effect")
+    notes.info(f"{where}: accepted but has no effect")
 
 
 def _has_others(settings: Mapping[str, Any]) -> bool:
@@ -105,7 +107,7 @@ def _take(
     except ConfigError as error:
         if notes is None:
             raise
-        notes.warning(f"{error}; connections with TLS are refused")
+        notes.warning(f"{error}; TLS connections are refused")
         return None
     if crl is None and (prefix == MEMBERS or tls.client_auth is not ClientAuth.NONE):
         refuse_ignored_list(tls, prefix, file)
@@ -115,11 +117,15 @@ def _take(
 def _check_stores(tls: TlsSettings, prefix: str, where: Mapping[str, str]) -> None:
     if tls.key_store is None:
         missing = f"{prefix}keyStore.location=FILE, with this server's private key and certificate"
-        raise ConfigError(f"{where['keyStore']}: needs {missing}")
+        raise ConfigError(f"{where['keyStore']}: requires {missing}")
     if tls.trust_store is None and tls.client_auth is ClientAuth.NEED:
-        missing = f"{prefix}trustStore.location=FILE, with the authorities whose certificates are accepted"
-        hint = f"; {prefix}clientAuth=none serves clients without a certificate" if prefix == CLIENTS else ""
-        raise ConfigError(f"{where['trustStore']}: needs {missing}{hint}")
+        missing = f"{prefix}trustStore.location=FILE, with the trusted CA certificates"
+        hint = (
+            f"; to accept clients without a certificate, set {prefix}clientAuth=none"
+            if prefix == CLIENTS
+            else ""
+        )
+        raise ConfigError(f"{where['trustStore']}: requires {missing}{hint}")
 
 
 def _check_files(tls: TlsSettings, where: str, *, connects: bool) -> None:
@@ -136,15 +142,17 @@ def _look_at_purposes(tls: TlsSettings, prefix: str, notes: Notes) -> None:
     uses = [(tls.key_store, Purpose.SERVER, "server", "")]
     if prefix == MEMBERS and tls.client_auth is not ClientAuth.NONE:
         hint = (
-            "" if tls.connecting_key_store else f"; for these, write {prefix}client.keyStore.location=, too"
+            ""
+            if tls.connecting_key_store
+            else f"; set {prefix}client.keyStore.location= for outgoing connections"
         )
         uses.append((tls.connecting_key_store or tls.key_store, Purpose.CLIENT, "client", hint))
     for store, purpose, role, hint in uses:
         with suppress(ValueError):
             if store and not is_for(chain_of(store)[0], purpose):
                 notes.warning(
-                    f"{store.file}: this certificate has no extended key usage {role}Auth, so others refuse "
-                    f"connections {'to' if purpose is Purpose.SERVER else 'from'} this server{hint}"
+                    f"{store.file}: this certificate has no extended key usage {role}Auth, so peers will "
+                    f"reject connections {'to' if purpose is Purpose.SERVER else 'from'} this server{hint}"
                 )
 
 
@@ -152,6 +160,6 @@ def refuse_ignored_list(tls: TlsSettings, prefix: str, file: str) -> None:
     """Raise `ConfigError` if the trust store revokes certificates, which are accepted all the same."""
     if tls.trust_store is not None and not tls.check_revoked and revokes(tls.trust_store):
         raise ConfigError(
-            f"{file}: {tls.trust_store.file} has a list of revoked certificates, without effect unless there "
-            f"is {prefix}crl=true, too ({prefix}crl=false accepts them)"
+            f"{file}: {tls.trust_store.file} contains a certificate revocation list, which has no effect "
+            f"unless {prefix}crl=true is set (set {prefix}crl=false to accept revoked certificates)"
         )

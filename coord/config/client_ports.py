@@ -32,10 +32,12 @@ def look_at_ports(settings: dict[str, Any], file: str, text: str, notes: Notes) 
         if settings.get("client_port") == 0:
             settings["client_port"] = -1
         elif settings.get("client_port", -1) > 0 and not is_local(settings.get("client_port_address", "")):
-            notes.warning(f"{file}: clients are served without TLS, too: clientPort=0 closes that port")
+            notes.warning(
+                f"{file}: clients can also connect without TLS; set clientPort=0 to close that port"
+            )
     elif "secure_client_port_address" in settings and "secure_client_port" not in settings:
         where = place(file, text, "secureClientPortAddress")
-        raise ConfigError(f"{where}: without effect unless there is a secureClientPort")
+        raise ConfigError(f"{where}: has no effect unless secureClientPort is set")
 
 
 def find_myself(settings: dict[str, Any], file: str, notes: Notes) -> None:
@@ -51,26 +53,28 @@ def find_myself(settings: dict[str, Any], file: str, notes: Notes) -> None:
         settings["client_port"] = -1
         if not _is_secure(settings, host, port) and port:
             notes.warning(
-                f"{file}: the own server line names port {port}, but clientPort=0 allows no port without "
-                "TLS, and counts"
+                f"{file}: this server's server.N line has client port {port}, but clientPort=0 takes "
+                "precedence and disables the plaintext port"
             )
         return
     if "client_port" not in settings and has_tls:
         if _is_secure(settings, host, port):
             return
         notes.warning(
-            f"{file}: clients are served without TLS on port {port}, which the own server line names; "
-            f"with secureClientPort={port} it demands TLS"
+            f"{file}: clients can connect without TLS on port {port}, which this server's server.N line "
+            f"opens; set secureClientPort={port} to require TLS"
         )
     if settings.setdefault("client_port", port) != port:
         raise ConfigError(
-            f"{file}: clientPort is {settings['client_port']}, but the own server line says {port}"
+            f"{file}: clientPort is {settings['client_port']}, but this server's server.N line has {port}; "
+            "make them match"
         )
     if settings.get("client_port_address") in ALL_INTERFACES:  # the more precise of the two counts
         settings.pop("client_port_address")
     if host and settings.setdefault("client_port_address", host) != host:
         raise ConfigError(
-            f"{file}: clientPortAddress differs from the address in the own server line, {host}"
+            f"{file}: clientPortAddress differs from the address in this server's server.N line, {host}; "
+            "make them match"
         )
 
 
@@ -86,12 +90,12 @@ def check_address(settings: Mapping[str, Any], file: str, text: str, notes: Note
         return
     where = f"{place(file, text, 'clientPortAddress')}: has no effect on the secureClientPort"
     if settings.get("client_port") == -1:
-        raise ConfigError(f"{where}; write secureClientPortAddress={address} instead")
+        raise ConfigError(f"{where}; set secureClientPortAddress={address} instead")
     if settings.get("secure_client_port", -1) >= 0 and "clientPortAddress" in with_dynamic(
         strictest(parse(text))
     ):
         notes.warning(
-            f"{where}, which listens on all interfaces; secureClientPortAddress={address} does that"
+            f"{where}, which listens on all interfaces; set secureClientPortAddress={address} to restrict it"
         )
 
 
@@ -112,7 +116,9 @@ def _my_id(path: Path, members: Mapping[int, Member]) -> int:
     if len(members) == 1 and not path.exists():
         return next(iter(members))
     if not path.exists():
-        raise ConfigError(f"{path}: missing: it must hold this server's id, one of {listed(members)}")
+        raise ConfigError(
+            f"{path}: file not found; it must contain this server's id, one of {listed(members)}"
+        )
     text = read_text(path).strip().partition("\n")[0].rstrip()
     if not (text.isascii() and text.isdecimal() and len(text) <= 20):
         raise ConfigError(f"{path}: expected this server's id, an integer, got {text[:40]!r}")

@@ -25,29 +25,29 @@ def contradictions(config: Config) -> Iterator[str]:
     if not 0 < low <= high:
         yield f"minSessionTimeout ({low} ms) must be more than 0 and at most maxSessionTimeout ({high} ms)"
     if config.member_secret is not None and len(config.member_secret) < MEMBER_SECRET_BYTES_MIN:
-        yield f"a secret of the members has at least {MEMBER_SECRET_BYTES_MIN} bytes"
+        yield f"the member secret must have at least {MEMBER_SECRET_BYTES_MIN} bytes"
     if config.client_port < 0 and config.secure_client_port < 0 and not config.only_in_folder:
-        yield "there is neither a clientPort nor a secureClientPort"
+        yield "no client port is configured; set clientPort or secureClientPort"
     addresses = {config.client_port_address, config.secure_client_port_address}
     if config.client_port == config.secure_client_port > 0 and (
         len(addresses) == 1 or addresses.intersection(ALL_INTERFACES)
     ):
         yield (
-            f"clientPort and secureClientPort are both {config.client_port}: leave out clientPort to serve "
-            "clients with TLS only, or secureClientPort with client.portUnification=true to serve all of them"
+            f"clientPort and secureClientPort are both {config.client_port}: remove clientPort to require "
+            "TLS, or replace secureClientPort with client.portUnification=true to make TLS optional"
         )
     if config.secure_client_port >= 0 and config.tls is None:
-        yield "a secureClientPort needs certificates (ssl.keyStore.location)"
+        yield "secureClientPort requires a certificate; set ssl.keyStore.location"
     if config.ssl_quorum and config.quorum_tls is None:
-        yield "sslQuorum needs certificates (ssl.quorum.keyStore.location)"
+        yield "sslQuorum requires a certificate; set ssl.quorum.keyStore.location"
     if config.jute_maxbuffer > REQUEST_BYTES_MAX:
         yield f"jute.maxbuffer ({config.jute_maxbuffer}) must be at most {REQUEST_BYTES_MAX}"
     if config.members:
         yield from _ensemble_problems(config)
     elif config.readers:
         yield (
-            "readers needs a server line, also for a single server: server.1=127.0.0.1:2888:3888 makes it an "
-            "ensemble of one"
+            "readers requires a server line, even for a single server; add server.1=127.0.0.1:2888:3888 to "
+            "make it an ensemble of one"
         )
 
 
@@ -56,12 +56,12 @@ def _ensemble_problems(config: Config) -> Iterator[str]:
     if not 1 <= config.heartbeat_ms <= config.tick_time_ms // 4:
         yield (
             f"heartbeatInterval ({config.heartbeat_ms} ms) must be at most a quarter of tickTime "
-            f"({config.tick_time_ms} ms): a silent leader is given up after seven of them"
+            f"({config.tick_time_ms} ms), because followers abandon a leader after seven missed heartbeats"
         )
     if config.is_ensemble and 0 in (config.init_limit, config.sync_limit):
         yield "initLimit and syncLimit must be more than 0"
     if config.is_ensemble and config.my_id > MEMBER_ID_MAX:
-        yield f"this server's id (myid) is {config.my_id}, but at most {MEMBER_ID_MAX} is possible"
+        yield f"this server's id (myid) must be at most {MEMBER_ID_MAX}, got {config.my_id}"
     if config.readers:
         yield from _reader_problems(config)
     if (config.reader_of or config.my_id) not in members:
@@ -72,14 +72,14 @@ def _ensemble_problems(config: Config) -> Iterator[str]:
 def _reader_problems(config: Config) -> Iterator[str]:
     for one in config.members:
         if not 0 < one < READER_STEP:
-            yield f"readers needs servers with ids from 1 to {READER_STEP - 1}; there is a server.{one}"
+            yield f"readers requires server ids from 1 to {READER_STEP - 1}, got server.{one}"
     if _is_open_to_readers_of_others(config):
         yield (
-            "clients must prove who they are, or come from this machine, but readers opens a port for "
-            "members that gives anybody all data: write server.X=127.0.0.1:2888:3888, or a memberSecretFile"
+            "client access is restricted, but readers opens a member port that exposes all data without "
+            "authentication; use server.X=127.0.0.1:2888:3888, or set memberSecretFile"
         )
     if config.rules_max == 1:  # by which nobody may follow that is in no list
-        yield "readers needs a rulesMax of 2 or more"
+        yield "readers requires a rulesMax of 2 or more"
 
 
 def _is_open_to_readers_of_others(config: Config) -> bool:

@@ -17,12 +17,12 @@ from coord.wire.four_letter_words import WORDS
 _DOUBTS = (
     (
         re.compile(r".*[\u00ad\u200b-\u200f\u202a-\u202e\u2060\ufeff].*"),
-        "an invisible character is a part of the value",
+        "the value contains an invisible character",
     ),
-    (re.compile(r".*\s#.*"), "a comment needs a line of its own"),
-    (re.compile(r"""["'“”„‘’].*|.*["'“”‘’]"""), "quotes are a part of the value"),
-    (re.compile(r".*(\$\w|\$\{|\$\(|\{\{|%\w+%).*"), "variables are not replaced"),
-    (re.compile(r"~.*"), "~ does not stand for the home folder"),
+    (re.compile(r".*\s#.*"), "a comment must be on its own line"),
+    (re.compile(r"""["'“”„‘’].*|.*["'“”‘’]"""), "quotes are treated as part of the value"),
+    (re.compile(r".*(\$\w|\$\{|\$\(|\{\{|%\w+%).*"), "variables are not expanded"),
+    (re.compile(r"~.*"), "~ is not expanded to the home directory"),
 )
 _SEVERAL_WORDS = re.compile(r"\w+[^\w]+\w.*")
 
@@ -36,5 +36,5 @@ def doubt(key: str, value: str) -> str:
         return ""
     unknown = [word for word in map(str.strip, value.split(",")) if word not in {*WORDS, "*", ""}]
     if any(map(_SEVERAL_WORDS.fullmatch, unknown)):
-        return "the words need commas between them"
-    return f"there is no word {unknown[0]}" if unknown else ""
+        return "the words must be separated by commas"
+    return f"unknown four-letter word {unknown[0]}" if unknown else ""

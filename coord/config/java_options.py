@@ -80,7 +80,7 @@ def _whole(text: str, variable: str) -> str:
         return text
     for word in text.split():
         if is_unfilled(word) and not word.startswith("-"):
-            raise ConfigError(f"{variable}: {word} stands for options that are missing; write them there")
+            raise ConfigError(f"{variable}: {word} is an unexpanded placeholder; replace it with the options")
     return _with_files(text, variable)
 
 
@@ -91,7 +91,7 @@ def _with_files(text: str, source: str) -> str:
         try:
             return _without_comments(read_text(Path(named[1])))
         except ConfigError as error:
-            raise ConfigError(f"{source}: {error}; write the -D options themselves") from None
+            raise ConfigError(f"{source}: {error}; pass the -D options directly") from None
 
     return _FILE.sub(options, text)
 
@@ -123,11 +123,11 @@ def add_java_options(
     settings |= found
     lines = with_dynamic(lines)
     for option in (*_options_elsewhere(environment), *_options_in_scripts(file.parent, notes)):
-        text = f"{option.source}: -D{option.name}: coord does not read options there; write"
+        text = f"{option.source}: -D{option.name}: coord does not read options from this variable; add"
         if key := _missing(option, lines):
-            raise ConfigError(f"{text} {key}={option.value} into {file}")
+            raise ConfigError(f"{text} {key}={option.value} to {file}")
         if option.name.startswith(f"{_PREFIX}authProvider"):
-            notes.warning(f"{text} {JAAS_FILE}= into {file}, if clients are to authenticate by SASL")
+            notes.warning(f"{text} {JAAS_FILE}= to {file} if clients should authenticate with SASL")
 
 
 def with_dynamic(lines: Mapping[str, Property]) -> dict[str, Property]:
@@ -185,7 +185,7 @@ def _add_one(
     name = _KEY_BY_OPTION.get(java, java.removeprefix(_PREFIX))
     where = f"{source}: -D{java}"
     if name == "skipACL" and protection_of(name, value) < 0:
-        notes.warning(f"{where}: ignored; only zoo.cfg can switch ACLs off")
+        notes.warning(f"{where}: ignored; ACL checks can be disabled only in zoo.cfg")
         return
     _refuse_mistakes(option, name, where, lines)
     is_key = java in _KEY_BY_OPTION
@@ -196,11 +196,11 @@ def _add_one(
     earlier = lines.get(name)
     if earlier and is_stricter(name, value, earlier.value):
         place = f"{file}:{earlier.line}" if earlier.line else "another option"
-        notes.warning(f"{place}: {name} contradicts {where}, which is stricter and counts")
+        notes.warning(f"{place}: {name} contradicts {where}, which is stricter and takes precedence")
     elif earlier and (earlier.line or is_stricter(name, earlier.value, value)):
         if is_stricter(name, earlier.value, value):
             place = f"{file}:{earlier.line}: {name}" if earlier.line else "another option"
-            notes.warning(f"{where}: contradicts {place}, which is stricter and counts")
+            notes.warning(f"{where}: contradicts {place}, which is stricter and takes precedence")
         return
     elif is_key and KEYS[name].field in settings:  # the dynamic file, or the own server line
         return
@@ -219,21 +219,21 @@ def _add_one(
 def _refuse_mistakes(option: JavaOption, name: str, where: str, lines: Mapping[str, Property]) -> None:
     """Raise `ConfigError` if an option without effect was to protect something."""
     if "=" in option.value and (lost := swallowed(option.value)):
-        raise ConfigError(f"{where}: has {lost} in its value; options have blanks between them")
+        raise ConfigError(f"{where}: has {lost} in its value; separate options with spaces")
     first, _, rest = option.name.partition(".")
     if f"{first}." != _PREFIX and nearest(first, [_PREFIX]) and _is_meant(rest, option.value):
-        raise ConfigError(f"{where}: has no effect; the option begins with {_PREFIX}")
+        raise ConfigError(f"{where}: has no effect; the option must start with {_PREFIX}")
     contradicts = name in lines and is_stricter(name, option.value, lines[name].value)
     if protection_of(name, option.value) > 0 or contradicts:
         if name in NOT_IN_JAVA:
-            raise ConfigError(f"{where}: is no Java option; write {name}={option.value} into zoo.cfg")
+            raise ConfigError(f"{where}: is not a Java option; add {name}={option.value} to zoo.cfg")
         if option.name == name:
-            raise ConfigError(f"{where}: has no effect; the option is -D{_PREFIX}{name}")
+            raise ConfigError(f"{where}: has no effect; use -D{_PREFIX}{name}")
     elif option.name.startswith(_PREFIX) and not _is_known(name):
         near = meant(name, option.value, {*KEYS, *UNNEEDED})
         whole = unfinished(name, option.value)
         if near or lacks(lines, whole, option.value):
-            raise ConfigError(f"{where}: not an option of ZooKeeper; did you mean {_PREFIX}{near or whole}?")
+            raise ConfigError(f"{where}: unknown ZooKeeper option; did you mean {_PREFIX}{near or whole}?")
 
 
 def _is_meant(name: str, value: str) -> bool:

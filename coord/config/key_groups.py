@@ -31,8 +31,8 @@ def take_group(settings: dict[str, Any], prefix: str, keys: Group, notes: Notes)
         field, convert = keys.get(name.removeprefix(prefix), ("", str))
         if not field:
             if near := meant(name, unread.text, [f"{prefix}{one}" for one in keys]):
-                raise ConfigError(f"{unread.where}: not a key of zoo.cfg; did you mean {near}?")
-            notes.info(f"{unread.where}: accepted without effect")
+                raise ConfigError(f"{unread.where}: unknown key; did you mean {near}?")
+            notes.info(f"{unread.where}: accepted but has no effect")
         elif unread.text:
             try:
                 found[field] = convert(unread.text)

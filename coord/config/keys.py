@@ -88,9 +88,9 @@ KEYS: Mapping[str, Key] = {
     "clientPort": Key("client_port", port),
     "clientPortAddress": Key("client_port_address", address),
     "clientPortListenBacklog": Key("client_port_listen_backlog", clamped(any_number, -1)),
-    "dataDir": Key("data_dir", lambda text: Path(filled("a folder")(text))),
-    "dataLogDir": Key("data_log_dir", lambda text: Path(filled("a folder")(text))),
-    "archiveDir": Key("archive_dir", lambda text: Path(filled("a folder")(text))),
+    "dataDir": Key("data_dir", lambda text: Path(filled("a directory")(text))),
+    "dataLogDir": Key("data_log_dir", lambda text: Path(filled("a directory")(text))),
+    "archiveDir": Key("archive_dir", lambda text: Path(filled("a directory")(text))),
     "tickTime": Key("tick_time_ms", milliseconds),
     "initLimit": Key("init_limit", ticks),
     "syncLimit": Key("sync_limit", ticks),
@@ -165,7 +165,7 @@ KEYS: Mapping[str, Key] = {
     "localSessionsEnabled": Key("local_sessions_enabled", switch),
     "localSessionsUpgradingEnabled": Key("local_sessions_upgrading_enabled", switch),
     "zookeeperPasswords": Key("zookeeper_passwords", switch),
-    "rulesMax": Key("rules_max", integer(1, RULES_KNOWN, "a version of the rules")),
+    "rulesMax": Key("rules_max", integer(1, RULES_KNOWN, "a feature level")),
 }
 NUMBERED: Mapping[str, Key] = {
     "server": Key("members", member),
@@ -219,23 +219,21 @@ def read_settings(
         if is_foreign(setting.key + setting.value):
             raise ConfigError(f"{file}:{setting.line}: not UTF-8 text; save the file as UTF-8")
         if re.search(r"[=:\s]", setting.value) and (lost := swallowed(setting.value)):
-            raise ConfigError(f"{where}: has {lost} in its value; write that into a line of its own")
+            raise ConfigError(f"{where}: has {lost} in its value; move that to its own line")
         earlier = seen.get(setting.key)
         protects = has_tls or setting.key != "clientPort"
         if earlier and protects and is_stricter(setting.key, earlier.value, setting.value):
-            notes.warning(f"{where} contradicts line {earlier.line}, which is stricter and counts")
+            notes.warning(f"{where} contradicts line {earlier.line}, which is stricter and takes precedence")
             continue
         if earlier:
             mended = protects and is_stricter(setting.key, setting.value, earlier.value)
             note = notes.warning if mended else notes.info
-            note(f"{where} was set in line {earlier.line}; this one counts")
+            note(f"{where} was already set on line {earlier.line}; this line takes precedence")
         seen[setting.key] = setting
         read_one(setting, where, settings, notes)
     for number, comment in comments(text):
         if lost := glued_on(comment):
-            notes.warning(
-                f"{file}:{number}: {lost} is a part of the comment; write it into a line of its own"
-            )
+            notes.warning(f"{file}:{number}: {lost} is part of a comment; move it to its own line")
     return settings
 
 
@@ -283,9 +281,11 @@ def _convert(key: Key, setting: Property, where: str, notes: Notes) -> Any:
     if problem:
         notes.warning(f"{where}: {problem}" + ("" if key.secret else f"; this is read as {got}"))
     elif value is False and text.lower() in ("yes", "true"):
-        notes.warning(f"{where}: {text} does not switch it on, as in ZooKeeper; only {_ON[key.convert]} does")
+        notes.warning(
+            f"{where}: {text} does not enable this setting; as in ZooKeeper, only {_ON[key.convert]} does"
+        )
     elif type(value) is int and re.fullmatch(r"[+-]?[0-9]+", text) and int(text) != value:
-        notes.info(f"{where}: {value} counts, not {text}")
+        notes.info(f"{where}: using {value} instead of {text}")
     return value
 
 
@@ -307,12 +307,12 @@ def _other_key(setting: Property, where: str, settings: dict[str, Any], notes: N
     elif name in OPEN:
         notes.warning(f"{where}: {OPEN[name]}")
     elif name in UNNEEDED or name.startswith(UNNEEDED_PREFIXES):
-        notes.info(f"{where}: accepted without effect")
+        notes.info(f"{where}: accepted but has no effect")
     elif name.startswith("zookeeper."):
         plain = name.removeprefix("zookeeper.")
         whole = meant(plain, setting.value, KEYS) or unfinished(plain, setting.value) or plain
         if protection_of(whole, setting.value) > 0:
-            raise ConfigError(f"{where}: has no effect; write the key without zookeeper. in front")
+            raise ConfigError(f"{where}: has no effect; remove the prefix zookeeper. from the key")
         hint = f"; the key is {plain}" if _is_known(plain) else ""
         notes.warning(f"{where}: has no effect, as in ZooKeeper{hint}")
     else:
@@ -322,7 +322,7 @@ def _other_key(setting: Property, where: str, settings: dict[str, Any], notes: N
         lower = {key.lower(): key for key in known}
         near = difflib.get_close_matches(name.lower(), lower, n=1, cutoff=0.6)
         hint = f"; did you mean {lower[near[0]]}?" if near else ""
-        raise ConfigError(f"{where}: not a key of zoo.cfg{hint}")
+        raise ConfigError(f"{where}: unknown key{hint}")
 
 
 def without_secrets(text: str) -> str:

@@ -45,7 +45,7 @@ class Membership:
         settings = read_settings(lines.replace(",", "\n"), "members", lambda note: None)
         others = settings.keys() - {"members", "groups", "weights"}
         if others:
-            raise ConfigError(f"members: only server, group and weight may stand here, not {min(others)}")
+            raise ConfigError(f"members: expected only server, group and weight lines, got {min(others)}")
         return cls(**settings, version=int(version[1], 16) if version else 0)
 
     @property
@@ -67,7 +67,7 @@ class Membership:
         """Describe the contradictions in the list, in the words of zoo.cfg."""
         members = self.members
         if not self.voters:
-            yield "no server is a participant: nobody could lead"
+            yield "at least one server must be a participant, or no leader can be elected"
         places = [(m.host, port) for m in members.values() for port in (m.peer_port, m.election_port)]
         counts = Counter(places)
         twice = next((place for place in places if counts[place] > 1), None)
@@ -75,12 +75,12 @@ class Membership:
             yield f"two servers (or two ports of one) share {twice[0]}:{twice[1]}"
         strangers = {*self.weights, *(one for group in self.groups.values() for one in group)} - {*members}
         if strangers:
-            yield f"weight or group names server {min(strangers)}, which has no server line"
+            yield f"a weight or group refers to server {min(strangers)}, which has no server line"
         grouped = [one for group in self.groups.values() for one in group]
         if len(grouped) != len(set(grouped)):
             yield "a server is in two groups"
         if grouped and any(one not in grouped for one in self.voters):
-            yield "where there are groups, each participant must be in one"
+            yield "if groups are configured, every participant must be in one"
 
 
 def votes_alike(one: Membership, other: Membership) -> bool:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 def warn_if_public(path: Path, what: str, notes: Notes) -> None:
     if _is_public(path):
-        notes.warning(f"{path}: every user of this machine can read {what} (chmod 600)")
+        notes.warning(f"{path}: every user of this machine can read {what}; run chmod 600 on the file")
 
 
 def look_at_keys(settings: Mapping[str, Any], file: Path, notes: Notes) -> None:

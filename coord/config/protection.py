@@ -292,7 +292,7 @@ def understood(name: str, text: str, where: str) -> str:
         if strictness is _on:
             return "true" if text.lower() in _YES else "false"
     elif not text and protection_of(name, text) > 0 and name not in _READ_IF_EMPTY:
-        raise ConfigError(f"{where}: has no value; write one, or remove the line")
+        raise ConfigError(f"{where}: has no value; set one, or remove the line")
     return text
 
 

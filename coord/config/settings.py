@@ -318,12 +318,14 @@ class Config:
         if "member_secret_file" in settings:
             settings["member_secret"] = read_secret(Path(settings.pop("member_secret_file")))
         if "data_dir" not in settings:
-            raise ConfigError(f"{path}: dataDir is missing: the folder that keeps the data")
+            raise ConfigError(f"{path}: dataDir is missing; set it to the directory for the server's data")
         look_at_ports(settings, str(path), text, notes)
         if "members" in settings:
             find_myself(settings, str(path), notes)
             if "tick_time_ms" not in settings:
-                notes.info(f"{path}: no tickTime: it is 3000 ms, and must be the same on all members")
+                notes.info(
+                    f"{path}: tickTime is not set and defaults to 3000 ms; it must be the same on all members"
+                )
         settings.setdefault("audit_enable", "audit_file" in settings)
         add_admin(settings, notes)
         if asks_for_tls(settings):
@@ -342,7 +344,7 @@ class Config:
         look_at_admin_port(config, notes)
         if _has_only_zookeepers_data(config):
             notes.warning(
-                f"{config.data_dir}: the folder version-2 has data of Apache ZooKeeper, which only "
+                f"{config.data_dir}: the directory version-2 contains Apache ZooKeeper data, which only "
                 "`coord serve --take-over` and `coord migrate` read"
             )
         return config
@@ -351,10 +353,12 @@ class Config:
 def _add_dynamic(settings: dict[str, Any], dynamic: str, file: Path, notes: Notes) -> None:
     """ZooKeeper allows only servers in the second file. Here it may have more, but not undo the first."""
     if "members" in settings:
-        raise ConfigError(f"{file}: server lines stand both here and in {dynamic}; keep one of the two")
+        raise ConfigError(
+            f"{file}: there are server lines both here and in {dynamic}; keep them in one file only"
+        )
     found = read_settings(read_text(Path(dynamic)), dynamic, *notes)
     if "dynamic_config_file" in found:
-        raise ConfigError(f"{dynamic}: dynamicConfigFile: only {file} can name another file")
+        raise ConfigError(f"{dynamic}: dynamicConfigFile: this key is allowed only in {file}")
     names = {key.field: name for name, key in KEYS.items()}
     for field_name in found.keys() & settings.keys():
         values = [
@@ -363,7 +367,7 @@ def _add_dynamic(settings: dict[str, Any], dynamic: str, file: Path, notes: Note
         if values[0] != values[1]:
             name = names.get(field_name, field_name)
             raise ConfigError(
-                f"{dynamic}: {name}: {file}, or a Java option, has another value; keep one of them"
+                f"{dynamic}: {name}: {file} or a Java option sets a different value; remove one of them"
             )
     settings |= found
 
@@ -384,15 +388,17 @@ def read_secret(path: Path) -> bytes:
     except OSError as error:
         raise ConfigError(f"{path}: cannot be read: {error.strerror or error}") from None
     if secret.startswith("\ufeff"):
-        _LOG.warning("%s: begins with a byte order mark, which is a part of the secret", path)
+        _LOG.warning("%s: begins with a byte order mark, which is treated as part of the secret", path)
     if any(map(is_unfilled, secret.splitlines())):
-        raise ConfigError(f"{path}: has a placeholder in it; write the secret itself")
+        raise ConfigError(f"{path}: contains a placeholder; replace it with the secret")
     encoded = secret.encode(errors="surrogateescape")
     if len(encoded) < MEMBER_SECRET_BYTES_MIN:
         raise ConfigError(
-            f"{path}: a secret of the members has at least {MEMBER_SECRET_BYTES_MIN} bytes, "
-            f"this one has {len(encoded)}"
+            f"{path}: the member secret must have at least {MEMBER_SECRET_BYTES_MIN} bytes, got "
+            f"{len(encoded)}"
         )
     if path.stat().st_mode & stat.S_IROTH:
-        _LOG.warning("%s: every user of this machine can read %s (chmod 600)", path, "the members' secret")
+        _LOG.warning(
+            "%s: every user of this machine can read %s; run chmod 600 on the file", path, "the member secret"
+        )
     return encoded

@@ -141,7 +141,7 @@ _CONVERT: Final[Mapping[str, Callable[[str], Any]]] = {
     "hostnameVerification": java_switch,
     "clientHostnameVerification": java_switch,
     "crl": java_switch,
-    "ocsp": _nothing_else("coord does not ask authorities about certificates; it reads CRLs (crl)", "false"),
+    "ocsp": _nothing_else("coord does not support OCSP; use revocation lists (crl) instead", "false"),
     "context.supplier.class": _nothing_else("coord cannot load Java classes"),
 }
 """By the name behind the prefix, how to convert the value."""

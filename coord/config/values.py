@@ -169,7 +169,9 @@ def four_letter_words(text: str) -> frozenset[str]:
     """A list separated by commas. ``srvr`` is always answered, since ZooKeeper's own scripts use it."""
     allowed = names(text)
     if any(_EXCLUDED.match(word) for word in allowed):
-        raise Unexpected(f"the words to allow, since none can be excluded: {', '.join(sorted(WORDS))}")
+        raise Unexpected(
+            f"a list of the words to allow (exclusions are not supported): {', '.join(sorted(WORDS))}"
+        )
     return allowed | {"srvr"}
 
 
@@ -181,8 +183,8 @@ def super_digest(text: str) -> str:
     match = re.fullmatch(r"[^:\s]+:([A-Za-z0-9+/]+={0,2})", text)
     if match is None or len(match[1]) % 4 or len(a2b_base64(match[1])) not in _DIGEST_BYTES:
         raise Unexpected(
-            "super:DIGEST and not the password; this prints the digest: "
-            "printf super:PASSWORD | openssl sha1 -binary | base64"
+            "super:DIGEST rather than the password; to compute the digest, run: printf super:PASSWORD | "
+            "openssl sha1 -binary | base64"
         )
     return text
 
@@ -201,7 +203,7 @@ def digest_algorithm(text: str) -> str:
     name = text.lower().replace("/", "_")
     name = name.replace("-", "_") if name.startswith("sha3") else name.replace("-", "")
     if name not in ("md5", "sha1", "sha224", "sha256", "sha384", "sha512", "sha3_256", "sha3_512"):
-        raise Unexpected("SHA1, SHA-256, SHA-512 or another hash function of Java's")
+        raise Unexpected("SHA1, SHA-256, SHA-512 or another Java hash algorithm")
     return name
 
 
@@ -222,7 +224,9 @@ def member(text: str) -> Member:
     """The part of a server line after ``server.X=``."""
     match = _SERVER.fullmatch(text)
     if match is None:
-        several = " (one address each: coord has no multi-address servers)" if "|" in text else ""
+        several = (
+            " (one address each: coord does not support multiple addresses per server)" if "|" in text else ""
+        )
         raise Unexpected(MEMBER_FORM + several)
     role = (match["role"] or "participant").lower()
     if role not in ("participant", "observer"):
@@ -239,5 +243,5 @@ def server_ids(text: str) -> frozenset[int]:
     """``1:2:3``, the servers of a group."""
     parts = text.split(":")
     if not all(part.strip().isdecimal() for part in parts):
-        raise Unexpected("server ids with colons between, as in 1:2:3")
+        raise Unexpected("server ids separated by colons, such as 1:2:3")
     return frozenset(int(part) for part in parts)

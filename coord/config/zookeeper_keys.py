@@ -77,8 +77,8 @@ UNNEEDED_PREFIXES: Final = (
 
 
 OPEN: Final = {
-    "datadir.autocreate": "a folder for data that is missing is created all the same",
-    "request_throttle_max_requests": "globalOutstandingLimit limits the writes that wait",
+    "datadir.autocreate": "a missing data directory is always created",
+    "request_throttle_max_requests": "use globalOutstandingLimit to limit pending writes",
 }
 """What stays open in spite of a key, unless its value is in `FULFILLED`."""
 
@@ -101,14 +101,14 @@ FULFILLED: Final[dict[str, frozenset[str]]] = {
 }
 """Values (in lower case) that ask for what coord does anyway. They need no note."""
 
-_NO_SASL = "members do not authenticate by SASL; they do by certificates (sslQuorum) or a memberSecretFile"
+_NO_SASL = "members cannot authenticate with SASL; use certificates (sslQuorum) or memberSecretFile"
 
 REFUSED: Final = {
     "quorum.auth.enableSasl": _NO_SASL,
     "quorum.auth.serverRequireSasl": _NO_SASL,
     "quorum.auth.learnerRequireSasl": _NO_SASL,
     "requireClientAuthScheme": (
-        "it protects nothing, in ZooKeeper neither: write sessionRequireClientSASLAuth=true, or remove it"
+        "this key has no effect, even in ZooKeeper; set sessionRequireClientSASLAuth=true, or remove it"
     ),
 }
 """Why a key is refused. Values that switch it off, or are in `FULFILLED`, are accepted."""

@@ -45,7 +45,7 @@ def take_folder(home: Path) -> None:
         (home / OF_PROGRAMS).unlink()
     except OSError:  # above all, there is no such folder or file
         return
-    log.info("taking the place of the server that programs start", extra=fields(folder=home))
+    log.info("replacing the embedded server that was started for local:", extra=fields(folder=home))
     wait_until_free(home)
 
 

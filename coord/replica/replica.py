@@ -363,7 +363,7 @@ class Replica:
         self.segment_ends.installed(work.install.zxid)
         self.local.jump()
         for connection in list(self.clients.connections):
-            connection.close("this member begins again from a snapshot")
+            connection.close("this member is reloading its state from a snapshot")
 
     def persisted(self, ticket: int) -> None:
         """All work up to `ticket` is durable; a snapshot in it has been restored."""
@@ -569,7 +569,7 @@ class Replica:
                 message = decode(data)
             except ProtocolError as error:
                 what = fields(member=link.member)
-                log.error("a member sent what this one does not know: %s", error, extra=what)
+                log.error("a member sent an unsupported message: %s", error, extra=what)
                 continue
             if is_late and self.has_joined and self._cannot_wait(link, message):
                 self._handle(link, message)

@@ -83,7 +83,7 @@ class SlowRequests:
         if slowest.disk_ms is not None:
             times |= {"agreed_ms": slowest.agreed_ms, "disk_ms": slowest.disk_ms}
         log.warning(
-            "a request was slow",
+            "slow request",
             extra=fields(
                 ms=slowest.ms,
                 operation=_name_of(slowest.op),

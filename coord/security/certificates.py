@@ -48,7 +48,7 @@ def elements(data: bytes) -> Iterator[Element]:
             length = int.from_bytes(data[begin - count : begin], "big")
         end = begin + length
         if end > len(data):
-            raise ValueError("not DER: an element is cut short")
+            raise ValueError("not DER: an element is truncated")
         yield Element(data[start], data[begin:end], data[start:end])
         start = end
 
@@ -83,7 +83,7 @@ def validity_of(certificate: bytes) -> tuple[datetime, datetime]:
     """Return the moment from which the certificate is valid, and the one from which it no longer is."""
     validity = list(elements(_signed_fields(certificate)[3].content))
     if len(validity) != 2:
-        raise ValueError("a validity is two times")
+        raise ValueError("the validity must consist of two timestamps")
     return _moment(validity[0]), _moment(validity[1])
 
 
@@ -121,7 +121,7 @@ def revocation_list(data: bytes) -> RevocationList:
     if fields and fields[0].tag == _INTEGER:  # its version
         del fields[0]
     if len(fields) < 3 or fields[1].tag != SEQUENCE:
-        raise ValueError("not a list of revoked certificates")
+        raise ValueError("not a certificate revocation list")
     _, issuer, begins, *more = fields
     ends = _moment(more[0]) if more and more[0].tag in _TIMES else None
     revokes = any(one.tag == SEQUENCE and one.content for one in more)
@@ -139,7 +139,7 @@ def _signed_fields(certificate: bytes) -> list[Element]:
     """Return serial number, signature algorithm, issuer, validity, subject and those that follow."""
     parts = sequence(certificate)
     if len(parts) != 3:
-        raise ValueError("a certificate has three parts")
+        raise ValueError("a certificate must have three parts")
     fields = sequence(parts[0].encoded)
     if fields and fields[0].tag == _VERSION:
         del fields[0]

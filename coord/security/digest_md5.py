@@ -59,7 +59,7 @@ class DigestServer:
             realm, nonce = _quoted(self._realm.encode()), _quoted(self._nonce)
             return b"realm=%b,nonce=%b,charset=utf-8,algorithm=md5-sess" % (realm, nonce)
         if self._steps > 2:
-            raise SaslFailed("it sent a token after the end of the exchange")
+            raise SaslFailed("received a token after the end of the exchange")
         return self._verify(_directives(token))
 
     def _verify(self, given: Mapping[str, bytes]) -> bytes:
@@ -85,13 +85,13 @@ class DigestServer:
         """Refuse what does not answer the challenge. ZooKeeper ignores the letter case of the URI."""
         for key in ("username", "realm", "nonce", "cnonce", "digest-uri", "response"):
             if not given.get(key):
-                raise SaslFailed(f"its answer has no {key}")
+                raise SaslFailed(f"the response has no {key}")
         expected = {"realm": self._realm.encode(), "nonce": self._nonce, "nc": _FIRST_USE, "qop": b"auth"}
         for key, value in expected.items():
             if given.get(key, value) != value:
-                raise SaslFailed(f"its answer has another {key} than {_shown(value.decode())}")
+                raise SaslFailed(f"the response's {key} is not {_shown(value.decode())}")
         if given["digest-uri"].lower() != self._uri.lower().encode():
-            raise SaslFailed(f"its answer is for another service than {self._uri}")
+            raise SaslFailed(f"the response is for a service other than {self._uri}")
 
 
 class DigestClient:
@@ -126,9 +126,9 @@ class DigestClient:
     def _answer(self, given: Mapping[str, bytes]) -> bytes:
         nonce, realm = given.get("nonce"), _text(given, "realm")
         if not nonce or given.get("algorithm") != b"md5-sess":
-            raise SaslFailed("the server does not authenticate by DIGEST-MD5")
+            raise SaslFailed("the server does not support DIGEST-MD5")
         if b"auth" not in re.split(rb"[\s,]+", given.get("qop", b"auth")):
-            raise SaslFailed("the server demands signed or encrypted messages")
+            raise SaslFailed("the server requires signed or encrypted messages")
         proof = _Proof(_secrets(self._name, realm, self._password)[0], nonce, self._cnonce, None)
         self._expected = proof.of(b":" + self._uri)
         return (
@@ -193,14 +193,14 @@ def _hex(text: bytes) -> bytes:
 def _directives(token: bytes) -> dict[str, bytes]:
     """Parse ``key=value,key="value"``. Raises `SaslFailed`."""
     if len(token) > TOKEN_BYTES_MAX:
-        raise SaslFailed(f"a token of {len(token)} bytes; {TOKEN_BYTES_MAX} are allowed")
+        raise SaslFailed(f"expected a token of at most {TOKEN_BYTES_MAX} bytes, got {len(token)}")
     found: dict[str, bytes] = {}
     token = token.rstrip(b" \t\r\n,")
     position = 0
     while position < len(token):
         match = _DIRECTIVE.match(token, position)
         if match is None:
-            raise SaslFailed("a token that is not one of DIGEST-MD5")
+            raise SaslFailed("the token is not a DIGEST-MD5 token")
         key = match["key"].decode("latin-1").lower()
         if key in found:
             raise SaslFailed(f"two values for {_shown(key)}")
@@ -214,7 +214,7 @@ def _text(given: Mapping[str, bytes], key: str) -> str:
     try:
         return given.get(key, b"").decode()
     except UnicodeDecodeError:
-        raise SaslFailed(f"its {key} is not UTF-8") from None
+        raise SaslFailed(f"the {key} is not UTF-8") from None
 
 
 def _quoted(value: bytes) -> bytes:

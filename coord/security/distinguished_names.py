@@ -74,7 +74,7 @@ def _dotted(identifier: bytes) -> str:
             numbers.append(number)
             number = 0
     if not numbers or identifier[-1] >= 0x80:
-        raise ValueError("an object identifier is cut short")
+        raise ValueError("an object identifier is truncated")
     first = min(numbers[0] // 40, 2)
     return ".".join(map(str, (first, numbers[0] - 40 * first, *numbers[1:])))
 

@@ -63,7 +63,9 @@ def parse_jaas(
         tokens.take("}", "'}'")
         tokens.take(";", "';' after the '}' of a section")
         if name in sections:
-            raise ConfigError(f"{file}:{line}: a section of this name is in line {lines[name]} already")
+            raise ConfigError(
+                f"{file}:{line}: a section with this name is already defined on line {lines[name]}"
+            )
         sections[name], lines[name] = tuple(modules), line
     return sections
 
@@ -78,7 +80,7 @@ def digest_users(modules: Iterable[LoginModule]) -> dict[str, str]:
                 if not password:
                     raise ConfigError(f"{module.place}: a user has no password")
                 if is_unfilled(password):
-                    raise ConfigError(f"{module.place}: a user has a placeholder for a password")
+                    raise ConfigError(f"{module.place}: a user's password is a placeholder")
                 users[key.removeprefix(USER_PREFIX)] = password
     return users
 
@@ -127,7 +129,7 @@ def _expand(value: str, properties: Mapping[str, str], place: str) -> str:
         else:
             name = value[begin + 2 : end]
             if name != "/" and name not in properties:
-                raise ConfigError(f"{place}: ${{…}} in a value is a Java property, and this one is not set")
+                raise ConfigError(f"{place}: ${{…}} in a value refers to a Java property that is not set")
             parts += value[done:begin], "/" if name == "/" else properties[name]
         done = end + 1
     return "".join((*parts, value[done:]))
@@ -146,11 +148,13 @@ _ESCAPE = re.compile(r"\\(?:(?P<octal>[0-3][0-7]{2}|[0-7]{1,2})|(?P<other>.))", 
 _CONTROL = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _HINTS = {
-    '"': "a '\"' that is not closed in its line",
-    "'": "a single quote; values stand in double quotes",
+    '"': "a '\"' that is not closed on the same line",
+    "'": "a single quote; values must be in double quotes",
     "#": "a '#'; comments begin with //",
-    "/": "a '/'; paths stand in double quotes, and a comment that begins with /* ends with */",
-    **dict.fromkeys("0123456789-.", "a value that begins with a digit, '-' or '.' stands in double quotes"),
+    "/": "a '/'; paths must be in double quotes, and a comment that begins with /* must end with */",
+    **dict.fromkeys(
+        "0123456789-.", "a value that begins with a digit, '-' or '.', which must be in double quotes"
+    ),
 }
 
 
@@ -189,7 +193,7 @@ class _Tokens:
         while position < len(text):
             match = _TOKEN.match(text, position)
             if match is None:
-                got = _HINTS.get(text[position], "a character that stands only in double quotes")
+                got = _HINTS.get(text[position], "a character that is allowed only in double quotes")
                 raise ConfigError(f"{self.place}: {got}")
             position = match.end()
             if match["blank"] is not None:

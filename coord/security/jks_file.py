@@ -63,7 +63,7 @@ def read_jks(data: bytes, password: str) -> JksStore:
         elif tag == _CERTIFICATE:
             store.trusted.append(fields.certificate(version))
         else:
-            raise ValueError(f"an entry of kind {tag}")
+            raise ValueError(f"unknown entry type {tag}")
     return store
 
 
@@ -77,7 +77,7 @@ def _unlocked(protected: bytes, secret: bytes) -> bytes:
         stream += link
     key = bytes(one ^ other for one, other in zip(body, stream, strict=False))
     if not hmac.compare_digest(hashlib.sha1(secret + key).digest(), encrypted.content[-_HASH_BYTES:]):
-        raise WrongPassword("its private key has another password than the file")
+        raise WrongPassword("the private key's password differs from the key store's password")
     return key
 
 
@@ -87,7 +87,7 @@ class _Fields(BytesIO):
     def take(self, count: int) -> bytes:
         data = self.read(count)
         if len(data) != count:
-            raise ValueError("the file is cut short")
+            raise ValueError("the file is truncated")
         return data
 
     def number(self, size: int) -> int:

@@ -32,7 +32,7 @@ def _library() -> Any:
         return import_module("gssapi")
     except (ImportError, OSError) as error:
         raise ConfigError(
-            f"Kerberos needs the package gssapi, which cannot be imported ({error}): "
+            f"Kerberos requires the package gssapi, which cannot be imported ({error}): "
             f"{how_to_install('kerberos')}"
         ) from None
 
@@ -86,7 +86,7 @@ class KerberosServer:
         """Return the next token; None at the end. Raises `SaslFailed`."""
         if self._over or len(token) > TOKEN_BYTES_MAX:
             raise SaslFailed(
-                "it sent a token after the end of the exchange" if self._over else "its token is too large"
+                "received a token after the end of the exchange" if self._over else "the token is too large"
             )
         try:
             return self._step(token)
@@ -100,7 +100,7 @@ class KerberosServer:
     def _step(self, token: bytes) -> bytes | None:
         if not self._context.complete:
             if not token:
-                raise SaslFailed("it tries DIGEST-MD5, and this server accepts only Kerberos")
+                raise SaslFailed("the client uses DIGEST-MD5, but this server accepts only Kerberos")
             reply: bytes | None = self._context.step(token)
             if reply or not self._context.complete:
                 return reply or b""
@@ -113,12 +113,12 @@ class KerberosServer:
     def _finish(self, choice: bytes) -> None:
         """Take the client's choice of protection, and the name that it wants to act as."""
         if len(choice) < 4 or choice[0] != _NO_LAYER[0]:
-            raise SaslFailed("it demands signed or encrypted messages")
+            raise SaslFailed("the client requires signed or encrypted messages")
         principal = str(self._context.initiator_name)
         try:
             user, asked = self._names.name_of(principal), choice[4:].decode()
         except ValueError as error:
-            raise SaslFailed(f"no ACL can name it: {error}") from None
+            raise SaslFailed(f"the principal cannot be used in an ACL: {error}") from None
         if asked not in ("", principal, user, principal.partition("@")[0]):
             raise SaslFailed(f"{principal} asks to act as another user")
         self.user, self._over = user, True
@@ -151,7 +151,7 @@ class KerberosClient:
 
     def _choose(self, offer: bytes) -> bytes:
         if len(offer) != 4 or not offer[0] & _NO_LAYER[0]:
-            raise SaslFailed("the server demands signed or encrypted messages")
+            raise SaslFailed("the server requires signed or encrypted messages")
         self._chosen = True
         return bytes(self._context.wrap(_NO_LAYER, False).message)
 

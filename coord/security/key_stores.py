@@ -157,7 +157,7 @@ def _read(file: Path) -> bytes:
     except OSError as error:
         raise ConfigError(f"{file}: cannot be read: {error.strerror}") from None
     if len(data) > FILE_BYTES_MAX:
-        raise ConfigError(f"{file}: is too large for a file with keys or certificates")
+        raise ConfigError(f"{file}: is too large for a key or certificate file")
     return data
 
 
@@ -169,7 +169,7 @@ def _temporary(data: bytes, source: Path) -> Iterator[Path]:
             file.write(data)
             file.flush()
         except OSError as error:
-            why = f"to read it takes a temporary file, which cannot be written: {error.strerror}"
+            why = f"cannot write the temporary file that is needed to load it: {error.strerror}"
             raise ConfigError(f"{source}: {why}") from None
         yield Path(file.name)
 
@@ -181,7 +181,7 @@ def _password(store: Store) -> str:
         text = as_text(_read(store.password_file), str(store.password_file))
         text.encode()
     except UnicodeEncodeError:
-        raise ConfigError(f"{store.password_file}: is not a password in UTF-8") from None
+        raise ConfigError(f"{store.password_file}: the password is not valid UTF-8") from None
     except ValueError as error:
         raise ConfigError(str(error)) from None
     return text.rstrip("\r\n")
@@ -200,7 +200,7 @@ def _kind_in(data: bytes, file: Path) -> StoreKind:
         return StoreKind.PKCS12
     if is_utf_16(data[:3]):
         raise ConfigError(f"{file}: {SAVE_AS_UTF_8}")
-    raise ConfigError(f"{file}: is neither PEM nor PKCS12 nor JKS")
+    raise ConfigError(f"{file}: is not a PEM, PKCS12 or JKS file")
 
 
 # -- PEM ----------------------------------------------------------------------------------------------
@@ -242,7 +242,7 @@ def _checked_pem(data: bytes, store: Store) -> PemFiles:
     label, body = keys[0]
     password = _password(store)
     if not password and (label.startswith(b"ENCRYPTED") or b"ENCRYPTED" in body):
-        raise ConfigError(f"{key_file}: its private key is encrypted, and no password is given")
+        raise ConfigError(f"{key_file}: the private key is encrypted, but no password was given")
     return PemFiles(store.file, key_file, password)
 
 
@@ -253,7 +253,10 @@ def _contents(data: bytes, store: Store) -> _Contents:
     kind = _kind_in(data, store.file)
     read: Callable[[bytes, str], _Contents] = _read_jks if kind is StoreKind.JKS else _read_pkcs12
     if store.key_file is not None:
-        raise ConfigError(f"{store.file}: a {kind.value} file has its key in it, not in {store.key_file}")
+        raise ConfigError(
+            f"{store.file}: a {kind.value} file contains its own private key, so {store.key_file} cannot be "
+            "used"
+        )
     try:
         return read(data, _password(store))
     except ImportError:
@@ -261,7 +264,7 @@ def _contents(data: bytes, store: Store) -> _Contents:
     except _Unreadable as error:
         raise ConfigError(f"{store.file}: {error}") from None
     except Exception as error:  # for a damaged file, the libraries raise errors of many kinds
-        why = f"it is damaged, or has something unknown in it ({type(error).__name__})"
+        why = f"the file is damaged or uses an unsupported feature ({type(error).__name__})"
         raise ConfigError(f"{store.file}: {why}") from None
 
 

@@ -54,7 +54,7 @@ class RenewedContext:
         try:
             self._context = self._make(self._settings)
         except ConfigError as error:
-            log.error("certificates not renewed, the old ones stay in use: %s", error)
+            log.error("cannot reload the certificates, so the old ones stay in use: %s", error)
         else:
             log.info("certificates renewed: %s", ", ".join(map(str, self._files.paths)))
 

@@ -34,11 +34,11 @@ def accepting(settings: TlsSettings) -> ssl.SSLContext:
     It has nothing to do with host names: `hostnames` checks that of the other side.
     """
     if settings.key_store is None:
-        raise ConfigError("TLS needs a key store with this server's private key and certificate")
+        raise ConfigError("TLS requires a key store with this server's private key and certificate")
     if settings.trust_store is None and settings.client_auth is ClientAuth.NEED:
         raise ConfigError(
-            "client certificates are demanded, but there is no trust store to check them against "
-            "(without client certificates: clientAuth=none)"
+            "client certificates are required, but there is no trust store to verify them; add one, or set "
+            "clientAuth=none"
         )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     # Clients could demand one expensive handshake after the other. Since OpenSSL 3 this is the default.
@@ -61,7 +61,7 @@ def connecting(settings: TlsSettings) -> ssl.SSLContext:
     if settings.trust_store is not None:
         _trust(context, settings.trust_store, check_revoked=settings.check_revoked)
     elif settings.check_revoked:
-        raise ConfigError("revoked certificates can only be recognised with a trust store that lists them")
+        raise ConfigError("revocation checks require a trust store that contains the revocation lists")
     else:
         context.load_default_certs()
     return context
@@ -81,9 +81,9 @@ def _load_key(context: ssl.SSLContext, store: Store) -> None:
 def _key_fault(error: Exception, store: Store) -> str:
     reason = getattr(error, "reason", None) or ""
     if reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH"):
-        return f"the private key does not belong to the first certificate in {store.file}"
+        return f"the private key does not match the first certificate in {store.file}"
     if "TOO_SMALL" in reason or "TOO_WEAK" in reason:
-        return f"OpenSSL refuses it as too weak ({reason.lower().replace('_', ' ')})"
+        return f"OpenSSL rejects it as too weak ({reason.lower().replace('_', ' ')})"
     if store.password or store.password_file:
         return "the password of its private key is wrong, or the key is damaged"
     return f"its private key cannot be used ({reason.lower().replace('_', ' ') or type(error).__name__})"
@@ -100,13 +100,13 @@ def _trust(context: ssl.SSLContext, store: Store, *, check_revoked: bool) -> Non
     if check_revoked:
         if not has_revocation_list(store):
             raise ConfigError(
-                f"{store.file}: has no list of revoked certificates. To check them, add the lists (CRLs) of "
-                "all authorities to this file as PEM, in blocks X509 CRL"
+                f"{store.file}: has no certificate revocation list; append the CRL of every CA to this file "
+                "in PEM format (X509 CRL blocks)"
             )
         try:
             context.load_verify_locations(cafile=store.file)
         except OSError:  # ssl.SSLError is one
-            raise ConfigError(f"{store.file}: a list of revoked certificates is damaged") from None
+            raise ConfigError(f"{store.file}: a certificate revocation list is damaged") from None
         context.verify_flags |= ssl.VERIFY_CRL_CHECK_CHAIN
 
 

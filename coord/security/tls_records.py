@@ -15,7 +15,7 @@ import re
 import ssl
 from typing import Final
 
-NOT_TLS: Final = "it does not speak TLS on this port"
+NOT_TLS: Final = "the peer does not use TLS on this port"
 _DAMAGED: Final = "a damaged record was received"
 
 _BAD_HEADER: Final = ("WRONG_VERSION_NUMBER", "PACKET_LENGTH_TOO_LONG")

@@ -29,9 +29,9 @@ class StoreKind(Enum):
 _KIND_BY_SUFFIX: Final = {".p12": StoreKind.PKCS12, ".pfx": StoreKind.PKCS12, ".jks": StoreKind.JKS}
 
 CONVERT_BCFKS: Final = (
-    "BCFKS is a form that only Java's Bouncy Castle reads; convert it, with its options -providerclass and "
-    "-providerpath: keytool -importkeystore -srcstoretype BCFKS -srckeystore {file} -deststoretype PKCS12 "
-    "-destkeystore {stem}.p12"
+    "only Java's Bouncy Castle can read BCFKS; convert the file with this command, adding Bouncy Castle's "
+    "-providerclass and -providerpath options: keytool -importkeystore -srcstoretype BCFKS -srckeystore "
+    "{file} -deststoretype PKCS12 -destkeystore {stem}.p12"
 )
 
 
@@ -116,7 +116,7 @@ class TlsSettings:
         `ConfigError` if there is a `key` without a `cert`.
         """
         if key is not None and cert is None:
-            raise ConfigError(f"{key}: a private key is of no use without its certificate")
+            raise ConfigError(f"{key}: a private key requires its certificate")
         return cls(
             key_store=None if cert is None else _store(cert, password, key),
             trust_store=None if ca is None else _store(ca, password),

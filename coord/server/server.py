@@ -381,12 +381,14 @@ class Server:
             # This member has everything in memory, and continues to lead. The follower asks again; if a file
             # was purged while it was read, there is a newer one by then.
             log.error(
-                "a member cannot be given its history: %s", error, extra=fields(member=fetch.link.member)
+                "cannot read the data that another member needs to catch up: %s",
+                error,
+                extra=fields(member=fetch.link.member),
             )
             if self.upkeep is not None:
                 self.upkeep.want_snapshot()
             await trio.sleep(UNREADABLE_PAUSE_SECONDS)
-            self._network.cut(fetch.link, "its history cannot be read")
+            self._network.cut(fetch.link, "the data for its catch-up cannot be read")
             return
         self.begin_turn()
         self.replica.peer.fetched(fetch, None, proposals)
@@ -401,13 +403,13 @@ class Server:
             return
         self._look_at_clock_ms = now_ms + CLOCK_MS
         if 0 < replica.turn_ms < now_ms - self._standstill_ms:
-            log.warning("this process stood still", extra=fields(ms=now_ms - replica.turn_ms))
+            log.warning("this process was paused", extra=fields(ms=now_ms - replica.turn_ms))
             replica.woke()
         if self._stamped_as is not replica.peer.role:  # a new leader believes its clock as it is
             self._stamped_as, self._time_of_day = replica.peer.role, TimeOfDay()
         replica.service.begin_turn(now_ms, self._time_of_day.read(now_ms, self._environment.wall_ms()))
         if jump_ms := self._time_of_day.jump_ms():
-            log.warning("the machine's clock has jumped, and is not believed yet", extra=fields(ms=jump_ms))
+            log.warning("the system clock has jumped; ignoring the change for now", extra=fields(ms=jump_ms))
 
 
 async def _read_own_files(snapshot_directory: Path | None) -> None:

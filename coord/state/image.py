@@ -83,9 +83,12 @@ def read_head(head: list[Any]) -> Head:
     _, zxid, secret, ttl_enabled, sessions, table, *rest = head
     rules = rest[0] if rest else 1
     if not 1 <= rules <= RULES_KNOWN:
-        raise ProtocolError(f"the snapshot is of rules {rules!r}; this version of coord knows {RULES_KNOWN}")
+        raise ProtocolError(
+            f"the snapshot requires feature level {rules!r}; this version of coord supports up to "
+            f"{RULES_KNOWN}"
+        )
     if not (isinstance(zxid, int) and isinstance(secret, bytes) and len(rest) == head[0] - 1):
-        raise ProtocolError("the snapshot's head is garbled")
+        raise ProtocolError("the snapshot's header is malformed")
     return Head(zxid, secret, ttl_enabled, sessions, acls_in(table), *rest)
 
 
@@ -138,7 +141,7 @@ def load(chunks: Iterable[bytes]) -> State:
     try:
         return _load(chunks)
     except DAMAGE as error:
-        raise ProtocolError(f"not a snapshot's contents: {error}") from None
+        raise ProtocolError(f"invalid snapshot contents: {error}") from None
 
 
 def _load(chunks: Iterable[bytes]) -> State:
@@ -155,14 +158,16 @@ def _load(chunks: Iterable[bytes]) -> State:
     end: list[int] | None = None
     for rows in decoded:
         if end is not None:
-            raise ProtocolError("the snapshot goes on behind its end")
+            raise ProtocolError("the snapshot has data after its trailer")
         if rows and isinstance(rows[0], int):
             end = rows
             continue
         loader.add(rows)
     loader.finish()
     if end != [len(tree.nodes), tree.digest]:
-        raise ProtocolError(f"the snapshot's end says {end}, its znodes {[len(tree.nodes), tree.digest]}")
+        raise ProtocolError(
+            f"the snapshot's trailer says {end}, but its znodes give {[len(tree.nodes), tree.digest]}"
+        )
     return tree, sessions, head.secret, head.zxid, head.rules
 
 
@@ -172,7 +177,7 @@ def rules_of(chunks: Sequence[bytes]) -> int:
         head = cbor2.loads(chunks[0])
         return int(head[6]) if head[0] > 1 else 1
     except DAMAGE as error:
-        raise ProtocolError(f"not a snapshot's contents: {error}") from None
+        raise ProtocolError(f"invalid snapshot contents: {error}") from None
 
 
 def data_of(path: str, chunks: Iterable[bytes]) -> bytes:
@@ -184,5 +189,5 @@ def data_of(path: str, chunks: Iterable[bytes]) -> bytes:
             if isinstance(rows[0], list) and rows[-1][0] >= path:
                 return next((row[1] or b"" for row in rows if row[0] == path), b"")
     except DAMAGE as error:
-        raise ProtocolError(f"not a snapshot's contents: {error}") from None
+        raise ProtocolError(f"invalid snapshot contents: {error}") from None
     return b""

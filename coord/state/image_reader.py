@@ -46,7 +46,7 @@ class ImageReader:
         try:
             return self._read(cbor2.loads(chunk))
         except DAMAGE as error:
-            raise ProtocolError(f"not a snapshot's contents: {error}") from None
+            raise ProtocolError(f"invalid snapshot contents: {error}") from None
 
     def _read(self, rows: list[Any]) -> list[Znode]:
         if self._acls is None:
@@ -55,7 +55,7 @@ class ImageReader:
             self._acls = list(map(AccessList, head.acls))
             return []
         if self._end is not None:
-            raise ProtocolError("the snapshot goes on behind its end")
+            raise ProtocolError("the snapshot has data after its trailer")
         if isinstance(rows[0], int):
             self._end = rows
             return []
@@ -69,7 +69,7 @@ class ImageReader:
         written."""
         found = [self.znodes, self._digest & DIGEST_MASK]
         if self._end != found:
-            raise ProtocolError(f"the snapshot's end says {self._end}, its znodes {found}")
+            raise ProtocolError(f"the snapshot's trailer says {self._end}, but its znodes give {found}")
 
 
 def znode_of(row: list[Any], acls: list[AccessList]) -> Znode:

@@ -39,7 +39,7 @@ def apply(tree: Tree, sessions: Sessions, body: bytes) -> None:
         acls = list(map(tree.acls.intern, acls_in(table)))
         znodes = [znode_of(row, acls) for row in rows]
     except DAMAGE as error:
-        raise ProtocolError(f"not the last changes of a ZooKeeper: {error}") from None
+        raise ProtocolError(f"invalid record of ZooKeeper's last changes: {error}") from None
     for path in sorted(deleted, reverse=True):
         if path in tree.nodes:  # else it was created since, and deleted again
             tree.remove(

@@ -118,25 +118,25 @@ class BackupReader:
         while not self.is_complete and len(self._rest) >= _CHUNK.size:
             length, expected = _CHUNK.unpack_from(self._rest)
             if length > _CHUNK_BYTES_MAX:
-                raise self._damage(f"a chunk cannot have {length} bytes")
+                raise self._damage(f"invalid chunk length: {length} bytes")
             if len(self._rest) < _CHUNK.size + length:
                 return
             packed = bytes(self._rest[_CHUNK.size : _CHUNK.size + length])
             self._crc = zlib.crc32(packed, self._crc) if length else _end_of(self._crc)
             if self._crc != expected:
-                raise self._damage("a chunk does not verify")
+                raise self._damage("a chunk fails its checksum")
             if length:
                 yield self._unpacked(packed)
             self.is_complete = not length
             self._take(_CHUNK.size + length)
         if self.is_complete and self._rest:
-            raise self._damage("the backup goes on behind its end")
+            raise self._damage("the backup has trailing data")
 
     def finish(self) -> None:
         """There are no more bytes. Raises `StorageDamaged` if the backup is not complete."""
         if not self.is_complete:
             self._take(len(self._rest))
-            raise self._damage("the backup ends early")
+            raise self._damage("the backup is truncated")
 
     def _read_line(self) -> bool:
         line, newline, _ = self._rest.partition(b"\n")
@@ -145,7 +145,7 @@ class BackupReader:
             raise self._damage("this is not a backup")
         if not newline:
             if len(line) > _LINE_BYTES_MAX:
-                raise self._damage("its first line has no end")
+                raise self._damage("its first line is incomplete")
             return False
         version = bytes(line).removeprefix(MAGIC).partition(b" ")[0]
         if version.isdigit() and int(version) > VERSION:
@@ -154,7 +154,7 @@ class BackupReader:
         try:
             self.about = About.read(bytes(line))
         except (ValueError, LookupError, TypeError):
-            raise self._damage("its first line is garbled") from None
+            raise self._damage("its first line is malformed") from None
         self._crc = zlib.crc32(line + newline)
         self._take(len(line) + 1)
         return True
@@ -166,7 +166,7 @@ class BackupReader:
         except zlib.error as error:
             raise self._damage(f"a chunk cannot be decompressed: {error}") from None
         if not unpacking.eof:
-            raise self._damage("a chunk is cut short, or too large")
+            raise self._damage("a chunk is truncated or too large")
         return chunk
 
     def _take(self, count: int) -> None:

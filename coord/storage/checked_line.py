@@ -26,9 +26,9 @@ def load_line(path: Path, form: re.Pattern[str], what: str) -> re.Match[str] | N
     if line is not None and int(line[2], 16) == crc32(line[1]) and line[1].isascii():
         said = form.fullmatch(line[1].decode())
         if said is None:
-            raise UnknownFormat(path, 0, f"this version of coord does not find {what} in it")
+            raise UnknownFormat(path, 0, f"this version of coord cannot parse its contents (expected {what})")
         return said
-    raise StorageDamaged(path, 0, f"it does not hold {what} and their crc")
+    raise StorageDamaged(path, 0, f"expected {what} with a valid checksum")
 
 
 def save_line(path: Path, text: str) -> None:

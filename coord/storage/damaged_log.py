@@ -30,7 +30,7 @@ def read_segments(paths: Iterable[Path], after_zxid: int) -> Iterator[tuple[int,
         before = read_header(path)
         if before > position:
             raise StorageDamaged(
-                path, 0, f"it follows zxid {before:#x}, but what comes before it ends at {position:#x}"
+                path, 0, f"it follows zxid {before:#x}, but the preceding data ends at {position:#x}"
             )
         for first_zxid, last_zxid, payload in read_what_verifies(path):
             if last_zxid > position:

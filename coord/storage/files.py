@@ -34,8 +34,8 @@ GIVEN_BACK_BYTES = 8 * 1024 * 1024
 
 _REASONS = {
     errno.ENOSPC: "the disk is full",
-    errno.EDQUOT: "the disk quota is used up",
-    errno.EFBIG: "the file reached the largest size allowed",
+    errno.EDQUOT: "the disk quota is exceeded",
+    errno.EFBIG: "the file has reached the maximum size",
     errno.EROFS: "the file system is read-only",
 }
 
@@ -272,7 +272,9 @@ def _take(fd: int, directory: Path) -> None:
     except BlockingIOError:
         holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
         who = f"process {holder}" if holder else "another process"
-        raise DirectoryInUse(f"{directory} is in use by {who}; a data directory serves one server") from None
+        raise DirectoryInUse(
+            f"{directory} is in use by {who}; each server needs its own data directory"
+        ) from None
     os.ftruncate(fd, 0)
     write_all(fd, f"{os.getpid()}\n".encode(), 0)
 

@@ -35,7 +35,7 @@ def check_record(previous_zxid: int, first_zxid: int, last_zxid: int, payload: b
     if not first_zxid <= last_zxid or first_zxid >> 32 != last_zxid >> 32:
         raise ValueError(f"a record cannot span the zxids {first_zxid:#x} to {last_zxid:#x}")
     if not 0 < len(payload) <= RECORD_BYTES_MAX:
-        raise ValueError(f"a record of {len(payload)} bytes; allowed are 1 to {RECORD_BYTES_MAX}")
+        raise ValueError(f"a record must have 1 to {RECORD_BYTES_MAX} bytes, got {len(payload)}")
 
 
 class Journal(Protocol):

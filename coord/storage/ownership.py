@@ -93,7 +93,9 @@ def whose(path: Path) -> str:
         return ""
     if owner == me:
         return ""
-    said = f"{found} belongs to {_name(owner)}, and this process runs as {_name(me)}, which must own it"
+    said = (
+        f"{found} belongs to {_name(owner)}, but must belong to {_name(me)}, the user that runs this process"
+    )
     if found != path:
         return said
     folder = found if found.is_dir() else found.parent

@@ -116,7 +116,7 @@ def read_header(path: Path) -> int:
     with reading(path), path.open("rb") as file:
         after_zxid = _header(file, path)
         if after_zxid is None:
-            raise StorageDamaged(path, 0, "the segment's header does not verify")
+            raise StorageDamaged(path, 0, "the segment's header fails its checksum")
     return after_zxid
 
 
@@ -136,7 +136,7 @@ def read_records(
         if before > after_zxid if position is None else before != position:
             held = after_zxid if position is None else position
             raise StorageDamaged(
-                segment.path, 0, f"it follows zxid {before:#x}, but what comes before it ends at {held:#x}"
+                segment.path, 0, f"it follows zxid {before:#x}, but the preceding data ends at {held:#x}"
             )
         position = before
         for record in _whole_segment(segment, before, end if segment is segments[-1] else None):
@@ -160,9 +160,9 @@ def _whole_segment(segment: Segment, after_zxid: int, end: int | None) -> Iterat
             if record.payload:
                 yield record
         if not _all_zero(file, stopped, size):
-            raise StorageDamaged(path, stopped, "a record does not verify, and later ones exist")
+            raise StorageDamaged(path, stopped, "a record fails its checksum, and later records exist")
         if last_zxid != segment.last_zxid:
-            why = f"the segment ends with zxid {last_zxid:#x}; it must have held {segment.last_zxid:#x}"
+            why = f"the segment ends at zxid {last_zxid:#x}, but should end at {segment.last_zxid:#x}"
             raise StorageDamaged(path, stopped, why)
 
 
@@ -197,7 +197,7 @@ def recover(path: Path, sealed: bool) -> Recovered:
         dropped = None
         if after_zxid is None or not _all_zero(file, end, size):
             _refuse_if_durable(file, size, path, end, sealed)
-            dropped = f"{path}: dropped {size - end} bytes from byte {end} on, the torn end of a write"
+            dropped = f"{path}: dropped {size - end} bytes of a torn write, starting at byte {end}"
     segment = Segment(path, first_zxid, last_zxid) if any_record else None
     return Recovered(segment, end, end if sealed else proven, dropped)
 
@@ -219,11 +219,14 @@ def find_end(segment: Segment, after_zxid: int) -> tuple[int, int]:
 
 def _refuse_if_durable(file: BinaryIO, size: int, path: Path, offset: int, sealed: bool) -> None:
     if sealed:
-        raise StorageDamaged(path, offset, "a record does not verify, and a later segment exists")
+        raise StorageDamaged(path, offset, "a record fails its checksum, and a later segment exists")
     for position in _markers(file, size, offset + 1):
         later = _record(file, size, first_zxid_of(path), position)
         if later is not None and later.synced > offset:
-            why = f"the record here does not verify, but one at byte {position} proves that it was durable"
+            why = (
+                f"this record fails its checksum, but the record at byte {position} proves that it was "
+                "durable"
+            )
             raise StorageDamaged(path, offset, why)
 
 
@@ -245,7 +248,9 @@ def _header(file: BinaryIO, path: Path) -> int | None:
         return None
     magic, version, first_zxid, after_zxid = _HEADER.unpack(head)
     if magic != MAGIC or version != VERSION:
-        raise UnknownFormat(path, 0, f"its format is {magic!r} version {version}; this is version {VERSION}")
+        raise UnknownFormat(
+            path, 0, f"its format is {magic!r} version {version}, but this coord reads version {VERSION}"
+        )
     if first_zxid != first_zxid_of(path):
         raise StorageDamaged(path, 0, f"it is the segment that begins with zxid {first_zxid:#x}")
     return int(after_zxid)

@@ -121,7 +121,7 @@ def load(path: Path) -> tuple[int, int, Generator[bytes]]:
         file.seek(max(size - _TRAILER_BYTES, file.tell()))
         trailer = file.read(_TRAILER_BYTES)
         if len(trailer) < _TRAILER_BYTES:
-            raise StorageDamaged(path, size, "the snapshot has no end")
+            raise StorageDamaged(path, size, "the snapshot is truncated")
         _, _, digest = _TRAILER.unpack_from(trailer)
         chunks = _chunks(file, path, crc, size - _TRAILER_BYTES)
         next(chunks)
@@ -151,10 +151,12 @@ def _read_header(file: BinaryIO, path: Path) -> tuple[int, int]:
     header, tail = file.read(_HEADER.size), file.read(_CRC.size)
     crc = crc32(header)
     if tail != _CRC.pack(crc):
-        raise StorageDamaged(path, 0, "the snapshot's header does not verify")
+        raise StorageDamaged(path, 0, "the snapshot's header fails its checksum")
     magic, version, zxid = _HEADER.unpack(header)
     if magic != MAGIC or version != VERSION:
-        raise UnknownFormat(path, 0, f"its format is {magic!r} version {version}; this is version {VERSION}")
+        raise UnknownFormat(
+            path, 0, f"its format is {magic!r} version {version}, but this coord reads version {VERSION}"
+        )
     if not path.name.endswith(f".{zxid:016x}"):
         raise StorageDamaged(path, 0, f"it holds the state at zxid {zxid:#x}")
     return zxid, crc
@@ -172,18 +174,18 @@ def _chunks(file: BinaryIO, path: Path, crc: int, end: int) -> Generator[bytes]:
             except struct.error:
                 raise StorageDamaged(path, offset, "the snapshot ends inside a chunk") from None
             if not 0 < length <= end - offset - _CHUNK.size:
-                raise StorageDamaged(path, offset, f"a chunk cannot have {length} bytes here")
+                raise StorageDamaged(path, offset, f"invalid chunk length: {length} bytes")
             chunk = file.read(length)
             crc = crc32(chunk, crc)
             if crc != expected:
-                raise StorageDamaged(path, offset, "a chunk does not verify")
+                raise StorageDamaged(path, offset, "a chunk fails its checksum")
             yield chunk
             count, offset = count + 1, offset + _CHUNK.size + length
         trailer = file.read(_TRAILER_BYTES)
     _, announced, _ = _TRAILER.unpack_from(trailer)
     crc = crc32(trailer[: _TRAILER.size], crc)
     if trailer[_TRAILER.size :] != _CRC.pack(crc) or announced != count:
-        raise StorageDamaged(path, offset, "the snapshot's end does not verify")
+        raise StorageDamaged(path, offset, "the snapshot's trailer is invalid")
 
 
 def verify(path: Path) -> Snapshot:

@@ -48,4 +48,4 @@ def naming_version(directory: Path) -> Iterator[None]:
 
 def _hint(directory: Path) -> str:
     version = load(directory)
-    return f"; coord {version} has written here: start that version, or a later one" if version else ""
+    return f"; coord {version} wrote this data: run that version or a later one" if version else ""

@@ -12,4 +12,4 @@ async def cancel_when_gone(receive: Callable[[], Awaitable[Any]], scope: trio.Ca
     """`receive` is that of the ASGI application."""
     while (await receive())["type"] != "http.disconnect":
         pass
-    scope.cancel(reason="the client has gone")
+    scope.cancel(reason="the client has disconnected")

@@ -203,7 +203,7 @@ class _Server:
         if slowest.waits_since == math.inf:
             return False
         self._connections.discard(slowest)
-        slowest.end("another client needs its place")
+        slowest.end("the connection was closed to admit another client")
         return True
 
     async def _serve(self, connection: _Connection) -> None:
@@ -237,7 +237,7 @@ class _Server:
             await trio.sleep_forever()
         finally:
             for connection in self._connections:
-                connection.end("the server ends")
+                connection.end("the server is shutting down")
 
 
 def is_one_of_the_last(file_descriptor: int) -> bool:

@@ -89,7 +89,10 @@ class Batch:
             raise ProtocolError(f"not a batch of log entries: {error}") from None
         rules = columns.pop() if data[0] == RAISES_RULES and columns else 0
         if type(rules) is not int or not 0 <= rules <= RULES_KNOWN:
-            raise ProtocolError(f"entries of a later version of coord: this one knows no rules {rules!r}")
+            raise ProtocolError(
+                "the log entries are from a later version of coord: this version does not support feature "
+                f"level {rules!r}"
+            )
         batch = cls(first_zxid, time_ms, requests_of(columns), rules)
         if not (
             type(first_zxid) is type(time_ms) is int
@@ -98,7 +101,7 @@ class Batch:
             and len(batch) > 0
             and stream.tell() == len(data)
         ):
-            raise ProtocolError("not a batch of log entries: its parts do not fit together")
+            raise ProtocolError("not a batch of log entries: its parts are inconsistent")
         return batch
 
 

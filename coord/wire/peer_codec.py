@@ -80,7 +80,7 @@ class Chunk(NamedTuple):
 
 def _number(value: object) -> int:
     if type(value) is not int or not 0 <= value <= _LONG_MAX:
-        raise ValueError("a number is not one of 63 bits")
+        raise ValueError("expected a 63-bit integer")
     return value
 
 
@@ -91,13 +91,13 @@ def _number_or_none_yet(value: object) -> int:
 
 def _truth(value: object) -> bool:
     if type(value) is not bool:
-        raise ValueError("a truth value is neither true nor false")
+        raise ValueError("expected a boolean")
     return value
 
 
 def _data(value: object) -> bytes:
     if type(value) is not bytes:
-        raise ValueError("data are not bytes")
+        raise ValueError("expected bytes")
     return value
 
 
@@ -114,7 +114,7 @@ def _per_epoch(value: object) -> tuple[int, ...]:
 def _rising(value: object) -> tuple[int, ...]:
     ends = _per_epoch(value)
     if any(end <= before for before, end in pairwise(ends)):
-        raise ValueError("the ends of the epochs do not rise")
+        raise ValueError("the last zxids of the epochs are not increasing")
     return ends
 
 
@@ -262,9 +262,9 @@ def _read(frame: bytes) -> tuple[type, list[Any]]:
         form = _BY_NUMBER[_number(number)]
         fields = [check(value) for (_, check), value in zip(form.fields, values, strict=True)]
     except _DAMAGE as error:
-        raise ProtocolError(f"not a message of a member: {error}") from None
+        raise ProtocolError(f"invalid peer message: {error}") from None
     if stream.tell() != len(frame):
-        raise ProtocolError("not a message of a member: there are bytes after it")
+        raise ProtocolError("invalid peer message: trailing bytes")
     return form.make, fields
 
 
@@ -308,14 +308,14 @@ class MessageReader:
 
     def _message(self, make: type, fields: list[Any]) -> Message | None:
         if make not in self._kinds:
-            raise ProtocolError(f"a {make.__name__} is nothing to be said here")
+            raise ProtocolError(f"unexpected {make.__name__} message")
         if make is Chunk:
             self._chunks.append(fields[0])
             return None
         if self._chunks or make is Install:
             chunks, self._chunks = self._chunks, []
             if make is not Install or len(chunks) != fields[1]:
-                raise ProtocolError("the chunks of a snapshot are not those it consists of")
+                raise ProtocolError("the snapshot's chunks do not match its description")
             return Install(fields[0], tuple(chunks))
         if make is Append:
             return Append(_proposal(*fields))

@@ -70,7 +70,7 @@ def read_status(srvr: str, mntr: str = "", silence: str = "") -> ServerStatus:
     if mode is None:
         reason = (
             _text(more.get("zk_waiting_reason"), REASON_CHARACTERS_MAX)
-            or "it has no leader, or is joining it"
+            or "it has no leader, or is still synchronizing with it"
         )
         if not srvr and not mntr:
             return ServerStatus(SILENT, reason=silence or None)

@@ -110,7 +110,7 @@ class _Commands:
             return json_answer(as_json(found))
         with trio.move_on_after(SLOW_SECONDS):
             return json_answer(await self._encoded(found))
-        return json_answer(as_json({"command": name, "error": "it takes too long; does the disk answer?"}))
+        return json_answer(as_json({"command": name, "error": "timed out; check that the disk responds"}))
 
     async def _encoded(self, fields: Answer) -> list[bytes]:
         """Encode a slow answer in a thread. It is abandoned if the caller gives up."""
@@ -122,7 +122,7 @@ class _Commands:
 
 async def _restore(request: Request) -> Response:
     """As ZooKeeper answers when it is switched off. A member cannot have another state than its ensemble."""
-    error = "a running server cannot be restored; coord restore makes a new ensemble of a snapshot"
+    error = "a running server cannot be restored; use coord restore to create a new ensemble from a snapshot"
     return json_answer(as_json({"command": "restore", "error": error}), 503)
 
 

@@ -31,7 +31,7 @@ log = logging.getLogger("coord.server")
 THIS_MACHINE: Final = ("127.0.0.1", "::1")
 """Its usual addresses. In an ACL, another one such as 127.0.0.2 is somebody else."""
 ONLY_HERE: Final = """\
-the console is open only to visitors from this machine; from yours, use one of
+the console accepts only local connections; from another machine, use one of:
   ssh -L 8080:localhost:{port} HOST
   coord console --server HOST:2181
 """
@@ -74,7 +74,7 @@ class VisitedConsole:
             try:
                 app = self._app or await self._nursery.start(self._run)
             except RuntimeError:  # it has ended before it began
-                app = PlainTextResponse("the console cannot be opened; the server's log says why\n", 503)
+                app = PlainTextResponse("the console cannot be opened; see the server's log\n", 503)
         await app(scope, receive, send)
 
     async def _run(self, task_status: trio.TaskStatus[ASGIApp]) -> None:

@@ -27,9 +27,9 @@ def why_refused(headers: Mapping[str, str], *, only_local: bool, names: Collecti
     open to this machine only. `names` are this machine's."""
     host = headers.get("host", "")
     if only_local and host and not _is_this_machine(host):
-        return f"this port serves only this machine, by the name localhost or an address, not as {host}"
+        return f"this port is local: use localhost or an IP address in the URL, not {host}"
     if _is_browser(headers) and not _is_this_machine(host) and not _is_ours(host, names):
-        return f"browsers are served by an address, or a name in the own server line, not as {host}"
+        return f"browsers must use an IP address or a host name from this server's server.N line, not {host}"
     return ""
 
 
@@ -39,7 +39,7 @@ def why_changes_are_refused(headers: Mapping[str, str]) -> str:
     origin = headers.get("origin")
     came_from_elsewhere = headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
     if came_from_elsewhere or (origin is not None and origin.partition("://")[2] != host):
-        return "a page of another origin may not change anything here"
+        return "cross-origin requests may not make changes"
     return ""
 
 

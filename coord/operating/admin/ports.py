@@ -65,7 +65,7 @@ async def run_admin_ports(
         _load()
         ports = list(_ports(config, view, server, why_no_server))
     except ImportError as error:
-        log.warning(f"no HTTP port: {how_to_install('admin')}", extra=fields(missing=error.name))
+        log.warning(f"the HTTP port is disabled: {how_to_install('admin')}", extra=fields(missing=error.name))
         return
     async with trio.open_nursery() as nursery:
         for port in ports:
@@ -107,7 +107,7 @@ def _ports(
         try:
             yield _Port(admin.address, admin.port, pages, _options(admin))
         except ConfigError as error:
-            log.error("no admin port, since it cannot speak HTTPS: %s", error)
+            log.error("the admin port is disabled because HTTPS cannot be set up: %s", error)
     if config.metrics is not None:
         yield _Port(config.metrics.address, config.metrics.port, lambda *_: metrics_app(view, names))
 
@@ -153,5 +153,5 @@ async def _keep_open(port: _Port) -> None:
                 place = f"{port.address}:{port.number}"
                 log.error("the HTTP port cannot be opened yet: %s", error, extra=fields(address=place))
         except Exception:
-            log.exception("the HTTP port has failed, and is opened again")
+            log.exception("the HTTP port has failed; reopening it")
         await backoff.pause()

@@ -15,14 +15,14 @@ def why_not_ready(view: Inspection | None) -> str:
     """Return why ordinary clients would not be served; "" if they would. `view`: None while there is no
     server."""
     if view is None:
-        return "the server reads its data, or waits for its disk"
+        return "the server is loading its data or waiting for its disk"
     if view.is_ending:
-        return "the server is ending"
+        return "the server is shutting down"
     if view.refused_leader is not None:
         return f"this member's history has diverged from that of leader {view.refused_leader}; see its log"
     if view.is_read_only:
-        return "there is no majority; only clients that accept old data are served"
+        return "there is no quorum; only read-only clients are served"
     if view.is_serving:
         # Whoever restarts one member after the other has to wait until this one can stand in for the next.
         return "this member has no vote yet" if view.awaits_vote else ""
-    return "there is no leader" if view.leader is None else "this member is joining its leader"
+    return "there is no leader" if view.leader is None else "this member is synchronizing with its leader"

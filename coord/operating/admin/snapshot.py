@@ -37,7 +37,8 @@ from coord.wire.records import AuthPacket
 
 SCHEMES: Final = ("digest", "ip", "x509")
 COULD_NOT_CONNECT: Final = (
-    "Not authorized: no client could connect so (ssl.clientAuth, clientPortAddress); the super user may ask"
+    "Not authorized: ssl.clientAuth or clientPortAddress would reject this client; authenticate as the "
+    "super user"
 )
 
 
@@ -66,7 +67,7 @@ class SnapshotCommand:
         if not settings.snapshot_enabled:
             return _refusal(503, None)
         if request.query_params.get("streaming", "true").lower() != "true":
-            return _refusal(400, "the server makes the snapshots on its own disk by itself")
+            return _refusal(400, "the server writes snapshots to its own disk automatically")
         now = trio.current_time()
         if backups_of(server).is_under_way or now < self._last + settings.interval_ms / 1000:
             return _refusal(429, None)

@@ -42,7 +42,9 @@ def archive(folder: Path, directory: Path, segments: Sequence[Path], reached: in
     Raises `StorageFailed`, `StorageDamaged`.
     """
     if reached and not folder.exists():
-        raise StorageFailed(folder, "the archive is gone; if it was moved away, create this folder")
+        raise StorageFailed(
+            folder, "the archive directory is missing; if it was moved on purpose, create it again"
+        )
     make_directory(folder)
     remove_leftovers(folder)
     is_connected = _is_connected(segments[0], folder, reached)

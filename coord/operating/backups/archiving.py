@@ -82,17 +82,17 @@ class Archive:
                 await background_process.run("coord.operating.backups.archive_files", request)
             except background_process.ProcessFailed as failure:
                 reason = str(failure)
-            nursery.cancel_scope.cancel(reason="the process has ended")
+            nursery.cancel_scope.cancel(reason="the child process has exited")
         return reason
 
     async def _report_slowness(self) -> None:
         await trio.sleep(PATIENCE_SECONDS)
-        self._report("it does not answer, or is slow")
+        self._report("the archive is slow or unresponsive")
 
     def _report(self, reason: str) -> None:
         if not self._is_behind:
             self._is_behind = True
-            log.error("the archive cannot be written; the server goes on", extra=fields(reason=reason))
+            log.error("cannot write the archive; the server keeps running", extra=fields(reason=reason))
 
     async def purgeable(self, upto_zxid: int) -> int:
         """Up to where the log may be purged, if the server itself does not need it up to `upto_zxid`."""
@@ -101,7 +101,7 @@ class Archive:
             return min(upto_zxid, self._reached)
         if not self._lacks_something:
             self._is_behind = self._lacks_something = True
-            log.error("the archive will lack a part of the log", extra=fields(after=f"0x{self._reached:x}"))
+            log.error("the archive will have a gap in its log", extra=fields(after=f"0x{self._reached:x}"))
         return upto_zxid
 
     def _have_room(self, waiting: list[Segment]) -> bool:

@@ -34,7 +34,7 @@ ENTRIES_AT_ONCE: Final = 1000
 
 
 class ClientGone(CoordError):
-    explanation = "the client has gone, or asks for no more"
+    explanation = "the client has disconnected or stopped reading"
 
 
 class ClientBackups:
@@ -52,7 +52,7 @@ class ClientBackups:
                 raise Refused(ErrorCode.OPERATION_TIMEOUT)
             return BackupReply(pull.take(offset)).encode()
         if pull is not None:
-            pull.scope.cancel(reason="the client begins another backup")
+            pull.scope.cancel(reason="the client started another backup")
         pull = self._pulls[connection] = Pull()
         self._nursery.start_soon(self._run, connection, pull)
         return BackupReply(None).encode()
@@ -69,7 +69,7 @@ class ClientBackups:
                         pull.fail(ErrorCode.NO_AUTH)
                         return
                     zxid = f"0x{backup.about.zxid:x}"
-                    log.info("a backup begins", extra=fields(client=connection.name, zxid=zxid))
+                    log.info("backup started", extra=fields(client=connection.name, zxid=zxid))
                     async for data in backup:
                         if connection.phase is not ConnectionPhase.OPEN:
                             raise ClientGone
@@ -79,12 +79,12 @@ class ClientBackups:
                 pull.is_complete = True
                 while pull.ready:
                     await pull.wait(connection)
-                log.info("the backup is complete", extra=fields(client=connection.name, bytes=pull.offset))
+                log.info("backup completed", extra=fields(client=connection.name, bytes=pull.offset))
         except BackupUnderWay:
             pull.fail(ErrorCode.THROTTLED_OP)
         except (CoordError, trio.TooSlowError) as failure:
-            reason = str(failure) or "it took too long"
-            log.warning("the backup was ended", extra=fields(client=connection.name, reason=reason))
+            reason = str(failure) or "timed out"
+            log.warning("backup aborted", extra=fields(client=connection.name, reason=reason))
             pull.fail(ErrorCode.OPERATION_TIMEOUT)
 
 

@@ -70,7 +70,7 @@ def _folders(path: Path) -> list[Path]:
     ensembles = [folder for folder in sorted(path.iterdir()) if _ENSEMBLE.fullmatch(folder.name)]
     if len(ensembles) > 1:
         listed = ", ".join(map(str, ensembles))
-        raise NotThere(f"{path} has the archives of {len(ensembles)} ensembles: name one of {listed}")
+        raise NotThere(f"{path} contains the archives of {len(ensembles)} ensembles; specify one of {listed}")
     top = ensembles[0] if ensembles else path
     return [top, *(folder for folder in sorted(top.iterdir()) if folder.name.isdigit() and folder.is_dir())]
 
@@ -98,7 +98,7 @@ def replay(
 def _replay(files: KeptFiles, until_zxid: int | None, until_ms: int | None) -> tuple[Machine, int]:
     home = home_in(files.path)
     if (home / "epochs").exists() and not (home / "log").exists():
-        raise NotThere(f"{home} has no log: copy the folder `log` there from the server's dataLogDir")
+        raise NotThere(f"{home} has no log; copy the directory `log` there from the server's dataLogDir")
     if until_ms is not None:
         until_zxid = _zxid_at(files, until_ms)
     machine = _newest_state(files, until_zxid)
@@ -113,8 +113,8 @@ def _replay(files: KeptFiles, until_zxid: int | None, until_ms: int | None) -> t
             break
     if until_zxid is not None and last_zxid < until_zxid:
         raise NotThere(
-            f"{files.path} ends at zxid 0x{machine.zxid:x} ({local_time(time_ms)}); without --until, "
-            "everything up to there is restored"
+            f"{files.path} ends at zxid 0x{machine.zxid:x} ({local_time(time_ms)}); omit --until to restore "
+            "everything up to there"
         )
     return machine, time_ms
 
@@ -133,7 +133,7 @@ def _newest_state(files: KeptFiles, until_zxid: int | None) -> Machine:
         return Machine()
     oldest = min(map(_number, files.snapshots), default=0)
     raise NotThere(
-        f"{files.path} begins with the snapshot at zxid 0x{oldest:x}: earlier states are not in it"
+        f"{files.path} begins with the snapshot at zxid 0x{oldest:x}, so earlier states cannot be restored"
     )
 
 
@@ -154,7 +154,7 @@ def _zxid_at(files: KeptFiles, until_ms: int) -> int:
             return found
         found = batch.last_zxid
     raise NotThere(
-        f"{files.path} has nothing from after {local_time(until_ms)}; without --until, all is restored"
+        f"{files.path} has nothing from after {local_time(until_ms)}; omit --until to restore everything"
     )
 
 

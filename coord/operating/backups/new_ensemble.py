@@ -39,7 +39,9 @@ def need_empty(config: Config) -> None:
     """Raise `HasData` if a server has data in the folders."""
     for folder in dict.fromkeys(folders_of(config)):
         if has_data(folder):
-            raise HasData(f"{folder} has data: move it away, or name another dataDir in zoo.cfg")
+            raise HasData(
+                f"{folder} already contains data; move it away, or set a different dataDir in zoo.cfg"
+            )
 
 
 def clear(config: Config) -> None:

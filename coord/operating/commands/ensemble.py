@@ -41,9 +41,9 @@ ANSWER_SECONDS = 1.0
 END_SECONDS = 10.0
 
 _EPILOG = """\
-Ctrl-C ends all of them. `coord --server … members` and `yield` show, and change, who leads. With --dir, the
-same ensemble (its data, and its ports) is there again the next time. A member that was killed comes back
-with `coord serve DIR/server.N/zoo.cfg`.
+Ctrl-C stops all members. `coord --server … members` shows the leader, and `coord --server … yield` transfers
+the leadership. With --dir, the ensemble keeps its data and ports for the next run. To restart a member that
+was killed, run `coord serve DIR/server.N/zoo.cfg`.
 """
 
 
@@ -112,7 +112,10 @@ def prepare(
         clients = [client_port + index if client_port else 0 for index in range(count)]
         _write(directory, free_ports([*clients, *[0] * 2 * count]), tick_time_ms)
     elif len(found) != count:
-        raise ConfigError(f"{directory} has an ensemble of {len(found)} members, not of {count}")
+        raise ConfigError(
+            f"{directory} contains an ensemble of {len(found)} members, but {count} were requested; use "
+            "another --dir"
+        )
     members = []
     for my_id in range(1, count + 1):
         home = directory / f"server.{my_id}"
@@ -166,7 +169,7 @@ def _any_probe(stack: ExitStack) -> socket.socket:
     for port in random.sample(QUIET_PORTS, len(QUIET_PORTS)):
         with suppress(OSError):
             return stack.enter_context(_probe(port))
-    raise OSError(errno.EADDRINUSE, f"no port of {HOST} is free")
+    raise OSError(errno.EADDRINUSE, f"no free port on {HOST}")
 
 
 # -- processes ------------------------------------------------------------------------------------------
@@ -183,7 +186,7 @@ async def run(members: Sequence[LocalMember]) -> int:
                 async with trio.open_nursery() as processes:
                     for member in members:
                         processes.start_soon(_run_member, member)
-                print("no member is left", flush=True)
+                print("all members have exited", flush=True)
                 status = EXIT_FAILED
                 nursery.cancel_scope.cancel()
 
@@ -231,7 +234,9 @@ async def _run_member(member: LocalMember) -> None:
         status = await process.wait()
     finally:
         await end_process(process)
-    _say(member, f"ended by {signal.Signals(-status).name}" if status < 0 else f"ended with status {status}")
+    _say(
+        member, f"killed by {signal.Signals(-status).name}" if status < 0 else f"exited with status {status}"
+    )
 
 
 async def _show(member: LocalMember) -> None:
@@ -267,12 +272,21 @@ def _say(member: LocalMember, text: str) -> None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="coord ensemble",
-        description="Run an ensemble of servers on free ports of this machine.",
+        description="Run a local ensemble of servers on free ports.",
         epilog=_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument(
-        "members", type=int, choices=range(1, MEMBERS_MAX + 1), metavar="N", help="how many: 3, say"
+        "members",
+        type=int,
+        choices=range(1, MEMBERS_MAX + 1),
+        metavar="N",
+        help="number of servers, for example 3",
     )
-    parser.add_argument("--dir", type=Path, metavar="DIR", help="keep everything there (default: nothing)")
+    parser.add_argument(
+        "--dir",
+        type=Path,
+        metavar="DIR",
+        help="directory for the configuration, data and logs (default: a temporary directory)",
+    )
     return parser

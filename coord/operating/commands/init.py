@@ -71,9 +71,9 @@ def _tell(options: argparse.Namespace, home: Path, seconds: int) -> str:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="coord init",
-        description="Bootstrap an ensemble, on one of the servers that were started with `coord serve "
-        "--join`. The others join it by themselves. The command succeeds when the ensemble has committed a "
-        "write, and it is safe to repeat.",
+        description="Bootstrap an ensemble. Run this on one of the servers that were started with `coord "
+        "serve --join`; the others join automatically. The command succeeds when the ensemble has committed "
+        "a write, and it is safe to repeat.",
     )
     add_folder(parser)
     parser.add_argument(
@@ -81,14 +81,14 @@ def _parser() -> argparse.ArgumentParser:
         type=number_up_to(MEMBER_ID_MAX),
         default=1,
         metavar="N",
-        help="first wait until N servers, including this one, have answered that they have no data",
+        help="first wait until N servers, including this one, have confirmed that they have no data",
     )
     parser.add_argument(
         "--timeout",
         type=number_up_to(_TIMEOUT_MAX),
         default=INIT_SECONDS,
         metavar="SECONDS",
-        help=f"fail after this time (default: {INIT_SECONDS})",
+        help=f"timeout in seconds (default: {INIT_SECONDS})",
     )
     parser.add_argument(
         "--force",

@@ -29,13 +29,13 @@ from coord.wire.paths import ROOT
 from coord.wire.records import in_hex
 
 _EPILOG = """\
-PATH is a file of `coord backup`, a snapshot, a segment of the log, or a folder with such files: a server's
-dataDir, or an archive. For a folder, each file is listed; the sizes are those of the newest snapshot.
+PATH is a file from `coord backup`, a snapshot, a log segment, or a directory of such files (a server's
+dataDir or an archive). For a directory, every file is listed, and the sizes come from the newest snapshot.
 
---log prints what clients have asked for, in order: time, zxid, session, who, operation, path, bytes of data.
-Requests that were refused (a wrong version, for example) are among them.
+--log prints the clients' write requests in order: time, zxid, session, identity, operation, path and data
+size. Rejected requests (with a wrong version, for example) are included.
 
-Exit status: 0 all is intact, 1 something is damaged or cannot be read, 2 wrong arguments.
+Exit status: 0 if everything is intact, 1 if a file is damaged or unreadable, 2 for invalid arguments.
 """
 
 Print = Callable[[str, dict[str, Any]], None]
@@ -78,7 +78,7 @@ class Inspection:
         elif path.name.startswith("snapshot."):
             self._state(path, snapshots.load(path)[2])
         else:
-            raise NotThere(f"{path} is neither a backup nor a snapshot nor a segment of the log")
+            raise NotThere(f"{path} is not a backup, a snapshot or a log segment")
 
     def _attempt(self, look: Callable[..., None], *arguments: Any) -> None:
         try:
@@ -120,7 +120,10 @@ class Inspection:
             },
         )
         if found.dropped:
-            note = f"{path}: what is behind byte {found.end} is a write that was not finished, or goes on"
+            note = (
+                f"{path}: the data after byte {found.end} is an incomplete write, either interrupted or "
+                "still in progress"
+            )
             self._say(note, {"file": str(path), "unfinished_from": found.end})
 
     def _state(self, path: Path, chunks: Iterator[bytes]) -> None:
@@ -213,21 +216,23 @@ def main(argv: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="coord inspect",
-        description="Show what is in the files of a server, a backup or an archive, and check them.",
+        description="Show and verify the contents of a server's data files, a backup or an archive.",
         epilog=_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("path", type=Path, metavar="PATH", help="a file or a folder")
+    parser.add_argument("path", type=Path, metavar="PATH", help="a file or a directory")
     parser.add_argument(
-        "--depth", type=int, default=1, help="add up the znodes so many levels below the root; default: 1"
+        "--depth", type=int, default=1, help="sum up the znodes at this depth below the root (default: 1)"
     )
-    parser.add_argument("--log", action="store_true", help="print who asked for what, and when")
+    parser.add_argument(
+        "--log", action="store_true", help="print the logged requests with their times and clients"
+    )
     parser.add_argument(
         "--path",
         dest="below",
         default=ROOT,
         metavar="ZNODE",
-        help="with --log: only this znode and those below",
+        help="with --log: show only this znode and its descendants",
     )
     parser.add_argument("--json", action="store_true", help="print one line of JSON for each item")
     return parser

@@ -16,8 +16,8 @@ def main(argv: Sequence[str]) -> int:
     """Return 0 if it has left, or need not; 1 if it cannot leave, 2 for wrong arguments."""
     parser = argparse.ArgumentParser(
         prog="coord leave",
-        description="Remove the server of this machine from its ensemble. It ends when that is done. One "
-        "that is only stopped keeps its place.",
+        description="Remove this machine's server from its ensemble. The server then exits. A server that "
+        "is merely stopped remains a member.",
     )
     add_folder(parser)
     which = parser.add_mutually_exclusive_group()
@@ -36,19 +36,19 @@ def main(argv: Sequence[str]) -> int:
     which.add_argument(
         "--if-scaled-down",
         action="store_true",
-        help="in a pod: only if its StatefulSet was scaled down. This removes all pods that end, but never "
-        "pod 0",
+        help="for Kubernetes: leave only if the StatefulSet was scaled down. This removes all surplus pods, "
+        "but never pod 0",
     )
     options = parser.parse_args(argv)
     if options.forget and options.member is None:
-        parser.error("--forget needs --member")
+        parser.error("--forget requires --member")
     request = "leave" if options.member is None else f"remove {options.member} {options.forget:d}"
     server_ends = options.member is None
     if options.if_scaled_down:
         try:
             replicas = scaled_down_to()
         except NotKnown as error:
-            print(f"coord leave: it keeps its place: {error}", file=sys.stderr)
+            print(f"coord leave: this server remains a member: {error}", file=sys.stderr)
             return 1
         if replicas is None:
             return 0

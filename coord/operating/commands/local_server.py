@@ -73,7 +73,10 @@ def main(argv: Sequence[str]) -> int:
     """Serve the folder until nobody uses it. A second argument, for tests, says for how long."""
     home, idle_seconds = Path(argv[0]), float(argv[1]) if len(argv) > 1 else IDLE_SECONDS
     if kind := network_disk(home):
-        return _fail(f"it is on a network disk ({kind}), and only programs of one machine can share a server")
+        return _fail(
+            f"the directory is on a network file system ({kind}), but only programs on one machine can "
+            "share a server"
+        )
     if free_bytes(home) < ROOM_BYTES:
         return _fail("the disk is full")
     if python := _newer_python(home):
@@ -171,7 +174,7 @@ def _run(home: Path, idle_seconds: float) -> int:
         reason = f"the server has failed: see {home}/server.log"
     if not reason:
         return 0
-    log.error("the server ends: %s", reason)
+    log.error("server failed: %s", reason)
     return _fail(reason)
 
 
@@ -193,14 +196,14 @@ async def _until_unwanted(returning: DiskFailure, home: Path, idle_seconds: floa
         if server is None or server.replica.clients.connections:
             used = now
         if now > used + idle_seconds:
-            why = "nobody has used this server for a while"
+            why = "the server has been idle"
         elif not (home / OF_PROGRAMS).exists() or not (home / SOCKET).exists():
-            why = "`coord serve` takes its place, or the folder was deleted"
+            why = "`coord serve` is replacing this server, or the directory was deleted"
         elif ours < _replaced_at() < time() - REPLACED_SECONDS:
-            why = "coord was replaced on the disk; the next client starts the new version"
+            why = "the installed coord has changed; the next client starts the new version"
         else:
             continue
-        log.info("ending", extra=fields(reason=why))
+        log.info("shutting down", extra=fields(reason=why))
         await returning.retire()
         return
 

@@ -32,23 +32,24 @@ from coord.storage.zookeeper.data_folders import FOLDER
 
 _EPILOG = """\
   coord migrate /var/lib/zookeeper            shows what is there, and writes nothing
-  coord migrate /var/lib/zookeeper zoo.cfg    writes the data folder for `coord serve zoo.cfg`
+  coord migrate /var/lib/zookeeper zoo.cfg    writes the data directory for `coord serve zoo.cfg`
 
-Stop ZooKeeper first, or use `coord serve --take-over`, which does most of this while ZooKeeper still serves.
-Its folder is only read. zoo.cfg can be ZooKeeper's own: coord's data are in the folder `coord` beside
-`version-2`.
+Stop ZooKeeper first, or use `coord serve --take-over`, which does most of the work while ZooKeeper runs.
+ZooKeeper's files are not modified. You can use ZooKeeper's own zoo.cfg: coord stores its data in the
+directory `coord`, next to `version-2`.
 
-For an ensemble, take the folder of the member with the highest zxid, copy it to the other members' machines,
-and run this on each of them, or on a majority: the others may start with empty folders. The first run prints
-a token, which the other runs need. Start the servers when all are done.
+For an ensemble, copy the directory of the member with the highest zxid to the other machines, and run this
+command on each of them. A majority is enough: the rest can start with empty directories. The first run prints
+a token, which the other runs need. Start the servers after all runs have finished.
 
-Clients keep their sessions if they find coord at ZooKeeper's addresses within their timeout.
+Clients keep their sessions if they reach coord at ZooKeeper's addresses within their session timeout.
+
+To roll back to ZooKeeper 3.5 to 3.9, stop coord and run:
 
   coord migrate zoo.cfg --to-zookeeper /var/lib/zookeeper
 
-is the way back, for ZooKeeper 3.5 to 3.9. Stop coord first. For an ensemble, use the member with the highest
-zxid, and copy the new `version-2` to the dataDir of all members. Clients keep their sessions if coord had
-zookeeperPasswords=true in its zoo.cfg.
+For an ensemble, use the member with the highest zxid, and copy the new `version-2` to the dataDir of every
+member. Clients keep their sessions if coord ran with zookeeperPasswords=true.
 """
 
 _USAGE = """coord migrate [--log-dir DIR] [--token TOKEN] ZOOKEEPER-DIR [zoo.cfg]
@@ -65,7 +66,7 @@ def main(argv: Sequence[str]) -> int:
     options = parser.parse_args(argv)
     if options.to_zookeeper is not None:
         if options.config is not None:
-            parser.error("--to-zookeeper takes one more argument, the zoo.cfg of coord")
+            parser.error("--to-zookeeper requires exactly one other argument: coord's zoo.cfg")
         return _give_back(options.source, options.to_zookeeper)
     config = config_in(options.config) if options.config is not None else None
     if config is None and options.config is not None:
@@ -79,7 +80,7 @@ def main(argv: Sequence[str]) -> int:
                 found.doubts += _open_files(found.files)
             _show(found, config)
             if config is None:
-                print("Nothing was written: name a zoo.cfg for that.")
+                print("Nothing was written. To migrate the data, also pass a zoo.cfg.")
                 return 0
             token = options.token or new_server.new_token(found.machine)
             new_server.check_token(token, found.machine, is_drawn=bool(options.until))
@@ -92,7 +93,11 @@ def main(argv: Sequence[str]) -> int:
         command = ["coord", "migrate", str(options.source), str(options.config), *log_dir, "--token", token]
         print(f"On the other members' machines, with a copy of the same files, run:\n  {shlex.join(command)}")
     else:
-        print("Start the server when ZooKeeper has ended here." if options.until else "Start the server.")
+        print(
+            "Start the server after ZooKeeper has stopped on this machine."
+            if options.until
+            else "Start the server."
+        )
     return 0
 
 
@@ -115,14 +120,18 @@ def _give_back(file: Path, folder: Path) -> int:
     )
     if config.is_ensemble:
         print(
-            "Only the member with the highest zxid has everything: compare with the others. Then replace "
-            f"{FOLDER} in the dataDir of all members by this one, before any of them starts."
+            "Only the member with the highest zxid has all the data, so compare this zxid with those of the "
+            f"other members. Then copy this {FOLDER} into the dataDir of every member, replacing the old "
+            "one, before you start any of them."
         )
     if lost := len(sessions) - len(sessions.public):
-        print(f"doubtful: clients cannot resume {lost} sessions, which have coord's own passwords")
+        print(
+            f"warning: clients cannot resume {lost} sessions, because their passwords were generated "
+            "without zookeeperPasswords=true"
+        )
     if ttls := sum(lifetime != CONTAINER for lifetime in machine.tree.lifetimes.values()):
         print(
-            f"doubtful: without extendedTypesEnabled=true, ZooKeeper deletes {ttls} TTL znodes when it starts"
+            f"warning: without extendedTypesEnabled=true, ZooKeeper deletes {ttls} TTL znodes when it starts"
         )
     return 0
 
@@ -132,12 +141,12 @@ def _own_state(config: Config) -> Machine:
     `StorageFailed`."""
     home, log_home = folders_of(config)
     if not (log_home / "log").exists():
-        raise NothingThere(f"{log_home} has no data of coord")
+        raise NothingThere(f"{log_home} contains no coord data")
     with lock_directories(home, log_home):
         found = salvage.look(config)
         epochs = epoch_file.load(home)
     if epochs is not None and epochs.blank:
-        found.lost.append(f"{home} is the disk of a member that had lost something: take another member's")
+        found.lost.append(f"{home} belongs to a member that had lost data; use another member's directory")
     if found.lost:
         raise NothingThere("; ".join(found.lost))
     return found.machine
@@ -164,15 +173,15 @@ def _show(found: TheirState, config: Config | None) -> None:
         print(f"  {path}")
     if config is not None and config.rules_max < ZOOKEEPERS_PASSWORDS:
         found.doubts.append(
-            f"rulesMax={config.rules_max}: no session can be resumed; their clients open new ones"
+            f"rulesMax={config.rules_max}: no session can be resumed, so clients must open new ones"
         )
     for doubt in (*found.doubts, *_unproven(found, config)):
-        print(f"doubtful: {doubt}")
+        print(f"warning: {doubt}")
 
 
 def _open_files(files: Sequence[Path]) -> Iterator[str]:
     for process, path in processes_with(files).items():
-        yield f"process {process} still has {path} open: what it writes from now on is missing"
+        yield f"process {process} still has {path} open; anything that it writes from now on is not migrated"
 
 
 _SCHEMES: Final = ("sasl", "x509")
@@ -183,7 +192,7 @@ def _unproven(found: TheirState, config: Config | None) -> Iterator[str]:
     for scheme in _SCHEMES:
         named = any(entry.id.scheme == scheme for one in lists for entry in one.entries)
         if named and config is not None and scheme not in config.proven_schemes:
-            yield f"ACLs name {scheme} users, and zoo.cfg does not let clients prove that they are one"
+            yield f"ACLs name {scheme} users, but zoo.cfg does not enable that authentication scheme"
 
 
 def read_zxid(text: str) -> int:
@@ -197,7 +206,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="coord migrate",
         usage=_USAGE,
-        description="Take over the data of an Apache ZooKeeper 3.4 to 3.9, or give them back.",
+        description="Migrate the data of Apache ZooKeeper 3.4 to 3.9 to coord, or back to ZooKeeper.",
         epilog=_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
@@ -208,21 +217,22 @@ def _parser() -> argparse.ArgumentParser:
         "config", type=Path, metavar="zoo.cfg", nargs="?", help="the new server's configuration file"
     )
     parser.add_argument(
-        "--log-dir", type=Path, metavar="DIR", help="ZooKeeper's dataLogDir, if it is another folder"
+        "--log-dir", type=Path, metavar="DIR", help="ZooKeeper's dataLogDir, if it differs from dataDir"
     )
     parser.add_argument(
         "--token",
         type=read_token,
-        help="the same for all members of the new ensemble; the first run draws it",
+        help="migration token: printed by the first run; pass it on the other members",
     )
     parser.add_argument(
         "--until",
         type=read_zxid,
         default=0,
         metavar="ZXID",
-        help="prepare a member whose leader waits with `coord serve --take-over`, which prints the values",
+        help="prepare this member for a live migration; `coord serve --take-over` prints the zxid and the "
+        "token",
     )
     parser.add_argument(
-        "--to-zookeeper", type=Path, metavar="DIR", help="write coord's data to this dataDir of ZooKeeper"
+        "--to-zookeeper", type=Path, metavar="DIR", help="export coord's data to this ZooKeeper dataDir"
     )
     return parser

@@ -31,7 +31,7 @@ from coord.storage import backup_file, snapshots
 TOKEN_CHARACTERS_MIN: Final = 16
 
 _EPILOG = """\
-SOURCE is a file of `coord backup`, an archive (archiveDir in zoo.cfg), or a data folder (dataDir).
+SOURCE is a file from `coord backup`, an archive (archiveDir in zoo.cfg) or a data directory (dataDir).
 
   coord restore state.backup zoo.cfg
   coord restore /backup/coord zoo.cfg --until '2026-12-20 10:00'
@@ -39,13 +39,13 @@ SOURCE is a file of `coord backup`, an archive (archiveDir in zoo.cfg), or a dat
 
 Without a zoo.cfg, the data is restored to the directory coord-data.
 
-For an ensemble with server lines, run it on each member's machine, or on a majority of them: the others may
-start with empty directories. The first run prints a token, which the other runs need. Start the servers when
-all are done.
+For an ensemble with server lines, run this command on each member's machine. A majority is enough: the rest
+can start with empty directories. The first run prints a token, which the other runs need. Start the servers
+after all runs have finished.
 
 For an ensemble that uses --join, run it on one machine. Start all servers, and run `coord init` there.
 
-Clients open new sessions. The old ones end by themselves, with their ephemeral znodes, after their timeout.
+Clients open new sessions. The old sessions expire after their timeout, which deletes their ephemeral znodes.
 """
 
 
@@ -78,7 +78,7 @@ def read_end(text: str) -> Moment:
 
 def read_token(text: str) -> str:
     if len(text) < TOKEN_CHARACTERS_MIN:
-        raise argparse.ArgumentTypeError(f"a token has at least {TOKEN_CHARACTERS_MIN} characters")
+        raise argparse.ArgumentTypeError(f"expected a token of at least {TOKEN_CHARACTERS_MIN} characters")
     return text
 
 
@@ -98,8 +98,8 @@ def check_token(token: str, voters: Collection[int]) -> None:
         return  # the user has chosen it, or it fits
     there, here = named[1].replace("_", " ").strip() or "none", " ".join(map(str, sorted(voters))) or "none"
     raise OtherVoters(
-        f"the first member was restored with the voters {there}, this one has {here}: write the same server "
-        "lines into the zoo.cfg of all, and begin again with the first"
+        f"the first member was restored with the voters {there}, but this one has {here}; put the same "
+        "server lines into every zoo.cfg, and start over with the first member"
     )
 
 
@@ -113,7 +113,7 @@ def load(source: Path, until: Moment | None) -> tuple[Machine, int]:
         return kept_files.replay(files, *(until or Moment()))
     if until is not None:
         raise kept_files.NotThere(
-            f"{source} has one state only: --until and --before need an archive or a data folder"
+            f"{source} contains a single state; --until and --before require an archive or a data directory"
         )
     if backup_file.is_backup(source):
         about, chunks = backup_file.load(source)
@@ -165,11 +165,13 @@ def main(argv: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="coord restore",
-        description="Make a new ensemble from a backup, or from an archive as it was at any moment.",
+        description="Create an ensemble from a backup, or from an archive at any point in time.",
         epilog=_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("source", type=Path, metavar="SOURCE", help="a backup, an archive or a data folder")
+    parser.add_argument(
+        "source", type=Path, metavar="SOURCE", help="a backup, an archive or a data directory"
+    )
     parser.add_argument(
         "config", type=Path, nargs="?", metavar="zoo.cfg", help="the new server's configuration file, if any"
     )
@@ -178,14 +180,18 @@ def _parser() -> argparse.ArgumentParser:
         "--until",
         type=read_moment,
         metavar="MOMENT",
-        help="leave out what was written later than this time or zxid",
+        help="restore up to and including this time or zxid",
     )
     end.add_argument(
-        "--before", dest="until", type=read_end, metavar="MOMENT", help="leave out that moment, too"
+        "--before",
+        dest="until",
+        type=read_end,
+        metavar="MOMENT",
+        help="restore up to, but not including, this time or zxid",
     )
     parser.add_argument(
         "--token",
         type=read_token,
-        help="the same for all members of the new ensemble; the first run draws it",
+        help="restore token: printed by the first run; pass it on the other members",
     )
     return parser

@@ -42,14 +42,14 @@ from coord.wire.records import Op
 from coord.zab.history import epoch_of
 
 _EPILOG = """\
-Without --write it changes nothing, and shows what would be kept and what is lost.
+Without --write, the command only shows what would be kept and what would be lost.
 
-When a majority of an ensemble is lost for good:
-  1. stop the members that are left
-  2. run this on each member: take the one that keeps the highest zxid
-  3. run it there with --write, and start that server: it is an ensemble of one
-  4. start the others with empty data directories. With --join they join by
-     themselves. Otherwise, first delete their zoo.cfg.members and list that
+If an ensemble has permanently lost its quorum:
+  1. Stop the remaining members.
+  2. Run this command on each of them, and choose the one with the highest zxid.
+  3. Run it there with --write, and start that server as an ensemble of one.
+  4. Start the others with empty data directories. With --join they join
+     automatically. Otherwise, first delete their zoo.cfg.members and list that
      server in their zoo.cfg, or they may bootstrap a second ensemble. Then
      add them: coord reconfig --add …
 """
@@ -69,18 +69,18 @@ def look(config: Config) -> Found:
     home, log_home = folders_of(config)
     found = Found(newest_state(home / "snapshots"), [])
     for path in snapshots.later(home / "snapshots", found.machine.zxid):
-        found.lost.append(f"{path} does not verify")
+        found.lost.append(f"{path} is damaged")
     try:
         with naming_version(home):
             for _, _, payload in damaged_log.read(log_home / "log", found.machine.zxid):
                 found.machine.replay(Batch.decode(payload))
     except StorageDamaged as damage:
-        found.lost.append(f"{damage}: everything from there on")
+        found.lost.append(f"{damage}: all later writes")
     if why := doubt(home, log_home):
-        found.lost.append(f"everything that came later: {why}")
+        found.lost.append(f"any later writes: {why}")
     needed = expected_end.load(home)
     if needed is not None and needed > found.machine.zxid:
-        found.lost.append(f"the disk had everything up to zxid 0x{needed:x} at least")
+        found.lost.append(f"the disk once held all writes up to at least zxid 0x{needed:x}")
     return found
 
 
@@ -157,7 +157,7 @@ def main(argv: Sequence[str]) -> int:
     arguments."""
     parser = argparse.ArgumentParser(
         prog="coord salvage",
-        description="Make a new ensemble from what is left on one stopped server's disk.",
+        description="Create a new ensemble from the readable data on a stopped server's disk.",
         epilog=_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
@@ -165,7 +165,9 @@ def main(argv: Sequence[str]) -> int:
         "config", type=Path, nargs="?", metavar="zoo.cfg", help="the server's configuration file, if any"
     )
     parser.add_argument(
-        "--write", action="store_true", help="do it; the old files are moved to a folder next to the new ones"
+        "--write",
+        action="store_true",
+        help="write the recovered data, and move the old files to a directory next to it",
     )
     options = parser.parse_args(argv)
     config = config_in(options.config)
@@ -174,7 +176,7 @@ def main(argv: Sequence[str]) -> int:
     if options.config is None and not (home := folders_of(config)[0]).is_dir():
         print(
             f"coord salvage: expected a server's data in {home}, but there is no such directory: run the "
-            "command where the server was started, or name its zoo.cfg",
+            "command where the server was started, or pass its zoo.cfg",
             file=sys.stderr,
         )
         return 2
@@ -194,10 +196,10 @@ def _salvage(config: Config, *, write_it: bool) -> int:
             print(f"lost: {lost}")
         is_joined = _is_joined(config)
         if config.is_ensemble or is_joined:
-            print("lost: what other members had acknowledged, and this one had not heard of")
+            print("lost: any acknowledged writes that had not reached this member")
         print(f"ended: {len(machine.sessions)} sessions, with their ephemeral znodes")
         if not write_it:
-            print("Nothing was changed; --write makes it so.")
+            print("Nothing was changed. Run again with --write to apply this.")
             return 1 if found.lost else 0
         if is_joined:
             config = _with_own_line(config, machine)

@@ -49,20 +49,21 @@ _MACOS_OPEN_MAX = 10240
 """The number of open files that every version of macOS allows a process."""
 
 _EPILOG = """\
-Without a file the server listens on 127.0.0.1:2181, and keeps its data in the folder coord-data.
+Without a configuration file, the server listens on 127.0.0.1:2181 and stores its data in the directory
+coord-data.
 
-The file is ZooKeeper's own zoo.cfg. The smallest one:
+The file has the format of ZooKeeper's zoo.cfg. A minimal example:
 
     tickTime=2000
     dataDir=/var/lib/coord
     clientPort=2181
 
-coord keeps its files in dataDir/coord (and dataLogDir/coord), and touches nothing else there.
-SIGTERM, SIGINT and SIGHUP end the server cleanly. Exit status: 0 ended by a signal, 1 the server failed (the
-last log line says why: a damaged file, a full disk, a port in use), 2 wrong arguments or configuration.
+coord stores its files in dataDir/coord (and dataLogDir/coord), and changes nothing else there.
+SIGTERM, SIGINT and SIGHUP shut the server down cleanly. Exit status: 0 after a signal, 1 if the server failed
+(the last log line gives the reason), 2 for invalid arguments or configuration.
 
-A member of an ensemble whose disk fails or is full does not end: it leaves the others, and returns when the
-disk works again.
+An ensemble member does not exit if its disk fails or is full. It disconnects from the other members, and
+rejoins them when the disk works again.
 """
 
 
@@ -71,11 +72,11 @@ def main(argv: Sequence[str], environment: Environment | None = None) -> int:
     parser = _parser()
     options = parser.parse_args(argv)
     if options.members and not options.take_over:
-        parser.error("--from needs --take-over")
+        parser.error("--from requires --take-over")
     if options.join is None and (options.advertise or options.secret):
-        parser.error("--advertise and --secret need --join")
+        parser.error("--advertise and --secret require --join")
     if options.join is not None and options.take_over:
-        parser.error("--join and --take-over exclude each other")
+        parser.error("--join and --take-over cannot be used together")
     set_up(options.log_format, options.log_level)
     try:
         file = options.config
@@ -96,7 +97,7 @@ def main(argv: Sequence[str], environment: Environment | None = None) -> int:
             environment = environment or Environment()
             environment.loaded = _take_over(config, options.members)
         except CoordError as error:
-            log.error("the server ends: %s", error)
+            log.error("server failed: %s", error)
             return EXIT_FAILED
     if config.data_dir is not None:
         take_folder(config.data_dir / "coord")
@@ -114,7 +115,7 @@ def run(serving: Callable[..., Awaitable[None]], *arguments: object) -> int:
         trio.run(serving, *arguments)
     except* (CoordError, OSError) as group:
         for failure in errors_in(group):
-            log.error("the server ends: %s", failure)
+            log.error("server failed: %s", failure)
         status = EXIT_FAILED
     return status
 
@@ -145,9 +146,9 @@ def read_config(file: Path | None, environment: Mapping[str, str], *, joins: boo
     else:
         check_without_file(environment)
         config = Config(client_port_address="127.0.0.1", data_dir=DEFAULT_DATA_DIR.absolute())
-        log.info("no zoo.cfg was named: only this machine is served", extra=fields(data=config.data_dir))
+        log.info("no zoo.cfg was given: serving local clients only", extra=fields(data=config.data_dir))
         if unread := _unread_file(environment):
-            log.warning("%s is not read; to use it: coord serve %s", unread, shlex.quote(str(unread)))
+            log.warning("%s is ignored; to use it, run: coord serve %s", unread, shlex.quote(str(unread)))
     if any(name.upper().startswith(("ZOO", "ALLOW_ANON")) for name in environment):
         from coord.operating.commands.container import look_at_protection  # only containers have them
 
@@ -177,7 +178,7 @@ async def serve(
             nursery.start_soon(_end_after, until, nursery.cancel_scope)
             retiring = False
             async for number in signals:
-                log.info("ending on %s", signal.Signals(number).name)
+                log.info("shutting down on %s", signal.Signals(number).name)
                 if retiring:
                     break
                 retiring = True
@@ -228,7 +229,7 @@ async def _end_of_input() -> None:
     async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
         while await stdin.receive_some():
             pass
-    log.info("ending with standard input")
+    log.info("shutting down because standard input was closed")
 
 
 def allow_open_files() -> None:
@@ -254,25 +255,25 @@ def read_members(text: str) -> list[tuple[str, int]]:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="coord serve",
-        description="Run a server that any ZooKeeper client can use.",
+        description="Run a ZooKeeper-compatible server.",
         epilog=_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     settings = parser.add_mutually_exclusive_group()
     settings.add_argument(
-        "config", type=Path, nargs="?", metavar="zoo.cfg", help="ZooKeeper's configuration file"
+        "config", type=Path, nargs="?", metavar="zoo.cfg", help="configuration file in ZooKeeper's format"
     )
     settings.add_argument(
         "--from-environment",
         action="store_true",
-        help="for containers: write zoo.cfg and myid from ZOO_SERVERS, ZOO_MY_ID and the other variables of "
-        "ZooKeeper's official image",
+        help="for containers: generate zoo.cfg and myid from ZOO_SERVERS, ZOO_MY_ID and the other variables "
+        "of the official ZooKeeper image",
     )
     parser.add_argument(
         "--take-over",
         action="store_true",
-        help="if there are no data yet: wait until the ZooKeeper that uses this zoo.cfg has ended, and go on "
-        "with its data and sessions",
+        help="live migration: if coord has no data yet, wait until the ZooKeeper that uses this zoo.cfg "
+        "stops, then continue with its data and sessions",
     )
     parser.add_argument(
         "--from",
@@ -280,13 +281,15 @@ def _parser() -> argparse.ArgumentParser:
         type=read_members,
         default=(),
         metavar="HOST:2888,…",
-        help="with --take-over: ZooKeeper's members on other machines, by their quorum ports",
+        help="with --take-over: the quorum addresses of ZooKeeper members on other machines",
     )
     _add_joining(parser)
-    parser.add_argument("--log-format", choices=FORMATS, default="text", help="default: text")
-    parser.add_argument("--log-level", choices=LEVELS, default="INFO", type=str.upper, help="default: INFO")
+    parser.add_argument("--log-format", choices=FORMATS, default="text", help="log format (default: text)")
     parser.add_argument(
-        "--until-input-ends", action="store_true", help="end also when standard input is closed"
+        "--log-level", choices=LEVELS, default="INFO", type=str.upper, help="log level (default: INFO)"
+    )
+    parser.add_argument(
+        "--until-input-ends", action="store_true", help="also shut down when standard input is closed"
     )
     return parser
 
@@ -295,14 +298,17 @@ def _add_joining(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--join",
         metavar="NAME",
-        help="join the ensemble behind this DNS name, or HOST,HOST; `coord init` founds one",
+        help="join the ensemble at this DNS name, or at HOST,HOST; `coord init` bootstraps a new one",
     )
     parser.add_argument(
-        "--secret", type=Path, metavar="FILE", help="with --join: the members' secret (memberSecretFile)"
+        "--secret",
+        type=Path,
+        metavar="FILE",
+        help="with --join: file with the members' shared secret (memberSecretFile)",
     )
     parser.add_argument(
         "--advertise",
         metavar="HOST",
-        help="with --join: where others reach this server, if not at the address that it has on the way to "
-        "them; also HOST:2888:3888;2181",
+        help="with --join: the address at which other members reach this server, as HOST or "
+        "HOST:2888:3888;2181 (default: the local address of the route to them)",
     )

@@ -159,7 +159,7 @@ class Others:
             with trio.fail_after(MEMBER_CONNECT_SECONDS):
                 found = await trio.socket.getaddrinfo(host.name, host.port, type=trio.socket.SOCK_STREAM)
         except UNREACHED as error:
-            answers.silent[host.name] = f"the name is not resolved: {reason_of(error)}"
+            answers.silent[host.name] = f"the name does not resolve: {reason_of(error)}"
             return
         async with trio.open_nursery() as nursery:
             for ip in {str(entry[4][0]) for entry in found}:
@@ -199,7 +199,7 @@ class Others:
     def client(self, answers: Sequence[Answer], about: AboutMyself) -> AbstractAsyncContextManager[Client]:
         """A client of those who have answered, as the super user. Raises `ConnectionLost` if nobody has."""
         if not answers:
-            raise ConnectionLost(f"no member of the ensemble answers behind {self}")
+            raise ConnectionLost(f"no member of the ensemble answers at {self}")
 
         # The client dials the IP addresses that answered, but certificates are checked against the names.
         named = {Host(answer.address.ip, answer.address.host.port): answer.address for answer in answers}

@@ -58,7 +58,9 @@ class Beginning:
     def status(self) -> str:
         """What the server waits for while `settings` runs."""
         return (
-            self._waiting.status if self._waiting else "the server probes the other members before it starts"
+            self._waiting.status
+            if self._waiting
+            else "the server is probing the other members before it starts"
         )
 
     @property
@@ -101,7 +103,7 @@ class Beginning:
         disk.belongs_to(1)
         if not disk.has_data:
             disk.may_found()
-        log.info("founding an ensemble", extra=fields(at=here))
+        log.info("bootstrapping an ensemble", extra=fields(at=here))
         return self._of(1, here)
 
     async def _begin_again(self, me: int) -> Config:
@@ -116,9 +118,9 @@ class Beginning:
         rival = next((answer for answer in answers.members if answer.about.followed_by), None)
         if rival is not None and not related:
             raise CannotJoin(
-                f"{self._disk.home} has the data of another ensemble than the one that {rival.address} "
-                "leads. To keep this data, stop that ensemble, or give --join another name. To join that "
-                "ensemble, move this directory away"
+                f"{self._disk.home} contains data from a different ensemble than the one that "
+                f"{rival.address} leads. To keep this data, stop that ensemble, or give --join another name. "
+                "To join that ensemble, move this directory away"
             )
         # This disk may be a copy from a time before others joined. They know.
         newest = max((answer.about for answer in related), key=lambda about: about.listed, default=None)
@@ -150,7 +152,9 @@ class Beginning:
         async with self._others.client(members, self._about) as zk:
             present = await members_by(zk)
             if not present.members:
-                raise ReconfigInProgress("a single server becomes an ensemble, and has yet to list itself")
+                raise ReconfigInProgress(
+                    "a standalone server is becoming an ensemble and is not in the configuration yet"
+                )
             records = await DiskRecords.read(zk)
             if former in present.members and not records.has_other(former, self._disk.owner.disk):
                 me = former  # a member that has lost its data, from before there were such records

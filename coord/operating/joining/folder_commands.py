@@ -59,7 +59,7 @@ async def serve_commands(home: Path, commands: Commands) -> None:
         with suppress(trio.BrokenResourceError):
             request = bytes(await stream.receive_some(REQUEST_BYTES_MAX)).decode("ascii", "replace").strip()
         if request != STATUS:
-            log.info("told by a command", extra=fields(command=request))
+            log.info("received a command", extra=fields(command=request))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(give_up_with, stream, nursery.cancel_scope)
             try:
@@ -108,7 +108,7 @@ def tell_server(home: Path, request: str, timeout: float | None = None) -> str:
         return text
     if text == repr(request):
         raise UnknownRequest("the running server is too old for these options: restart it with this version")
-    raise Refused(text or "the server has ended without an answer")
+    raise Refused(text or "the server exited without answering")
 
 
 # -- for the commands ---------------------------------------------------------------------------------
@@ -117,7 +117,11 @@ def tell_server(home: Path, request: str, timeout: float | None = None) -> str:
 def add_folder(parser: argparse.ArgumentParser) -> None:
     """Let the command be told which server is meant, as `coord serve` is."""
     parser.add_argument(
-        "config", type=Path, nargs="?", metavar="zoo.cfg", help="the server's, if it was started with one"
+        "config",
+        type=Path,
+        nargs="?",
+        metavar="zoo.cfg",
+        help="the server's configuration file, if it was started with one",
     )
 
 
@@ -139,8 +143,13 @@ def told(options: argparse.Namespace, command: str, tell: Callable[[Path], str])
         print(f"coord {command}: {error}", file=sys.stderr)
     except OSError as error:
         where = f"{home.parent.absolute()} ({error.strerror})"
-        print(f"coord {command}: no server that was started with --join runs in {where}", file=sys.stderr)
-        print("Go to the folder where it was started, or name its zoo.cfg.", file=sys.stderr)
+        print(
+            f"coord {command}: no server that was started with --join is running in {where}", file=sys.stderr
+        )
+        print(
+            "Run the command in the directory where the server was started, or pass its zoo.cfg.",
+            file=sys.stderr,
+        )
     return None
 
 

@@ -131,7 +131,7 @@ class JoinedMember:
 
     async def _stay(self, staying: Staying) -> None:
         await staying.run()
-        log.warning("this member was removed from the ensemble, and ends")
+        log.warning("this member was removed from the ensemble and is shutting down")
         self._removed.set()
 
     async def serve(self, serve: Callable[[End], Awaitable[None]], until: End) -> None:

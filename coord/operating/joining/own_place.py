@@ -148,7 +148,7 @@ class OwnPlace:
             return self._default._replace(host=host)
         why = "; ".join(f"{where}: {reason}" for where, reason in answers.silent.items())
         raise PlaceUnknown(
-            f"nobody answers behind {self._others} ({why}): correct the name, or use --advertise"
+            f"no server answers at {self._others} ({why}): correct the name, or use --advertise"
         )
 
     # -- while the server runs ------------------------------------------------------------------------

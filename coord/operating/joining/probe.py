@@ -114,7 +114,7 @@ class Probe:
         for answer in foreign:
             if self._lines.more_attempts(answer.about.ensemble, now_ms) is not None:
                 log.error(
-                    "another ensemble answers behind the name",
+                    "another ensemble answers at the --join address",
                     extra=fields(own=mine.ensemble, other=answer.about.ensemble, at=answer.address),
                 )
         for answer in others:

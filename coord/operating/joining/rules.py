@@ -65,7 +65,10 @@ def next_change(
         elif other not in places:
             return None  # it may have another address now, and say so soon
         elif any(overlap(places[other], line) for line in joining.values()):
-            raise PlaceTaken(f"member {other} is at {places[other].host}, too: see --advertise")
+            raise PlaceTaken(
+                f"member {other} has the same address, {places[other].host}; set a different one with "
+                "--advertise"
+            )
         else:
             joining[other] = places[other]._replace(role=present.members[other].role)
     lost = {one: for_long for one, for_long in away.items() if one in present.voters}

@@ -26,15 +26,19 @@ def joined_member(
 ) -> JoinedMember:
     """`config` is what `file` says, or the one of a server without a file. Raises `ConfigError`."""
     if config.members:
-        raise ConfigError(f"{file}: has server lines: leave them out, or start without --join")
+        raise ConfigError(
+            f"{file}: server lines cannot be used with --join; remove them, or start without --join"
+        )
     if config.readers:
-        raise ConfigError(f"{file}: readers: not with --join")
+        raise ConfigError(f"{file}: readers: cannot be used with --join")
     if secret is not None:
         if config.member_secret is not None:
-            raise ConfigError(f"{file}: memberSecretFile: --secret names another one; keep one of the two")
+            raise ConfigError(
+                f"{file}: memberSecretFile: --secret specifies a different file; use only one of them"
+            )
         config = replace(config, member_secret=read_secret(secret))
     if config.member_secret is None and not members_need_certificates(config):
-        raise ConfigError("--join needs a secret that only members know: --secret FILE, or memberSecretFile")
+        raise ConfigError("--join requires a shared secret: pass --secret FILE, or set memberSecretFile")
     here = read_place(place) if place else None
     if file is None:  # it serves other machines, unlike a server for trying things out
         host, port = here.client_address if here and here.client_address else ("", config.client_port)

@@ -62,7 +62,7 @@ def scaled_down_to(account: Path = ACCOUNT) -> int | None:
     name = re.fullmatch(r"(.+)-(\d+)", socket.gethostname())
     host, port = (os.environ.get(f"KUBERNETES_SERVICE_{what}") for what in ("HOST", "PORT_HTTPS"))
     if name is None or not host:
-        raise NotKnown("this is no pod of a StatefulSet")
+        raise NotKnown("this is not a pod of a StatefulSet")
     try:
         namespace, token = ((account / one).read_text(encoding="utf-8") for one in ("namespace", "token"))
         api = f"https://{f'[{host}]' if ':' in host else host}:{port or 443}/apis/apps/v1"
@@ -73,7 +73,7 @@ def scaled_down_to(account: Path = ACCOUNT) -> int | None:
         with urllib.request.urlopen(asked, timeout=ANSWER_SECONDS, context=_trusting(account)) as answer:
             replicas = int(json.load(answer)["spec"]["replicas"])
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise NotKnown(f"Kubernetes does not tell the replicas of {name[1]}: {error}") from None
+        raise NotKnown(f"cannot get the replica count of {name[1]} from Kubernetes: {error}") from None
     return replicas if int(name[2]) >= replicas else None
 
 

@@ -116,7 +116,9 @@ class Staying:
         if change is None and self._me not in present.members:
             lost = ", ".join(map(str, sorted(away.keys() & present.voters)))
             self._warn(
-                f"it waits for member {lost}, or takes its place in a minute" if lost else "another has moved"
+                f"waiting for member {lost}; this member replaces it if it does not return within a minute"
+                if lost
+                else "another member's address has changed"
             )
         return change
 
@@ -126,7 +128,7 @@ class Staying:
         text, _ = await zk.reconfig(change.joining, change.leaving or None, None, present.version)
         voters = Membership.from_text(text.decode()).voters
         log.info(
-            "the members are changed",
+            "changed the ensemble's membership",
             extra=fields(voters=",".join(map(str, sorted(voters))), replaced=change.leaving or "nobody"),
         )
         if len(voters) == 2:

@@ -59,7 +59,7 @@ async def answering_probes(config: Config, port: int, about: AboutMyself) -> Asy
                 secured, me, Purpose.ELECTION, (), about, refusal=tls.refusal(secured), or_clients=True
             )
         except (Stranger, OSError) as error:
-            log.debug("turned away", extra=fields(reason=error))
+            log.debug("rejected a connection on a member port", extra=fields(reason=error))
         finally:
             await trio.aclose_forcefully(stream)
 
@@ -83,7 +83,7 @@ class Waiting:
         self._has_data = has_data
         self._config = config
         self._ask_as = partial(newcomer, disk)  # who founds asks as others do, and is not refused
-        self.status = "the server waits for an ensemble"
+        self.status = "the server is waiting for an ensemble"
         self._is_founding = False
         self._is_founded = trio.Event()
         self._is_over = False
@@ -126,17 +126,18 @@ class Waiting:
             why = "; ".join(f"{one} at {where}" for one, where in sorted(found.items()))
             if len(found) == 1:
                 why = (
-                    f"this server has data, which those of the ensemble {why} would replace: empty its folder"
+                    f"this server has data that joining the ensemble {why} would replace; empty its data "
+                    "directory to join"
                 )
             else:
-                why = f"there are several: {why}" if found else _why_not(answers)
+                why = f"found several ensembles: {why}" if found else _why_not(answers)
             now = trio.current_time()
             if why != said or now >= say_at:
                 said, say_at = why, now + REMINDER_SECONDS
                 is_free = not (found or answers.refused) and answers.all
-                ways = {"to_found_one": "coord init, once"} if is_free else {}
+                ways = {"to_found_one": "run coord init once"} if is_free else {}
                 hint = "; run `coord init` once to bootstrap one" if is_free else ""
-                self.status = f"the server waits for an ensemble behind {self._others}{hint}"
+                self.status = f"the server is waiting for an ensemble at {self._others}{hint}"
                 log.warning("waiting for an ensemble", extra=fields(behind=self._others, reason=why, **ways))
             with trio.move_on_after(self._pace.again):
                 await self._is_founded.wait()
@@ -170,7 +171,7 @@ class Waiting:
             if rivals:
                 obstacle = obstacle or f"the server at {rivals[0].address} is bootstrapping an ensemble, too"
             if obstacle and obstacle != self.obstacle:
-                log.info("coord init waits", extra=fields(reason=obstacle))
+                log.info("coord init is waiting", extra=fields(reason=obstacle))
             self.obstacle = obstacle
             ready_at = inf if obstacle else min(ready_at, trio.current_time() + self._pace.founding)
             if was_announced and trio.current_time() >= ready_at:
@@ -230,5 +231,5 @@ def _listed(reasons: dict[str, str]) -> str:
 
 def _why_not(answers: Answers) -> str:
     there = {**answers.silent, **answers.refused}
-    there |= {str(one.address): "waits, too" for one in answers.all}
+    there |= {str(one.address): "also waiting" for one in answers.all}
     return _listed(there)

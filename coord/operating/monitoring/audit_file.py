@@ -68,7 +68,7 @@ def audit_file(path: Path, waiting_max: int = WAITING_MAX) -> Iterator[Callable[
             put(text, logging.ERROR if failed else logging.INFO)
             return
         if not lost:
-            log.error("the audit log cannot keep up, and loses lines")
+            log.error("the audit log cannot keep up and is dropping lines")
         lost += 1
 
     listener.start()
@@ -119,7 +119,7 @@ class _File(RotatingFileHandler):
         before, self._error = self._error, None
         super().emit(record)
         if self._error is not None and before is None:
-            log.error("cannot write the audit log, which loses lines: %s", self._error)
+            log.error("cannot write the audit log, so lines are being dropped: %s", self._error)
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802  # the name is Python's
         self._error = sys.exc_info()[1]

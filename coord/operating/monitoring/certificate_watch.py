@@ -104,7 +104,9 @@ class _Use:
         if store is not None and not self._settings.check_revoked and revokes(store):
             line = "ssl.crl=true" if self.name == "clients" else "ssl.quorum.crl=true"
             log.warning(
-                "revoked certificates are accepted: %s has a list of them, without %s", store.file, line
+                "revoked certificates are accepted: %s contains a revocation list, but %s is not set",
+                store.file,
+                line,
             )
 
 
@@ -128,7 +130,7 @@ def _trouble(lifetime: Lifetime, now: datetime) -> str:
     if lifetime.ends <= now:
         return f"{what} expired: {file}, on {end}"
     if lifetime.begins > now:
-        return f"{what} not valid yet: {file}, only from {in_utc(lifetime.begins)}"
+        return f"{what} not valid yet: {file}, valid from {in_utc(lifetime.begins)}"
     if lifetime.ends <= now + lifetime.notice:
         return f"{what} expires soon: {file}, on {end}"
     return ""

@@ -10,13 +10,15 @@ from coord.operating.monitoring.metrics import Kind, Metric, gauge
 if TYPE_CHECKING:
     from coord.operating.monitoring.inspection import Inspection
 
-_CPU: Final = "processor time in seconds"
+_CPU: Final = "CPU time in seconds"
 
 
 def process_metrics_of(view: Inspection) -> Iterator[Metric]:
     """What the system does not tell is left out."""
     yield Metric("process_cpu_seconds_total", Kind.COUNTER, _CPU, {"": view.cpu_seconds})
-    yield gauge("process_start_time_seconds", "when it started, in seconds since 1970", view.started_at)
+    yield gauge(
+        "process_start_time_seconds", "start time of the process, in seconds since 1970", view.started_at
+    )
     if view.open_files >= 0:
         yield gauge("process_open_fds", "open file descriptors", view.open_files)
     yield gauge("process_max_fds", "limit of open file descriptors", view.open_files_max)
@@ -25,5 +27,5 @@ def process_metrics_of(view: Inspection) -> Iterator[Metric]:
         yield gauge("process_virtual_memory_bytes", "virtual memory", virtual)
         yield gauge("process_resident_memory_bytes", "memory in use", resident)
     if view.memory_max is not None:
-        about = "memory that it may use: the machine's, or its container's limit"
+        about = "memory limit: the machine's memory or the container's limit"
         yield gauge("process_memory_limit_bytes", about, view.memory_max)

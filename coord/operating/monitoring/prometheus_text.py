@@ -61,7 +61,7 @@ def certificates_text(certificates: Iterable[CertificateInUse]) -> str:
     of_a_certificate = (one for one in certificates if one.lifetime.what == "certificate")
     shown = list(islice(of_a_certificate, CERTIFICATES_MAX))
     lines = (
-        [*_heading(CERTIFICATE_END, "gauge", "when a certificate ends, in seconds since 1970")]
+        [*_heading(CERTIFICATE_END, "gauge", "expiry time of a certificate, in seconds since 1970")]
         if shown
         else []
     )

@@ -44,7 +44,7 @@ class ProtectionWatch:
             if said != guards or seconds - when >= REPEAT_SECONDS:
                 self._told[member] = guards, seconds
                 what = fields(member=member, lacks=",".join(guards))
-                log.warning("a member is protected less than others", extra=what)
+                log.warning("a member has weaker security settings than others", extra=what)
         if self._told and not lacking:
-            log.info("all members are protected alike")
+            log.info("all members have the same security settings")
         self._told = {member: told for member, told in self._told.items() if member in lacking}

@@ -66,7 +66,7 @@ class RoleLog:
         if self._blank and not self._peer.epochs.blank:
             self._blank = False
             if self._peer.is_voter:
-                log.info("this member votes from now on")
+                log.info("this member is now a voter")
         present = self._replica.members.present
         if present is not self._members and self._replica.has_joined:
             before, self._members = self._members, present
@@ -85,8 +85,9 @@ class RoleLog:
                 extra=fields(
                     voters=",".join(map(str, sorted(self._peer.quorum.voters))),
                     zxid=f"0x{last_zxid:x}",
-                    to_recover="start the other voters, or repair the network. Only if half of the voters or "
-                    "more have lost their data for good, stop all members and run `coord salvage` on each",
+                    to_recover="start the other voters, or repair the network. Only if at least half of the "
+                    "voters have permanently lost their data, stop all members and run `coord salvage` on "
+                    "each",
                 ),
             )
 
@@ -95,7 +96,7 @@ class RoleLog:
         runs a new server, or has moved one, is told how to add it; all others, what their file should say."""
         present = self._members
         log.info(
-            "the members",
+            "current members",
             extra=fields(ids=",".join(map(str, present.members)), version=f"{present.version:x}"),
         )
         if self._replica.config.reader_of:
@@ -105,8 +106,9 @@ class RoleLog:
             return
         if line := narrower_line(self._replica.config, present):
             log.warning(
-                "zoo.cfg opens other addresses to clients than this server's line has: write the line into "
-                "the file, without a clientPortAddress that differs, and restart the server",
+                "the client address in zoo.cfg differs from this server's line in the ensemble's "
+                "configuration: copy that line into the file, remove any conflicting clientPortAddress, and "
+                "restart the server",
                 extra=fields(right_line=line),
             )
         me = self._peer.my_id
@@ -116,10 +118,13 @@ class RoleLog:
             pass  # it sees to its place in the list itself
         elif line := own_change(file, present, me):
             command = shlex.join(["coord", "reconfig", "--add", line])
-            log.warning("the members do not include this server as it is", extra=fields(to_add_it=command))
+            log.warning(
+                "the ensemble's configuration does not list this server with its current settings",
+                extra=fields(to_add_it=command),
+            )
         elif is_outdated(file, present):
             log.warning(
-                "zoo.cfg lists other members than the ensemble has, and does not count",
+                "the server lines in zoo.cfg differ from the ensemble's configuration and are ignored",
                 extra=fields(right_lines=" ".join(present.lines())),
             )
 
@@ -128,7 +133,7 @@ class RoleLog:
         handed_over = {}
         if isinstance(old, Following | Leading):
             whose = "this member" if isinstance(old, Leading) else f"member {old.leader}"
-            handed_over = {"reason": f"{whose} hands over"}
+            handed_over = {"reason": f"{whose} is transferring the leadership"}
         if isinstance(role, Leading):
             log.info("elected to lead", extra=fields(round=round_, **handed_over))
         elif isinstance(role, Following):
@@ -168,11 +173,13 @@ def why_lost(role: Following, parted: Mapping[int, str]) -> str:
     """Why a member has stopped following its leader."""
     if not role.fresh:
         if role.established:
-            return "it was silent for too long"
-        return "synchronisation did not end in time" if role.epoch else "it did not begin to lead in time"
+            return "the leader timed out"
+        return (
+            "synchronization timed out" if role.epoch else "the elected member did not start leading in time"
+        )
     if role.link is None:
         return parted.get(role.leader) or "the connection has closed"
-    return "its history or its epoch does not go together with this member's"
+    return "the leader's history or epoch is incompatible with this member's"
 
 
 def why_stepped_down(role: Leading, peer: Peer) -> str:
@@ -180,12 +187,12 @@ def why_stepped_down(role: Leading, peer: Peer) -> str:
     if peer.epoch_heard > role.epoch:
         return f"a member has accepted epoch {peer.epoch_heard}"
     if role.leaving:
-        return "it hands over"
+        return "leadership transfer"
     if not role.established:
         return "no quorum followed in time, or a member has more history"
     if not peer.quorum.reached(_members_in_touch(role, peer)):
-        return "no quorum is in touch"
-    return "the epoch's zxids are used up" if role.room <= BATCH_REQUESTS_MAX else "this process stood still"
+        return "lost contact with the quorum"
+    return "the epoch's zxids are exhausted" if role.room <= BATCH_REQUESTS_MAX else "this process was paused"
 
 
 def _members_in_touch(role: Leading, peer: Peer) -> set[int]:

@@ -42,23 +42,23 @@ def role_metrics_of(replica: Replica, now_ms: int) -> list[Metric]:
     peer, change = replica.peer, replica.leader_change
     apart_ms = change.times.apart_ms(now_ms)
     metrics = [
-        gauge("quorum_size", "members that vote", len(peer.quorum.voters)),
-        gauge("time_without_leader", "time since this member has had no leader, in ms; 0: it has", apart_ms),
+        gauge("quorum_size", "voting members", len(peer.quorum.voters)),
+        gauge("time_without_leader", "time without a leader so far, in ms; 0 if there is one", apart_ms),
         gauge(
             "missing_guards",
-            "protections that this member lacks and others have",
+            "security settings that other members have and this member lacks",
             len(replica.members.lacking_guards().get(peer.my_id, ())),
         ),
     ]
     if peer.leader is not None:
-        metrics.append(gauge("leader_id", "number of the leader", peer.leader))
+        metrics.append(gauge("leader_id", "id of the leader", peer.leader))
     if isinstance(peer.role, Following):
         if peer.role.relay is not None:
             fed = len(observers_of(peer))
-            metrics.append(gauge("synced_observers", "observers that this follower feeds", fed))
+            metrics.append(gauge("synced_observers", "observers that replicate from this follower", fed))
         elif peer.role.link is not None and peer.role.link.member != peer.leader:
             master = peer.role.link.member
-            metrics.append(gauge("observer_master_id", "number of the follower that feeds this one", master))
+            metrics.append(gauge("observer_master_id", "id of this observer's upstream follower", master))
     if isinstance(peer.role, Leading):
         active = [learner for learner in peer.role.learners.values() if learner.phase is LearnerPhase.ACTIVE]
         followers = {one.member for one in active if one.member in peer.quorum.voters and not one.blank}
@@ -69,16 +69,16 @@ def role_metrics_of(replica: Replica, now_ms: int) -> list[Metric]:
             gauge("synced_followers", "followers that vote and have the leader's history", voting),
             gauge(
                 "spare_voters",
-                "how many voters may fail now before there is no quorum",
+                "number of voters that can fail without a loss of quorum",
                 spare_voters(peer.quorum, followers | {peer.my_id}),
             ),
             # coord counts followers without a vote as observers
             gauge("synced_non_voting_followers", "followers without a vote: see synced_observers", 0),
-            gauge("synced_observers", "members in step that have no vote", len(active) - voting),
+            gauge("synced_observers", "synchronized members that have no vote", len(active) - voting),
             gauge("pending_syncs", "syncs that wait for a quorum", replica.syncs.asked_of_quorum),
             gauge(
                 "leader_uptime",
-                "time since this member leads, in ms",
+                "time since this member became the leader, in ms",
                 now_ms - replica.leader_change.joined_ms,
             ),
             gauge("last_proposal_size", "bytes of the last proposal", last),

@@ -19,16 +19,16 @@ def why_waiting(peer: Peer, unreachable: Mapping[int, str]) -> str:
     if peer.refusal is not None:
         return f"its history has diverged from that of leader {peer.refusal.leader}"
     if isinstance(peer.role, Following):
-        return f"it is joining {peer.role.leader}, which is to lead"
+        return f"it is synchronizing with the elected leader {peer.role.leader}"
     voters = peer.quorum.voters
     away = {member: reason for member, reason in sorted(unreachable.items()) if member in voters}
     if isinstance(peer.role, Leading):
-        why = "it is to lead, and waits for a quorum"
+        why = "it was elected and is waiting for a quorum"
     elif peer.epochs.blank and peer.is_voter:
-        why = "its disk was empty, so it needs a leader, or all voters"
+        why = "its disk was empty, so it needs either a leader or all voters"
     elif not peer.quorum.reached(voters - away.keys()):
         why = "no quorum"
     else:
-        why = "it looks for a leader"
+        why = "it is looking for a leader"
     names = ", ".join(f"{member} ({reason})" for member, reason in away.items())
     return f"{why}; it cannot reach {names}" if names else why

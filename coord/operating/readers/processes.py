@@ -91,7 +91,9 @@ class Readers:
                 reason = f"exit status {await self._run(number)}"
             except* (OSError, RuntimeError, ProcessFailed) as group:  # RuntimeError: there is no thread left
                 reason = "; ".join(str(error) for error in errors_in(group))
-            log.warning("a reader has ended, and begins again", extra=fields(reader=number, reason=reason))
+            log.warning(
+                "a reader has exited and will be restarted", extra=fields(reader=number, reason=reason)
+            )
             if trio.current_time() - began > STEADY_SECONDS:
                 backoff.reset()
             await backoff.pause()
@@ -106,7 +108,7 @@ class Readers:
         start = partial(trio.run_process, command, env=variables, stdin=subprocess.PIPE, check=False)
         async with trio.open_nursery() as nursery:
             process: trio.Process = await nursery.start(start)
-            log.info("a reader begins", extra=fields(reader=number, pid=process.pid))
+            log.info("starting a reader", extra=fields(reader=number, pid=process.pid))
             nursery.start_soon(self._tell, process, packed(config, number))
             status = await process.wait()
             nursery.cancel_scope.cancel()

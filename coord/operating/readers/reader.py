@@ -102,10 +102,10 @@ async def _follow(returning: DiskFailure, scope: trio.CancelScope) -> None:
             if server.replica.serving or not leader or not has_served:
                 in_touch_at = trio.current_time()
             elif trio.current_time() - in_touch_at > BEHIND_SECONDS:
-                log.warning("this reader has lost the leader, which its server has: it ends")
+                log.warning("this reader is exiting because it has lost the leader while its server has not")
                 scope.cancel()
                 return
-    log.info("ending with the server beside this reader")
+    log.info("this reader is exiting because its server has exited")
     scope.cancel()
 
 
@@ -129,7 +129,7 @@ def _read(count: int) -> bytes:
     while len(data) < count:
         piece = os.read(0, count - len(data))
         if not piece:
-            raise EOFError("the server has ended")
+            raise EOFError("the server has exited")
         data += piece
     return data
 
@@ -146,7 +146,9 @@ def main() -> int:
     except EOFError:
         return EXIT_FAILED
     if config is None:
-        print("coord was replaced on the disk since this server began; restart the server", file=sys.stderr)
+        print(
+            "the installed coord has changed since this server started; restart the server", file=sys.stderr
+        )
         return EXIT_FAILED
     allow_open_files()
     return run(serve_beside, config)

@@ -88,7 +88,7 @@ class FollowedData:
             copied = prepared.snapshots
             print(f"To prepare the other members, copy {copied} to coord/snapshots in their dataDir.")
             sys.stdout.flush()
-        log.info("following ZooKeeper until it ends", extra=fields(zxid=f"0x{prepared.history.zxid:x}"))
+        log.info("following ZooKeeper until it stops", extra=fields(zxid=f"0x{prepared.history.zxid:x}"))
 
     def finish(self, last: Iterable[LogEntry]) -> Prepared:
         """Add the last transactions. Return what has everything."""

@@ -68,7 +68,7 @@ class History:
         """Raises `ProtocolError` if the znodes do not make a whole tree."""
         doubts = []
         if gone := self._replay.delete_orphans(self.zxid):
-            doubts.append(f"{gone} ephemeral znodes are deleted: their sessions had ended")
+            doubts.append(f"deleted {gone} ephemeral znodes whose sessions had ended")
         machine = self._replay.machine(self.zxid)
         return TheirState(machine, epoch_of(self.zxid), self._transactions, doubts)
 

@@ -49,7 +49,7 @@ class LeaderConnection:
     async def _receive(self, size: int, seconds: float) -> bytes:
         with trio.move_on_after(seconds):
             return bytes(await self._stream.receive_some(size))
-        raise trio.BrokenResourceError(f"it was silent for {seconds:g} s")
+        raise trio.BrokenResourceError(f"no data received for {seconds:g} s")
 
     async def read_snapshot(self, zxid: int) -> History:
         """Read the snapshot that follows the last packet, which said that it is of `zxid`. Raises
@@ -65,4 +65,4 @@ class LeaderConnection:
             return rest
         if data := trio.from_thread.run(self._receive, size, SILENCE_SECONDS):
             return data
-        raise trio.BrokenResourceError("it ended within a snapshot")
+        raise trio.BrokenResourceError("the connection closed in the middle of a snapshot")

@@ -124,7 +124,7 @@ class Learner:
             case Kind.DIFF:
                 pass  # what is missing follows
             case _:
-                raise ProtocolError(f"a leader of ZooKeeper sent a packet of type {kind}")
+                raise ProtocolError(f"ZooKeeper's leader sent an unexpected packet of type {kind}")
         return b""
 
     def _propose(self, entry: LogEntry) -> bytes:
@@ -139,7 +139,7 @@ class Learner:
         if zxid <= self.zxid:
             return None
         if not self.proposed or self.proposed[0].zxid != zxid:
-            raise ProtocolError(f"zxid 0x{zxid:x} is committed, and was not the next one proposed")
+            raise ProtocolError(f"zxid 0x{zxid:x} was committed out of order")
         entry = self.proposed.popleft()
         self._committed.append(entry)
         self.zxid = zxid
@@ -150,7 +150,8 @@ class Learner:
         and sends the same again. Under another leader, this cannot be."""
         if epoch_of(self.zxid) != self.epoch and zxid < self.zxid:
             raise ProtocolError(
-                f"ZooKeeper has gone back from zxid 0x{self.zxid:x} to 0x{zxid:x}: were its data replaced?"
+                f"ZooKeeper has gone back from zxid 0x{self.zxid:x} to 0x{zxid:x}; its data may have been "
+                "replaced"
             )
 
 

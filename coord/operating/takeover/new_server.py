@@ -39,12 +39,12 @@ def check_token(token: str, machine: Machine, *, is_drawn: bool = False) -> None
     each other. `is_drawn`: it cannot be one that a person has chosen."""
     if not _DRAWN.fullmatch(token):
         if is_drawn or _PART.fullmatch(token):
-            raise OtherState(f"the token {token} is not complete: copy all 41 characters")
+            raise OtherState(f"the token {token} is incomplete: copy all 41 characters")
         return
     if not token.endswith(_state_in_hex(machine)):
         raise OtherState(
-            f"these files end at zxid 0x{machine.zxid:x} with other data than those that the token was made "
-            "for: copy the files from there"
+            f"these files end at zxid 0x{machine.zxid:x} with data that does not match the token; copy the "
+            "files from the machine that printed the token"
         )
 
 
@@ -57,8 +57,8 @@ def need_room(config: Config) -> None:
     assert config.data_dir is not None
     if (aside := config.data_dir / PREPARED).exists():
         raise HasData(
-            f"{aside} is that of `coord serve --take-over`, which takes over on this machine: run this on "
-            "the other members, or delete that folder if no such server runs"
+            f"{aside} belongs to `coord serve --take-over` on this machine; run this command on the other "
+            "members, or delete that directory if no such server is running"
         )
     if not is_prepared(config):
         need_empty(config)

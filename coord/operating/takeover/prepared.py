@@ -61,7 +61,9 @@ def was_done(config: Config) -> bool:
     assert config.data_dir is not None
     home, _ = folders_of(config)
     if is_prepared(config):
-        log.info("this member is prepared, and waits for the one that takes over", extra=fields(data=home))
+        log.info(
+            "this member is prepared and is waiting for the take-over to complete", extra=fields(data=home)
+        )
         return True
     try:
         need_empty(config)
@@ -69,10 +71,12 @@ def was_done(config: Config) -> bool:
         if not (home / "owner").exists():
             raise  # a crash came between dataLogDir and dataDir
         _need_unchanged(config)
-        log.info("the data were taken over before", extra=fields(data=config.data_dir))
+        log.info("the data has already been taken over", extra=fields(data=config.data_dir))
         return True
     if config.rules_max < ZOOKEEPERS_PASSWORDS:
-        raise CannotTakeOver(f"--take-over needs rules {ZOOKEEPERS_PASSWORDS}: remove rulesMax from zoo.cfg")
+        raise CannotTakeOver(
+            f"--take-over requires feature level {ZOOKEEPERS_PASSWORDS}: remove rulesMax from zoo.cfg"
+        )
     return False
 
 
@@ -82,16 +86,16 @@ def _need_unchanged(config: Config) -> None:
     epochs = epoch_file.load(home)
     if have_data(data_folders_of(config)) and epochs is not None and epochs.accepted < EPOCHS_SKIPPED:
         raise CannotTakeOver(
-            f"{home} has data of a coord that did not begin with ZooKeeper's: move it away to take ZooKeeper "
-            "over, or start without --take-over"
+            f"{home} contains coord data that was not migrated from ZooKeeper; move it away to take over "
+            "from ZooKeeper, or start without --take-over"
         )
     taken = (home / "owner").stat().st_mtime
     for folder in (config.data_dir, config.log_dir):
         for path in sorted((folder / FOLDER).glob("*")) if folder else ():
             if path.stat().st_mtime > taken and _has_more(config):
                 raise CannotTakeOver(
-                    f"ZooKeeper has written {path} since its data were taken over: move {home} away to take "
-                    "them over again, or start without --take-over"
+                    f"ZooKeeper has written {path} since the take-over; move {home} away to repeat the "
+                    "take-over, or start without --take-over"
                 )
 
 
@@ -162,7 +166,7 @@ class Prepared:
     def _note(self, doubts: list[str]) -> None:
         for doubt in doubts:
             if doubt not in self._doubts:
-                log.warning("ZooKeeper's data are doubtful", extra=fields(reason=doubt))
+                log.warning("ZooKeeper's data may be incomplete or inconsistent", extra=fields(reason=doubt))
         self._doubts = doubts
 
     @property

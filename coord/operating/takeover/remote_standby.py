@@ -45,7 +45,8 @@ PINGS_MAX: Final = 4
 """A leader that has lost its majority sends two more at most."""
 
 _CLOSED: Final = (
-    "it closes the connection: is it a quorum port? Does ZooKeeper have quorum.auth.enableSasl or sslQuorum?"
+    "the peer closed the connection; check that this is a quorum port, and that ZooKeeper uses neither "
+    "quorum.auth.enableSasl nor sslQuorum"
 )
 
 Place = tuple[str, int]
@@ -135,7 +136,7 @@ class RemoteStandby:
                     continue
                 if self._has_all:
                     await trio.aclose_forcefully(stream)
-                    reasons.append(f"{host}:{port}: it accepts connections")
+                    reasons.append(f"{host}:{port}: still accepts connections")
                 elif reason := await self._listen(stream, host, port):
                     reasons.append(f"{host}:{port}: {reason}")
                 else:
@@ -153,11 +154,11 @@ class RemoteStandby:
 
     def _warn(self, reasons: list[str]) -> None:
         """Say once why coord waits."""
-        warning = "no leader of ZooKeeper was found"
+        warning = "no ZooKeeper leader was found"
         if self._has_all:
-            warning = "coord begins when no member of ZooKeeper can be its leader"
+            warning = "waiting until no ZooKeeper member can be the leader"
         elif self._voters.are_few:
-            warning = "ZooKeeper has ended, and coord may lack its last writes: start ZooKeeper again"
+            warning = "ZooKeeper has stopped, and coord may lack its last writes: start ZooKeeper again"
         if self._warning != warning:
             self._warning = warning
             log.warning(warning, extra=fields(reason="; ".join(reasons)))
@@ -196,8 +197,8 @@ class RemoteStandby:
         if not learner.is_synced:
             return reason or _CLOSED
         log.info(
-            "the connection to ZooKeeper's leader broke",
-            extra=fields(leader=f"{host}:{port}", reason=reason or "it ended"),
+            "lost the connection to ZooKeeper's leader",
+            extra=fields(leader=f"{host}:{port}", reason=reason or "the connection was closed"),
         )
         return ""
 
@@ -226,14 +227,14 @@ class RemoteStandby:
         if learner.pings > PINGS_MAX:
             ended = ", ".join(f"server.{one}" for one in sorted(self._voters.ended))
             raise CannotTakeOver(
-                f"ZooKeeper goes on, though the election ports of {ended} refuse connections: let this "
-                "machine reach them, or coord cannot tell when ZooKeeper has ended"
+                f"ZooKeeper is still running, but the election ports of {ended} refuse connections; make "
+                "them reachable from this machine, or coord cannot tell when ZooKeeper has stopped"
             )
         is_answered = not learner.questions and not learner.is_changing_members
         if is_answered and self._voters.were_seen and not self._is_late and not self._has_all:
             self._has_all = True
             log.info(
-                "ZooKeeper has lost its majority, and coord has everything: stop its leader",
+                "ZooKeeper has lost its quorum, and coord has all its data: stop ZooKeeper's leader",
                 extra=self._address,
             )
 
@@ -263,7 +264,7 @@ class RemoteStandby:
             with trio.fail_after(GREETING_SECONDS):
                 stream = await trio.open_tcp_stream(host, port)
         except trio.TooSlowError:
-            raise TimeoutError(f"it does not answer within {GREETING_SECONDS:.0f} s") from None
+            raise TimeoutError(f"no answer within {GREETING_SECONDS:.0f} s") from None
         except OSError as error:
             causes = error.__cause__
             found = errors_in(causes) if isinstance(causes, BaseExceptionGroup) else [causes]
@@ -282,7 +283,7 @@ def checked(membership: Membership, leader: str) -> Membership:
     """Replace hosts like 0.0.0.0, which a leader may have for itself, by its own. Raise `CannotTakeOver` if
     coord could never tell that it has everything."""
     if len(membership.voters) < 2:
-        raise CannotTakeOver("--from needs an ensemble of ZooKeeper 3.5 to 3.9 with at least two voters")
+        raise CannotTakeOver("--from requires a ZooKeeper 3.5 to 3.9 ensemble with at least two voters")
     if membership.groups or membership.weights:
         raise CannotTakeOver("--from cannot follow an ensemble with groups or weights")
     members = {

@@ -95,7 +95,7 @@ class RunningVoters:
                 self._note(one, has_ended=False)
                 if was_reached:
                     log.warning(
-                        "cannot tell whether a member of ZooKeeper runs",
+                        "cannot tell whether a ZooKeeper member is running",
                         extra=fields(member=one, address=f"{host}:{port}", reason=error),
                     )
                 was_reached = False

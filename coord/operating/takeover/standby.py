@@ -49,19 +49,19 @@ def take_over(config: Config) -> Machine | None:
         for process in processes:
             if line := missing_in(config.text, command_line_of(process), os.environ):
                 raise CannotTakeOver(
-                    f"ZooKeeper (process {process}) has an option that zoo.cfg lacks, and coord would serve "
-                    f"whom it refuses: write {line} into zoo.cfg"
+                    f"ZooKeeper (process {process}) has a security option that zoo.cfg lacks, so coord "
+                    f"would accept clients that ZooKeeper rejects; add {line} to zoo.cfg"
                 )
         prepared = Prepared(config, reading, go_on=config.is_ensemble)
         if config.is_ensemble:
             print(
-                "To prepare the other members, run there, while ZooKeeper serves:\n"
-                f"  coord migrate {config.data_dir} zoo.cfg --until 0x{prepared.zxid:x} "
-                f"--token {prepared.token}",
+                "To prepare the other members, run this on each of them while ZooKeeper is still "
+                f"serving:\n  coord migrate {config.data_dir} zoo.cfg --until 0x{prepared.zxid:x} --token "
+                f"{prepared.token}",
                 flush=True,
             )
         if processes:
-            log.info("following ZooKeeper until it ends", extra=fields(process=min(processes)))
+            log.info("following ZooKeeper until it stops", extra=fields(process=min(processes)))
         for _ in until_ended(processes, FOLLOW_MS):
             with suppress(StorageDamaged):  # perhaps not written completely yet; the last look will tell
                 reading.catch_up()

@@ -60,7 +60,7 @@ def begin(source: Path, log_dir: Path | None = None, until: int = 0) -> Reading:
             with open_snapshot(path) as snapshot:
                 replay = Replay(snapshot)
         except StorageDamaged as damage:
-            doubts.append(f"{damage}; an older snapshot and the log replace it")
+            doubts.append(f"{damage}; using an older snapshot and the log instead")
             continue
         reached = max(snapshot.last_zxid, snapshot.digest.zxid if snapshot.digest else 0)
         if until and reached > until:
@@ -83,8 +83,8 @@ def find(source: Path, log_dir: Path | None = None) -> TheirFiles:
     snapshots = named(folder, their_snapshot.NAME)
     logs = named(log_folder, their_log.NAME)
     if not logs:
-        what = "its dataLogDir? Name that with --log-dir" if snapshots else "a dataDir of ZooKeeper?"
-        raise Incomplete(f"{log_folder} has no files log.…: is this {what}")
+        what = "its dataLogDir? If not, pass that with --log-dir" if snapshots else "a ZooKeeper dataDir?"
+        raise Incomplete(f"{log_folder} has no log.* files: is this {what}")
     return TheirFiles(folder, snapshots[::-1], logs)
 
 
@@ -117,12 +117,14 @@ def _read_alone(path: Path) -> TheirState:
     named = their_snapshot.NAME.fullmatch(path.name)
     found = Reading(replay, zxid_of(path) if named else 0, path, path.parent, [])
     if snapshot.digest is None:
-        found.doubts.append(f"{path} has no digest: nothing proves that it is the state at one moment")
+        found.doubts.append(f"{path} has no digest, so its consistency cannot be verified")
     else:
         found.zxid = max(found.zxid, snapshot.digest.zxid)
         with open_snapshot(path) as again:
             if digest_of(again.znodes()) != snapshot.digest.value:
-                raise Incomplete(f"{path} was written while znodes changed: it needs the log behind it")
+                raise Incomplete(
+                    f"{path} was written while znodes were changing, so the log that follows it is required"
+                )
     return found.state()
 
 
@@ -173,7 +175,9 @@ class Reading(History):
         try:
             found = super().state()
         except ProtocolError as error:
-            raise StorageDamaged(self._source, 0, f"with the log, it makes no tree: {error}") from None
+            raise StorageDamaged(
+                self._source, 0, f"replaying the log does not produce a valid tree: {error}"
+            ) from None
         empty = (f"{path} is empty" for path in self._offsets if not path.stat().st_size)
         found.doubts = [*self.doubts, *empty, *found.doubts]
         found.epoch = self._accepted_epoch()

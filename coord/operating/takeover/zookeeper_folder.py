@@ -34,7 +34,9 @@ def need_empty(folder: Path) -> None:
     """Raise `FolderInUse` if ZooKeeper has data there."""
     with naming(folder):
         if any((folder / FOLDER).glob("*")):
-            raise FolderInUse(f"{folder / FOLDER} has data: move it away, or name another folder")
+            raise FolderInUse(
+                f"{folder / FOLDER} already contains data; move it away, or choose another directory"
+            )
 
 
 def write(machine: Machine, folder: Path) -> Path:

@@ -11,7 +11,7 @@ from coord.state.acl import SUPER, digest_identities
 from coord.wire.log_entry import Identities
 from coord.wire.records import AuthPacket
 
-TOO_MANY_IDENTITIES: Final = f"it authenticates as more than {IDENTITIES_BYTES_MAX} bytes of identities"
+TOO_MANY_IDENTITIES: Final = f"the client's identities exceed {IDENTITIES_BYTES_MAX} bytes"
 """why a connection is closed"""
 
 

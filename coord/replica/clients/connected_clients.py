@@ -82,7 +82,7 @@ class ConnectedClients:
         oldest = self._newcomers.oldest(host)
         if oldest is None:
             return False
-        oldest.cut("others wait, and it has not yet said who it is")
+        oldest.cut("the client has not opened a session, and other clients are waiting")
         return True
 
     def say_goodbye(self) -> None:
@@ -124,7 +124,7 @@ class ConnectedClients:
         for session_id in session_ids:
             connection = self._service.by_session.get(session_id)
             if connection is not None:
-                connection.close(f"session {in_hex(session_id)} was silent for too long")
+                connection.close(f"session {in_hex(session_id)} has timed out")
 
     def proceed(self) -> None:
         """Answer requests that have waited for a leader (see `Service.may_answer`)."""
@@ -158,11 +158,11 @@ class ConnectedClients:
         while total > CLIENTS_BYTES_MAX:
             greedy = max(kept, key=kept.__getitem__)
             log.warning(
-                "a client takes too much memory",
+                "a client uses too much memory",
                 extra=fields(client=greedy.name, bytes=kept[greedy], all_clients=total),
             )
             total -= kept.pop(greedy)
-            greedy.cut("it takes too much memory")
+            greedy.cut("the client uses too much memory")
 
     def close_leaderless(self, alone_ms: int) -> None:
         """Close the connections whose clients should try another member: those whose session timeout has
@@ -180,7 +180,7 @@ class ConnectedClients:
         if self._greeting.waits(connection):
             self._greeting.give_up(connection)
         elif connection.phase is not ConnectionPhase.CLOSING:
-            connection.close("it has opened no session in time")
+            connection.close("the client did not open a session in time")
             self._service.totals.sessionless_connections_expired += 1
         elif connection.carrier is not None:
-            connection.carrier.close("it does not take its last reply")
+            connection.carrier.close("the client did not read its last reply")

@@ -264,7 +264,7 @@ class Connection:
         except FrameTooLarge as error:
             self.close(str(error))
         except ProtocolError as error:
-            self.close(f"the client broke the protocol: {error}")
+            self.close(f"the client violated the protocol: {error}")
 
     def _requests(self) -> None:
         """Serve as many of the received requests as one turn allows; the rest waits, so that other clients
@@ -394,7 +394,7 @@ class Connection:
             self.service.claimed(self)
             return
         if err == _SESSION_MOVED:  # as far as the leader knows; a client that is still here reconnects
-            self.close("its session has moved to another member")
+            self.close("the session has moved to another member")
             return
         pipeline = self._pipeline
         xid, op, request, received_at, size, _, _ = pipeline.popleft()
@@ -539,11 +539,11 @@ class Connection:
             err = ErrorCode.MARSHALLING_ERROR
         if err == ErrorCode.UNIMPLEMENTED:
             self.reply(xid, op, -1, err, reply, received_at)
-            self.close(f"opcode {op} is not for clients")
+            self.close(f"clients may not send opcode {op}")
         elif op == _AUTH and err == ErrorCode.BAD_ARGUMENTS:
             # An answer would be fatal for the client. Without one, it tries the next server.
             service.refused(self)
-            self.close("it looks for another ensemble")
+            self.close("the client expects a different ensemble")
         elif op == _AUTH:
             self.reply(xid, op, 0, err, reply, received_at)
             if err == ErrorCode.AUTH_FAILED:
@@ -613,7 +613,7 @@ class Connection:
                 self.service.refused(self)
                 error = ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH
                 self.reply(xid, op, 0, error, b"", self.service.turn_ms)
-                self.close(f"it has not authenticated by {' or '.join(sorted(schemes))}")
+                self.close(f"the client has not authenticated with {' or '.join(sorted(schemes))}")
                 return False
             self._request(xid, op, frame)
             self.stalled = bool(self._pipeline) and self.pipeline_full
@@ -672,7 +672,7 @@ class Connection:
             return frame, op, entries // ACL_ENTRIES_PER_REQUEST
         except Refused as refused:
             log.warning(
-                "a request asks for too much",
+                "a request exceeds a resource limit",
                 extra=fields(client=self.name, opcode=op, bytes=len(frame), error=refused.code.name),
             )
             return frame[:4] + pack_int(Op.ERROR) + pack_int(refused.code), Op.ERROR, 0
@@ -686,7 +686,7 @@ class Connection:
         others = sum(bytes_ for bytes_ in sizes if bytes_ > config.large_request_threshold)
         if others + size > config.large_request_max_bytes:
             service.totals.large_requests_rejected += 1
-            self.close(f"its request of {size} bytes exceeds largeRequestMaxBytes, with those of others")
+            self.close(f"with this request of {size} bytes, pending requests exceed largeRequestMaxBytes")
             raise Refused(ErrorCode.THROTTLED_OP)
 
     # -- the session ----------------------------------------------------------------------------------

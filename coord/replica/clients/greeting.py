@@ -69,10 +69,12 @@ class Greeting:
             connection.say(answer.encode(errors="backslashreplace"))
             connection.close("")
         elif first[:4] in (b"GET ", b"POST", b"HEAD", b"PUT "):
-            connection.close("this is an HTTP request; the client port speaks ZooKeeper's protocol only")
+            connection.close(
+                "received an HTTP request, but the client port supports only the ZooKeeper protocol"
+            )
         elif first.startswith(b"\x16\x03"):
             connection.close(
-                "it speaks TLS, and this port does not (secureClientPort, client.portUnification)"
+                "the client uses TLS, but this port does not (secureClientPort, client.portUnification)"
             )
         elif (request := connection.take_greeting()) is not None:
             self._service.totals.connection_request_count += 1
@@ -88,7 +90,7 @@ class Greeting:
             self._connect(connection, request)
         else:
             self._service.totals.connection_rejected += 1
-            connection.close("too many clients connect at a time (connection_throttle_tokens)")
+            connection.close("too many clients are connecting at once (connection_throttle_tokens)")
 
     def _begins_at(self, session_id: int) -> int:
         """The zxid of the entry that creates the session, if that is not applied yet, and this epoch can have
@@ -114,8 +116,8 @@ class Greeting:
             self._wait_for_state(connection, request)  # this member may catch up in a moment
         elif seen > self._machine.zxid:
             connection.close(
-                f"the client has seen zxid 0x{seen:x}, "
-                f"this server only 0x{self._machine.zxid:x}; it must try another server"
+                f"the client has seen zxid 0x{seen:x}, but this server is only at 0x{self._machine.zxid:x}; "
+                "the client must try another server"
             )
         elif request.session_id == 0:
             self._open_new(connection, self._clamp(request.timeout_ms))
@@ -150,7 +152,7 @@ class Greeting:
         connection.close(
             f"the client has seen zxid 0x{seen:x}, which this server did not reach in time"
             if seen > self._machine.zxid
-            else f"session {in_hex(request.session_id)} is ending, and must have ended first"
+            else f"session {in_hex(request.session_id)} is still closing"
         )
 
     # -- 3. a new session -----------------------------------------------------------------------------
@@ -170,14 +172,16 @@ class Greeting:
         elif timeout_ms is None and self._begins_at(session_id):
             self._claim(connection, request)
         elif timeout_ms is None:
-            connection.refuse_session(f"session {in_hex(session_id)} has expired or never was")
+            connection.refuse_session(f"session {in_hex(session_id)} has expired or never existed")
         elif session_id in self._sessions.closing:
             # Nothing that it has asked for may happen after the client is told: wait for its end in the log.
             self._wait_for_state(connection, request)
         elif not is_accepted(session_id, request.password, self._machine):
             if is_zookeepers(session_id, request.password):
                 # Another member may know already that the session has this password now.
-                connection.close(f"session {in_hex(session_id)} does not have ZooKeeper's password")
+                connection.close(
+                    f"session {in_hex(session_id)} does not have a ZooKeeper-compatible password"
+                )
                 return
             connection.refuse_session(f"wrong password for session {in_hex(session_id)}")
         else:
@@ -193,7 +197,7 @@ class Greeting:
         if older is None and session_id in self._resuming:
             older, _ = self._resuming.pop(session_id)
         if older is not None:
-            older.close(f"session {in_hex(session_id)} is resumed on another connection")
+            older.close(f"session {in_hex(session_id)} was resumed on another connection")
 
     def _resume_local(self, connection: Connection, request: ConnectRequest) -> None:
         """The state does not have this session, which was a local one when it was opened."""
@@ -227,7 +231,7 @@ class Greeting:
         if request.session_id in self._machine.sessions.timeouts:
             self._resume(connection, request)
         else:
-            connection.refuse_session(f"session {in_hex(request.session_id)} has expired or never was")
+            connection.refuse_session(f"session {in_hex(request.session_id)} has expired or never existed")
 
     # -- 5. the leader learns where it is -------------------------------------------------------------
 
@@ -303,7 +307,7 @@ class Greeting:
         if self._service.touch(connection.session_id, connection.timeout_ms):
             return True
         session = in_hex(connection.session_id)
-        connection.close(f"session {session} has expired, or was silent for too long")
+        connection.close(f"session {session} has expired or timed out")
         return False
 
     # -- afterwards -----------------------------------------------------------------------------------
@@ -314,7 +318,7 @@ class Greeting:
         if self._not_public and self._machine.sessions.opens_public:
             idle_first = sorted(self._not_public, key=lambda connection: connection.outstanding > 0)
             for connection in idle_first[:RECONNECTS_PER_BEAT]:
-                connection.close("its client gets another password when it connects again")
+                connection.close("the client must reconnect to receive a new session password")
 
     def forget(self, connection: Connection) -> None:
         """The connection is closed."""

@@ -31,7 +31,7 @@ class OwnSessions:
         """The session is new, or is resumed on this connection."""
         older = self.connections.get(session_id)
         if older is not None:
-            older.close(f"session {in_hex(session_id)} is resumed on another connection")
+            older.close(f"session {in_hex(session_id)} was resumed on another connection")
         self.connections[session_id] = connection
         # One more, since the first beat may come at once.
         self._expiry.add(session_id, -(-timeout_ms // self._beat_ms) + 1)

@@ -59,7 +59,7 @@ class ReadOnly:
         """There is a leader again: close all read-only sessions."""
         self.active = False
         for connection in self._own.connections.values():
-            connection.close("there is a leader again: read-only sessions end")
+            connection.close("there is a leader again, so read-only sessions are closed")
         self._own.clear()
 
     # -- sessions -------------------------------------------------------------------------------------
@@ -71,13 +71,16 @@ class ReadOnly:
         if not request.read_only:
             connection.close("without a leader, only clients that accept read-only sessions are served")
         elif request.last_zxid_seen > zxid:
-            connection.close(f"the client has seen zxid 0x{request.last_zxid_seen:x}, not only 0x{zxid:x}")
+            connection.close(
+                f"the client has seen zxid 0x{request.last_zxid_seen:x}, but this server is only at "
+                f"0x{zxid:x}"
+            )
         elif session_id == 0:
             self._open(connection, self._new_id(), timeout_ms)
         elif not is_read_only(session_id) or session_id in self._machine.sessions:
-            connection.close(f"session {in_hex(session_id)} can only be resumed where there is a leader")
+            connection.close(f"session {in_hex(session_id)} cannot be resumed without a leader")
         elif session_id not in self._own.connections:
-            connection.refuse_session(f"read-only session {in_hex(session_id)} has expired or never was")
+            connection.refuse_session(f"read-only session {in_hex(session_id)} has expired or never existed")
         elif not is_password_of(session_id, request.password, self._machine.secret):
             connection.refuse_session(f"wrong password for session {in_hex(session_id)}")
         else:

@@ -76,10 +76,10 @@ class About:
     def decode(cls, value: Any) -> Self:
         """Ignores what later versions add. Raises `Stranger`."""
         if not isinstance(value, dict):
-            raise Stranger("its introduction is not a map")
+            raise Stranger("the peer's handshake information is not a map")
         known = {one.name: value[one.name] for one in fields(cls) if one.name in value}
         if any(type(value) is not type(getattr(cls, name)) for name, value in known.items()):
-            raise Stranger("its introduction has values of a wrong type")
+            raise Stranger("the peer's handshake information has values of the wrong type")
         return cls(**known)
 
 
@@ -91,9 +91,14 @@ def refuse_strangers(mine: About, theirs: About) -> None:
     """Raises `Stranger` if the other side belongs to another ensemble, or would apply the log by other
     rules."""
     if mine.ensemble and theirs.ensemble and mine.ensemble != theirs.ensemble:
-        raise Stranger(f"its disk belongs to ensemble {theirs.ensemble}, this member's to {mine.ensemble}")
+        raise Stranger(
+            f"the peer belongs to ensemble {theirs.ensemble}, but this member belongs to {mine.ensemble}"
+        )
     if theirs.rules_known < mine.rules:
-        older = f"it is of an older version, which knows rules {theirs.rules_known}"
-        raise Stranger(f"{older}; this ensemble's are {mine.rules}")
+        older = f"the peer runs an older version, which supports feature level {theirs.rules_known}"
+        raise Stranger(f"{older}; this ensemble requires {mine.rules}")
     if theirs.rules > RULES_KNOWN:
-        raise Stranger(f"its ensemble has rules {theirs.rules}; this version of coord knows {RULES_KNOWN}")
+        raise Stranger(
+            f"the peer's ensemble is at feature level {theirs.rules}; this version of coord supports up to "
+            f"{RULES_KNOWN}"
+        )

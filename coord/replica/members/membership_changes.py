@@ -90,7 +90,7 @@ def _changed(present: Membership, request: ReconfigRequest) -> Membership:
     joining = Membership.from_text(request.joining or "")
     leaving = {int(one) for one in (request.leaving or "").split(",") if one.strip()}
     if present.groups or joining.groups or joining.weights:
-        raise ConfigError("where there are groups, all members must be named")
+        raise ConfigError("if groups are configured, the change must list all members")
     members = {one: member for one, member in present.members.items() if one not in leaving}
     return replace(present, members={**members, **joining.members})
 

@@ -131,7 +131,7 @@ def decode(data: bytes) -> Message:
         kind, value = cbor2.loads(data)
         return _DECODE[kind](value)
     except _DAMAGE as error:
-        raise ProtocolError(f"not a message of a replica: {error}") from None
+        raise ProtocolError(f"invalid replica message: {error}") from None
 
 
 def _numbers(values: Any) -> tuple[int, ...]:
@@ -140,7 +140,7 @@ def _numbers(values: Any) -> tuple[int, ...]:
 
 def _number(value: Any) -> int:
     if type(value) is not int or not -(1 << 63) <= value < 1 << 63:
-        raise ValueError(f"{value!r} is not a number of 64 bits")
+        raise ValueError(f"expected a 64-bit integer, got {value!r}")
     return value
 
 
@@ -150,7 +150,7 @@ def _counted(epoch: Any, session_ids: Any = (), silences: Any = ()) -> Counted:
 
 def _held(zxid: Any, fingerprint: Any) -> Held:
     if type(fingerprint) is not bytes or len(fingerprint) != _FINGERPRINT_BYTES:
-        raise ValueError("a fingerprint is not one")
+        raise ValueError("invalid fingerprint")
     return Held(_number(zxid), int.from_bytes(fingerprint, "big"))
 
 

@@ -50,7 +50,7 @@ class RulesLog:
         if not self._had_data or self._seen_times < _CHECKS or rules <= self._told:
             return
         log.warning(
-            "older versions of coord cannot read the data any more",
+            "the feature level was raised: older versions of coord can no longer read the data",
             extra=fields(rules=rules, who_can=f"{SINCE[rules]} and later"),
         )
         self._told = rules
@@ -62,7 +62,7 @@ class RulesLog:
             if rules in self._told_missing or (rules_max >= rules and leads_for_ms < MEMBERS_MS):
                 continue
             self._told_missing.add(rules)
-            reason = "a member is missing, runs an older version, or has another list of members"
+            reason = "a member is unavailable, runs an older version, or has a different member list"
             if rules_max < rules:
                 reason = f"rulesMax={rules_max}"
             log.warning(effect, extra=fields(reason=reason))
@@ -70,15 +70,15 @@ class RulesLog:
     def _missing(self) -> Iterator[tuple[int, str]]:
         config, machine = self._config, self._machine
         if config.enforce_quota and not machine.tree.quotas_enforced:
-            yield QUOTAS_ENFORCED, "enforceQuota has no effect yet: hard quotas refuse nothing"
+            yield QUOTAS_ENFORCED, "enforceQuota has no effect yet: hard quotas are not enforced"
         elif config.enforce_quota and machine.rules < QUOTAS_GUARDED:
-            yield QUOTAS_GUARDED, "anybody can still set and lift hard quotas"
+            yield QUOTAS_GUARDED, "any client can still set and remove hard quotas"
         if not config.proven_schemes <= machine.proven_schemes:
             yield SCHEMES_PROVEN, "ACLs cannot name certificates or SASL users yet"
         if config.zookeeper_passwords and not machine.sessions.opens_public:
             yield (
                 ZOOKEEPERS_PASSWORDS,
-                "zookeeperPasswords has no effect yet: new sessions have coord's passwords",
+                "zookeeperPasswords has no effect yet: ZooKeeper could not resume new sessions",
             )
         if config.is_ensemble and config.local_sessions_enabled and machine.rules < LOCAL_SESSIONS:
-            yield LOCAL_SESSIONS, "localSessionsEnabled has no effect yet: all sessions are in the log"
+            yield LOCAL_SESSIONS, "localSessionsEnabled has no effect yet: all sessions are replicated"

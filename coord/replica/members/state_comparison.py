@@ -80,6 +80,6 @@ class StateComparison:
     def differs(self, zxid: int) -> None:
         """Raises `StateDiverged`: a quorum holds another state than this member."""
         raise StateDiverged(
-            f"a quorum holds another state at zxid 0x{zxid:x} than this member: with the same version of "
-            "coord as the others, its memory or its disk has failed; begin again with an empty folder"
+            f"this member's state at zxid 0x{zxid:x} differs from the quorum's; if all members run the same "
+            "version of coord, its memory or disk has failed; restart it with an empty data directory"
         )

@@ -26,13 +26,13 @@ class ZooKeepersZxids:
         if self._refused != (member, taken):
             self._refused = member, taken
             log.error(
-                "ZooKeeper's files here go further than what that member has taken over: it gets no vote",
+                "refusing to vote for a member whose migrated data is older than ZooKeeper's files here",
                 extra=fields(
                     member=member,
                     taken=f"0x{taken}",
                     here=f"0x{self.here:x}",
-                    next_step="start the other prepared members; if that does not help, start ZooKeeper "
-                    "again on all members, move the folders `coord` away, and begin anew",
+                    next_step="start the other prepared members; if that does not help, restart ZooKeeper "
+                    "on all members, move the `coord` directories away, and start over",
                 ),
             )
         return False

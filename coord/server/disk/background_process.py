@@ -59,9 +59,9 @@ async def run(module: str, request: Mapping[str, object]) -> Any:
         )
     except (OSError, RuntimeError) as error:  # no memory, processes, threads or file descriptors left
         reason = getattr(error, "strerror", None) or error
-        raise ProcessFailed(f"its process cannot be started: {reason}") from error
+        raise ProcessFailed(f"the child process cannot be started: {reason}") from error
     if child.returncode != 0:
-        raise ProcessFailed(child.stderr.decode("utf-8", "replace").strip() or "its process was killed")
+        raise ProcessFailed(child.stderr.decode("utf-8", "replace").strip() or "the child process was killed")
     return json.loads(child.stdout)
 
 
@@ -72,7 +72,7 @@ def need_files() -> None:
         while len(files) < FILES_SPARE:
             files.append(os.open(os.devnull, os.O_RDONLY))
     except OSError as error:
-        raise ProcessFailed(f"its process cannot be started: {error.strerror}") from error
+        raise ProcessFailed(f"the child process cannot be started: {error.strerror}") from error
     finally:
         for number in files:
             os.close(number)
@@ -85,7 +85,9 @@ def serve(work: Callable[[dict[str, Any]], object]) -> int:
     gc.disable()  # it makes no cycles (see `garbage_collector`), and ends soon
     request = json.load(sys.stdin)
     if request.get("code") != own_code():
-        print("coord was replaced on the disk since this server began; restart the server", file=sys.stderr)
+        print(
+            "the installed coord has changed since this server started; restart the server", file=sys.stderr
+        )
         return 1
     Thread(target=_end_with, args=(request["server"],), daemon=True).start()
     try:

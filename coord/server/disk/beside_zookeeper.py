@@ -46,8 +46,8 @@ def need_data(config: Config, home: Path, log_home: Path) -> None:
         return
     if not has_data(home) and not has_data(log_home):
         raise NotTakenOver(
-            f"{home.parent} has the data of a ZooKeeper, and coord has none: start with --take-over to go on "
-            "with them, or move the folder version-2 away to begin without"
+            f"{home.parent} contains ZooKeeper data but no coord data; start with --take-over to migrate "
+            "it, or move the directory version-2 away to start empty"
         )
 
 
@@ -58,16 +58,19 @@ def judge(config: Config, home: Path, snapshot: int, last_zxid: int, saved: Epoc
     """
     if saved.blank and snapshot and prepared_copy.is_noted(home / "snapshots", snapshot):
         log.info(
-            "this member is prepared: it serves when the one that takes over does",
-            extra=fields(next_step="stop ZooKeeper where `coord serve --take-over` follows it, if it runs"),
+            "this member is prepared and will serve when the take-over completes",
+            extra=fields(
+                next_step="stop the ZooKeeper that `coord serve --take-over` is following, if it is still "
+                "running"
+            ),
         )
         return Beginning(saved._replace(prepared=True), ZooKeepersZxids(here=_last_zxid(config)), waits=True)
     if saved.blank and not last_zxid and _are_there(config):
         log.warning(
-            "ZooKeeper's data are here, and coord has none: this member waits for a leader that has them",
+            "found ZooKeeper data but no coord data: waiting for a leader that has the data",
             extra=fields(
-                next_step="run the command that `coord serve --take-over` prints on another member; or move "
-                "the folder version-2 away, to begin without these data"
+                next_step="run the command that `coord serve --take-over` prints on another member, or move "
+                "the directory version-2 away to start without this data"
             ),
         )
         # An epoch of 0 would mean that it may found an ensemble.
@@ -87,8 +90,9 @@ def _need_newest(config: Config, home: Path, taken: TakenOver | None, last_zxid:
         known, reached = last_zxid, _log_begins(config)
     if reached > known:
         raise NotTakenOver(
-            f"ZooKeeper has gone on to zxid 0x{reached:x}, and coord has its data up to 0x{known:x}: move "
-            f"{home} away, and take it over again; or move the folder version-2 away if coord's data count"
+            f"ZooKeeper has advanced to zxid 0x{reached:x}, but coord migrated its data only up to "
+            f"0x{known:x}; move {home} away to repeat the take-over, or move the directory version-2 away "
+            "to keep coord's data"
         )
 
 

@@ -102,13 +102,16 @@ class DamagedFiles:
         try:
             found = await background_process.run("coord.server.disk.reread_files", request)
         except background_process.ProcessFailed as failure:
-            log.error("snapshots and log could not be read again: %s", failure)
+            log.error("cannot verify the snapshots and the log: %s", failure)
             return set(), 0
         # Segments may have been cut while they were read: those are not damaged.
         changed = {one.path for one in set(segments).difference(await self._disk.closed_segments())}
         damaged = {Path(path): reason for path, reason in found["damaged"] if Path(path) not in changed}
         for reason in damaged.values():
-            log.error("a file is damaged: the state in memory replaces it", extra=fields(reason=reason))
+            log.error(
+                "a file is damaged: replacing it with a snapshot of the in-memory state",
+                extra=fields(reason=reason),
+            )
         return set(damaged), found["oldest"]
 
     async def _save(self, reach: int) -> int:
@@ -124,9 +127,9 @@ class DamagedFiles:
             with trio.fail_after(SAVING_SECONDS):
                 await forked.answer()
         except (background_process.ProcessFailed, trio.TooSlowError) as failure:
-            log.error("the state in memory could not be saved: %s", str(failure) or "it took too long")
+            log.error("cannot save the in-memory state: %s", str(failure) or "timed out")
             return 0
-        log.info("the state in memory was saved", extra=fields(zxid=f"0x{zxid:x}"))
+        log.info("saved the in-memory state", extra=fields(zxid=f"0x{zxid:x}"))
         return zxid
 
     def _is_durable(self, reach: int) -> bool:
@@ -140,7 +143,7 @@ class DamagedFiles:
                 try:
                     await in_thread(snapshots.delete, path)
                 except StorageFailed as failure:  # it does no harm
-                    log.error("a damaged file could not be deleted: %s", failure)
+                    log.error("cannot delete a damaged file: %s", failure)
 
 
 def save(machine: Machine, directory: Path) -> None:

@@ -55,7 +55,7 @@ def come_back(home: Path, log_directory: Path, machine: Machine, damage: Storage
     """Repair the damaged disk of a member that others can help. The member becomes blank, and keeps
     `machine`, the state of the newest snapshot that verifies, and the part of the log that follows it. Raises
     `StorageFailed`."""
-    log.warning("the disk is damaged, or has lost files", extra=fields(reason=damage))
+    log.warning("the data directory is damaged or has lost files", extra=fields(reason=damage))
     useless = [path for path in snapshots.later(home / "snapshots", machine.zxid) if _is_damaged(path)]
     try:
         saved = epoch_file.load(home)
@@ -80,7 +80,7 @@ def come_back(home: Path, log_directory: Path, machine: Machine, damage: Storage
     epoch_file.save(home, epoch_file.SavedEpochs(max(accepted, epoch), epoch, blank=True))
     expected_end.save(home, reached)
     log.warning(
-        "the damaged log was set aside; delete it when the ensemble is healthy",
+        "the damaged log was moved away; delete it when the ensemble is healthy",
         extra=fields(folder=aside, upto=f"0x{reached:x}"),
     )
 
@@ -109,16 +109,16 @@ def obey_marker(config: Config, home: Path, saved: Epochs, *, waits: bool) -> Ep
             saved = saved._replace(blank=False)
             epoch_file.save(home, epoch_file.SavedEpochs(*saved[:3]))
         elif config.joins:
-            log.info("this member gets everything from the others, and has no vote until then")
+            log.info("this member does not vote until it has caught up with the ensemble")
         elif not config.others_vote:
-            log.info("the disk is empty: before this member founds an ensemble, it listens for one")
+            log.info("the disk is empty: checking for an existing ensemble before bootstrapping one")
         else:
             ways = {"if_nobody_has_the_data": f"create {marker} and start again"}
             if config.kept_members is not None:
                 ways["to_found_another_ensemble"] = f"delete {config.members_file} and start again"
             log.warning(
-                "the disk was empty, or has lost something: this member waits for a leader, which gives it "
-                "everything, and has no vote until then. (Or all voters are here with empty disks.)",
+                "the disk was empty or has lost data: this member does not vote until it has caught up with "
+                "a leader, unless all voters start with empty disks",
                 extra=fields(voters=",".join(map(str, sorted(config.membership.voters))), **ways),
             )
     with naming(marker):

@@ -51,7 +51,7 @@ from coord.zab.peer import Peer
 
 log = logging.getLogger("coord.server")
 
-_LEAVES: Final = "the disk has failed: this member leaves until it works again"
+_LEAVES: Final = "the disk has failed: this member is offline until the disk works again"
 
 SHORTEST_PAUSE_SECONDS: Final = 2.0
 LONGEST_PAUSE_SECONDS: Final = 60.0
@@ -134,7 +134,7 @@ class DiskFailure:
             for reason in reasons:
                 if isinstance(reason, NewerList):
                     self.config = replace(self.config, kept_members=reason.members)
-            what = _LEAVES if disk_failed else "this member starts again"
+            what = _LEAVES if disk_failed else "this member is restarting"
             for reason in reasons:  # as text: the error itself would keep the old server in memory
                 log.error(what, extra=fields(reason=str(reason)))
         finally:
@@ -158,8 +158,8 @@ class DiskFailure:
                 break
             if str(trouble) != logged:
                 logged = str(trouble)
-                log.info("the disk does not work yet", extra=fields(reason=logged))
-        log.info("the disk works again: this member returns")
+                log.info("the disk is still failing", extra=fields(reason=logged))
+        log.info("the disk works again: this member is rejoining")
 
     def _try_disk(self) -> StorageFailed | None:
         needed = TRIAL_BYTES

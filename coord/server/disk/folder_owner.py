@@ -53,7 +53,7 @@ def _close_to_others(folder: Path) -> None:
     if failures:
         file, reason = failures[0].filename, reason_of(failures[0])
         log.warning(
-            "not all files can be closed to other users of this machine",
+            "cannot remove other users' access to some data files",
             extra=fields(file=file, reason=reason, files=len(failures)),
         )
 
@@ -69,24 +69,23 @@ def own(home: Path, log_home: Path, member: int | None) -> Owner:
     for folder, one in known:
         if None not in (one.member, member) and one.member != member:
             raise WrongDisk(
-                f"{folder} is the disk of member {one.member}, this is member {member}: mount the right one, "
-                "or begin with an empty folder"
+                f"{folder} belongs to member {one.member}, but this is member {member}; mount the right "
+                "disk, or start with an empty directory"
             )
         if one.disk != known[0][1].disk:
-            raise WrongDisk(
-                f"{home} and {log_home} are not of one server: mount the ones that belong together"
-            )
+            raise WrongDisk(f"{home} and {log_home} belong to different servers; mount the matching disks")
     prepared = home.parent / PREPARED
     if not known and prepared.exists():
         raise WrongDisk(
-            f"ZooKeeper was not taken over to the end: start with --take-over again, or delete {prepared}"
+            f"the take-over from ZooKeeper is incomplete; start with --take-over again, or delete {prepared}"
         )
     data = home.parent.resolve()
     owner = known[0][1] if known else Owner(secrets.token_hex(8), member, data)
     if found[home] is None and owner.data != data:
         raise WrongDisk(
-            f"{log_home} has the log of the server whose dataDir is {owner.data}, not {data}: give each "
-            f"its own dataLogDir, or copy the file {log_home}/owner to {home} if this server has moved"
+            f"{log_home} contains the log of the server whose dataDir is {owner.data}, not {data}; give "
+            f"each server its own dataLogDir, or copy the file {log_home}/owner to {home} if this server "
+            "has moved"
         )
     owner = owner._replace(member=owner.member if member is None else member, data=data)
     for folder, saved in found.items():

@@ -59,7 +59,7 @@ class ForkedProcess:
             finally:
                 _end(self.pid)
         if not output:
-            raise ProcessFailed("its process was killed")
+            raise ProcessFailed("the child process was killed")
         answer, failure = json.loads(output)
         if failure is not None:
             raise ProcessFailed(failure)
@@ -83,7 +83,7 @@ class ForkedStream:
                 with trio.CancelScope(shield=True):  # it has closed the pipe, so it has ended
                     _, self._status = await in_thread(os.waitpid, self.pid, 0)
             if self._status:
-                raise ProcessFailed("its process has failed, or was killed")
+                raise ProcessFailed("the child process failed or was killed")
         return data
 
     async def aclose(self) -> None:
@@ -103,7 +103,7 @@ def _fork(run: Callable[[int], None]) -> tuple[int, int]:
     try:
         reading, writing = os.pipe()
     except OSError as error:
-        raise ProcessFailed(f"no process can be started: {error.strerror}") from error
+        raise ProcessFailed(f"the child process cannot be started: {error.strerror}") from error
     try:
         with warnings.catch_warnings():
             # Python warns that locks held by other threads stay locked in the fork. It uses none of them.
@@ -118,7 +118,7 @@ def _fork(run: Callable[[int], None]) -> tuple[int, int]:
                 os._exit(status)
     except OSError as error:
         os.close(reading)
-        raise ProcessFailed(f"no process can be started: {error.strerror}") from error
+        raise ProcessFailed(f"the child process cannot be started: {error.strerror}") from error
     finally:
         os.close(writing)
     return pid, reading

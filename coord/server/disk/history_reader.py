@@ -62,7 +62,7 @@ class HistoryReader:
 def _frames(log: Path, directory: Path, after: int, until: int) -> Iterator[tuple[int, Frame]]:
     """Each frame with the last zxid that it leads to."""
     reached = after
-    unreadable: CoordError = StorageDamaged(directory, 0, "there is no snapshot that verifies")
+    unreadable: CoordError = StorageDamaged(directory, 0, "there is no intact snapshot")
     if after != FROM_A_SNAPSHOT:
         try:
             for reached, frame in _proposals(log, after, until):

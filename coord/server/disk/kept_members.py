@@ -77,12 +77,13 @@ class KeptMembers:
         if known is not None and len(known.voters) > 1 and not self.config.is_ensemble:
             lines = "\n  ".join(known.lines())
             raise WrongMembers(
-                f"zoo.cfg lists no other servers, but by {where} this is a member of an ensemble. Put these "
-                f"lines back (`coord salvage --write` makes it go on alone):\n  {lines}"
+                f"zoo.cfg lists no other servers, but according to {where} this server is a member of an "
+                "ensemble. Restore these lines, or run `coord salvage --write` to continue alone:\n  "
+                f"{lines}"
             )
         if self.disk_is_outdated:
             log.warning(
-                "this disk lacks what it has acknowledged",
+                "this disk has lost acknowledged writes",
                 extra=fields(reason=f"{self._file} lists members that joined later"),
             )
         joins = self.config.joins and not has_marker(home)  # which `coord init` makes
@@ -107,8 +108,8 @@ class KeptMembers:
             members = Membership.from_text(text)
             if not votes_alike(members, self._in_zoo_cfg):
                 log.warning(
-                    "zoo.cfg is outdated, and the list of members cannot be kept beside it: correct its "
-                    "server lines, or a new disk may found a second ensemble",
+                    "zoo.cfg is outdated, and the member list cannot be saved next to it: correct its "
+                    "server lines, or this member may bootstrap a second ensemble after a disk replacement",
                     extra=fields(reason=failure, lines=" ".join(members.lines())),
                 )
         self._saved = content
@@ -126,10 +127,10 @@ class KeptMembers:
         except (StorageFailed, StorageDamaged, ConfigError) as error:
             if isinstance(error.__cause__, FileNotFoundError):
                 return None
-            why = f"{error}; correct this list of the ensemble's members, or delete it"
+            why = f"{error}; correct or delete this member list"
             if self._is_new:
                 raise StorageDamaged(self._file, 0, why) from error
-            log.warning("cannot read the list of members that was kept", extra=fields(reason=why))
+            log.warning("cannot read the saved member list", extra=fields(reason=why))
             return None
         self._saved = text
         return kept
@@ -155,8 +156,8 @@ class KeptMembers:
         if self._founders not in self._saved.splitlines() and here != there:
             lines = "\n  ".join(kept.lines())
             raise WrongMembers(
-                f"dataDir is empty, and zoo.cfg was changed since {self._file} was written: delete that file "
-                f"if this is to be another ensemble, or put its lines into zoo.cfg:\n  {lines}"
+                f"dataDir is empty, and zoo.cfg has changed since {self._file} was written. Delete that "
+                f"file to start a different ensemble, or copy its lines into zoo.cfg:\n  {lines}"
             )
 
 

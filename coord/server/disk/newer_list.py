@@ -21,7 +21,7 @@ class NewerList(StartAgain):
 
     def __init__(self, member: int, members: Membership) -> None:
         ids = ",".join(map(str, members.members))
-        super().__init__(f"the disk is empty, and member {member} has a newer list of the members: {ids}")
+        super().__init__(f"the disk is empty, and member {member} has a newer member list: {ids}")
         self.members = members
 
 

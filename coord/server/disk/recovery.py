@@ -196,10 +196,11 @@ def _open(
             # (If another member has told it, that one votes, even if this log is too old to show it.)
             if doubt != restored_backup.TOLD and not others():
                 way = (
-                    f"put back the other one, too, or create {home.parent / INITIALIZE} if nothing is missing"
+                    f"restore the other one as well, or create {home.parent / INITIALIZE} if no data is "
+                    "missing"
                 )
                 raise StorageDamaged(log_home / "starts", 0, f"{doubt}; {way}")
-            log.warning("this disk lacks what it has acknowledged", extra=fields(reason=doubt))
+            log.warning("this disk has lost acknowledged writes", extra=fields(reason=doubt))
             saved = Epochs(max(saved.accepted, 1), saved.current, blank=True)
     except BaseException:
         journal.close()
@@ -214,11 +215,11 @@ def _read(home: Path, directory: Path, machine: Machine) -> tuple[Log, list[Batc
     saved = epoch_file.load(home)
     current = saved.current if saved else 0
     if current and not directory.exists():
-        raise StorageDamaged(directory, 0, "the folder is gone, with the log in it")
+        raise StorageDamaged(directory, 0, "the log directory is missing")
     journal = Log.open(directory, after_zxid=machine.zxid)
     try:
         if journal.dropped:
-            log.warning("the end of the log was never acknowledged and is dropped: %s", journal.dropped)
+            log.warning("discarding an unacknowledged write at the end of the log: %s", journal.dropped)
         _account_for_damaged_snapshots(home / "snapshots", machine.zxid, journal.last_zxid)
         history = [Batch.decode(payload) for _, _, payload in journal.records(machine.zxid)]
         needed = expected_end.load(home)
@@ -226,7 +227,10 @@ def _read(home: Path, directory: Path, machine: Machine) -> tuple[Log, list[Batc
             needed = 1 if current > 1 else 0
         reached = max(machine.zxid, journal.last_zxid)
         if reached < needed:
-            lost = f"snapshots and log end at zxid {reached:#x}; they were durable up to {needed:#x} at least"
+            lost = (
+                f"the snapshots and the log end at zxid {reached:#x}, but were durable up to at least "
+                f"{needed:#x}"
+            )
             raise StorageDamaged(directory, 0, f"files are missing: {lost}")
     except BaseException:
         journal.close()
@@ -319,7 +323,7 @@ def newest_state(directory: Path) -> Machine:
             continue
         if (machine.zxid, machine.digest) != (zxid, digest):
             held = f"zxid {machine.zxid:#x} with digest {machine.digest:x}"
-            raise UnknownFormat(path, 0, f"it holds the state at {held}, not what it says")
+            raise UnknownFormat(path, 0, f"it contains the state at {held}, which does not match its header")
         return machine
     return Machine()
 
@@ -334,4 +338,4 @@ def _account_for_damaged_snapshots(directory: Path, loaded_zxid: int, last_zxid:
         except StorageDamaged as damage:
             if path in out_of_reach:
                 raise
-            log.warning("a snapshot is damaged; an older one and the log replace it: %s", damage)
+            log.warning("a snapshot is damaged; recovering from an older one and the log: %s", damage)

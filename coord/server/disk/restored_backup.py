@@ -36,7 +36,7 @@ log = logging.getLogger("coord.storage")
 
 RENEWED_SECONDS: Final = 3600
 
-TOLD: Final = "other members have met a later state of this disk: it was restored from a backup"
+TOLD: Final = "other members have seen a later state of this disk, so it was restored from a backup"
 """The reason why a disk is not trusted, if other members have said so."""
 
 _RANDOM_BITS = 32
@@ -56,7 +56,9 @@ def doubt(home: Path, log_home: Path) -> str:
         return TOLD
     # `begin` writes to the log's folder first: a crash may have left one start more there.
     if here and there and here.numbers[-1] not in there.numbers[-2:]:
-        return f"{home} and {log_home} are not of the same time: one of them was restored from a backup"
+        return (
+            f"{home} and {log_home} are from different points in time: one of them was restored from a backup"
+        )
     return ""
 
 
@@ -154,7 +156,9 @@ class KnownStarts:
             )
             return
         self._mark_restored(max(unknown))
-        raise PutBack(f"member {member} has met a later state of {self._home}: it was restored from a backup")
+        raise PutBack(
+            f"member {member} has seen a later state of {self._home}, so it was restored from a backup"
+        )
 
     def give_up(self, reason: str) -> None:
         """This disk is stale for another reason than its starts. Raises `PutBack`, `StorageFailed`."""

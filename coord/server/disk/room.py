@@ -103,7 +103,8 @@ class Room:
         if monotonic() - self._told > TELL_SECONDS:
             self._told = monotonic()
             log.warning(
-                "writes wait until a snapshot has made room on the disk", extra=fields(free=self._left)
+                "disk space is low: writes are paused until a snapshot frees space",
+                extra=fields(free=self._left),
             )
         self.is_awaited = True
         for _ in range(round(WAIT_SECONDS / LOOK_SECONDS)):

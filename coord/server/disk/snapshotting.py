@@ -89,11 +89,12 @@ async def _make(
         return 0  # in the meantime, a snapshot of the leader has replaced the log
     if (result["zxid"], result["fingerprint"]) != (zxid, fingerprint):
         raise StateDiverged(
-            f"the log gives a state of {result['fingerprint']:x} at zxid 0x{result['zxid']:x}, "
-            f"the live state is {fingerprint:x} at 0x{zxid:x}; restart to serve what the log says"
+            f"replaying the log gives fingerprint {result['fingerprint']:x} at zxid 0x{result['zxid']:x}, "
+            f"but the in-memory state has {fingerprint:x} at 0x{zxid:x}; restart the server to recover from "
+            "the log"
         )
     log.info(
-        "snapshot made",
+        "snapshot written",
         extra=fields(
             zxid=f"0x{zxid:x}", entries=result["entries"], seconds=round(trio.current_time() - started, 3)
         ),

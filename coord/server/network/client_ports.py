@@ -88,8 +88,13 @@ class ClientPorts:
             self._in_folder = self._stack.enter_context(listen_in(folder))
         except OSError as error:
             if self._replica.config.only_in_folder:
-                raise OSError(f"{folder}: no socket can be opened here: {error.strerror or error}") from None
-            log.info("no socket in the data folder", extra=fields(folder=folder, reason=error.strerror))
+                raise OSError(
+                    f"{folder}: cannot open a Unix socket in this directory: {error.strerror or error}"
+                ) from None
+            log.info(
+                "cannot open a Unix socket in the data directory",
+                extra=fields(folder=folder, reason=error.strerror),
+            )
 
     def __exit__(
         self, _type: type | None, _error: BaseException | None, _trace: TracebackType | None

@@ -135,7 +135,7 @@ class ClientSocket:
         except BlockingIOError:
             return
         except OSError as error:
-            data, reason = b"", f"the connection broke: {error.strerror}"
+            data, reason = b"", f"the connection was lost: {error.strerror}"
         if data and not self._lingers:
             self._bytes.receive(data)
             connection = self.connection
@@ -161,7 +161,7 @@ class ClientSocket:
             except BlockingIOError:
                 sent = 0
             except OSError as error:
-                self.close(f"the connection broke: {error.strerror}")
+                self.close(f"the connection was lost: {error.strerror}")
                 return
             if sent < len(data):
                 data = memoryview(data)[sent:]
@@ -172,7 +172,7 @@ class ClientSocket:
         self._unsent = data
         connection.sent_all_but(len(data))
         if len(data) > OUTBOX_BYTES_FATAL:
-            self.close(f"the client reads too slowly: {len(data)} bytes wait for it")
+            self.close(f"the client reads too slowly: {len(data)} bytes are unsent")
         elif not data and connection.said_goodbye:
             self._linger()
         elif not data and connection.phase is ConnectionPhase.CLOSING:
@@ -314,7 +314,7 @@ class Listener:
         has_other = replica.config.client_port >= 0 and tls is not None and not tls.plain_too
         if has_other or replica.members.serve_at(address):
             return True
-        why = "the own server line admits only clients of this machine"
+        why = "this server's server.N line allows only local clients"
         replica.clients.refusals.warn(why, plain_address(host), replica.turn_ms)
         return False
 

@@ -58,7 +58,7 @@ class ConnectionLog:
 
     def reached(self, other: int, purpose: Purpose) -> None:
         if self._problems.pop((other, purpose), None) is not None:
-            log.info("reached a member again", extra=fields(member=other, port=purpose.value))
+            log.info("a member is reachable again", extra=fields(member=other, port=purpose.value))
 
     def turned_away(self, host: str, purpose: Purpose, reason: Exception) -> None:
         """A connection from `host` to this member was refused."""
@@ -71,7 +71,7 @@ class ConnectionLog:
             self._noted_stranger = now
             who = {} if member is None else {"member": member}
             what = fields(**who, host=host, port=purpose.value, reason=reason, **more)
-            log.warning("turned away", extra=what)
+            log.warning("rejected a connection on a member port", extra=what)
 
     def _only_member_at(self, host: str) -> int | None:
         found = [member for member, place in self._places.items() if place == host]
@@ -95,14 +95,14 @@ def warn_of_settings(config: Config, voters: int) -> None:
         hosts = ["*"]
     if config.member_secret is None and hosts and not members_need_certificates(config):
         log.warning(
-            "anybody who reaches the members' ports can pass for a member: "
-            "give all of them a memberSecretFile",
+            "anyone who can reach the member ports can impersonate a member: set memberSecretFile on all "
+            "members",
             extra=fields(hosts=",".join(hosts)),
         )
     if voters % 2 == 0 and not config.groups:
         loss = voters // 2 - 1
-        text = f"{voters} voters survive the loss of {loss or 'none'}, as {voters - 1} would"
-        log.warning("an even number of voters", extra=fields(reason=text))
+        text = f"{voters} voters tolerate the loss of {loss or 'none'}, the same as {voters - 1}"
+        log.warning("the ensemble has an even number of voters", extra=fields(reason=text))
 
 
 def _is_loopback(host: str) -> bool:

@@ -140,10 +140,10 @@ async def _introduce(
             case [int(who), bytes(their_nonce), bytes(proof)] if len(their_nonce) == _NONCE_BYTES:
                 pass
             case _:
-                raise Stranger("its answer is not a member's")
+                raise Stranger("the peer's reply is not a member handshake")
         async with _saying_why(stream):
             if who != other and other != NOBODY:
-                raise Stranger(f"member {who} answers where member {other} should be")
+                raise Stranger(f"expected member {other} at this address, but member {who} answered")
             both = _Exchange(purpose, me.my_id, who, nonce, their_nonce)
             shared = both.shared(me, "acceptor", proof)
         await send_frame(stream, [both.proof(shared, "opener")])
@@ -181,7 +181,7 @@ async def meet(
                     purpose = Purpose.CLIENT
                 greeting = _Greeting(version, what, who, wanted, nonce)
             case _:
-                raise Stranger("its greeting is not a member's")
+                raise Stranger("the peer did not send a member handshake")
         try:
             async with _saying_why(stream):
                 if refusal:
@@ -227,7 +227,7 @@ async def _answer(
             case [bytes(proof)]:
                 both.shared(me, "opener", proof)
             case _:
-                raise Stranger("its proof is not a member's")
+                raise Stranger("the peer's authentication response is malformed")
         if greeting.says_more:
             theirs = About.decode(await receive_frame(stream, ABOUT_BYTES_MAX))
         if check is not None:
@@ -242,8 +242,8 @@ async def _proof_of(stream: trio.abc.Stream) -> object:
     try:
         return await receive_frame(stream)
     except _Closed:  # as older versions do, which do not say why
-        reason = "it closed the connection when it saw this member's proof"
-        raise Stranger(f"{reason}; perhaps it has another secret (memberSecretFile)") from None
+        reason = "the peer closed the connection during authentication"
+        raise Stranger(f"{reason}; its secret may differ (memberSecretFile)") from None
 
 
 @asynccontextmanager
@@ -267,15 +267,17 @@ def _check_greeting(
     """`others` None: every id but this member's own is accepted."""
     version, what, who, wanted, _ = greeting
     if version != VERSION:
-        raise Stranger(f"it speaks version {version} of the members' protocol, this member {VERSION}")
+        raise Stranger(
+            f"the peer uses version {version} of the member protocol, but this member uses {VERSION}"
+        )
     if what != purpose.value:
-        raise Stranger(f"it wants the {what[:20]} port; this is the {purpose.value} port")
+        raise Stranger(f"the peer expected the {what[:20]} port, but this is the {purpose.value} port")
     if purpose is Purpose.CLIENT:
         return
     if wanted != me.my_id:
-        raise Stranger(f"it wants member {wanted}; this is member {me.my_id}")
+        raise Stranger(f"the peer expected member {wanted}, but this is member {me.my_id}")
     if who == me.my_id or (others is not None and who not in others):
-        raise Stranger(f"it claims to be member {who}, which is not one of the others")
+        raise Stranger(f"the peer claims to be member {who}, which is not one of the other members")
 
 
 @dataclass(frozen=True)
@@ -311,10 +313,10 @@ class _Exchange:
             if any(hmac.compare_digest(proof, mine) for proof in shown):
                 return secret
         if not proofs:
-            raise Stranger("it has no secret (memberSecretFile), this member has one")
+            raise Stranger("the peer has no secret (memberSecretFile), but this member has one")
         if me.secret is None:
-            raise Stranger("it has a secret (memberSecretFile), this member has none")
-        raise Stranger("its secret is not this member's: compare the files (memberSecretFile)")
+            raise Stranger("the peer has a secret (memberSecretFile), but this member has none")
+        raise Stranger("the peer's secret differs from this member's: compare the files (memberSecretFile)")
 
 
 @contextmanager
@@ -323,7 +325,7 @@ def _in_time() -> Iterator[None]:
         with trio.fail_after(GREETING_SECONDS):
             yield
     except trio.TooSlowError:
-        raise Stranger("it has not identified itself in time") from None
+        raise Stranger("the handshake timed out") from None
 
 
 async def send_frame(stream: trio.abc.Stream, message: object) -> None:
@@ -331,26 +333,26 @@ async def send_frame(stream: trio.abc.Stream, message: object) -> None:
     try:
         await stream.send_all(pack_frame(cbor2.dumps(message)))
     except (trio.BrokenResourceError, trio.ClosedResourceError):
-        raise Stranger("the connection broke") from None
+        raise Stranger("the connection was lost") from None
 
 
 async def receive_frame(stream: trio.abc.Stream, limit: int = GREETING_BYTES_MAX) -> object:
     """Read one frame, and nothing behind it. A text is the reason why the other side refuses this one."""
     head = await _exactly(stream, INT.size)
     if head[0] == HANDSHAKE_RECORD:
-        raise Stranger("it speaks TLS, and this member does not (sslQuorum, portUnification)")
+        raise Stranger("the peer uses TLS, but this member does not (sslQuorum, portUnification)")
     (length,) = INT.unpack(head)
     if length == _ZOOKEEPERS:
-        raise Stranger("a ZooKeeper runs there")
+        raise Stranger("the peer is a ZooKeeper server")
     if not 0 < length <= limit:
-        raise Stranger(f"it begins with a frame of {length} bytes")
+        raise Stranger(f"the peer's handshake announces a frame of {length} bytes")
     data = BytesIO(await _exactly(stream, length))
     try:
         message = cbor2.CBORDecoder(data).decode()
     except (ValueError, TypeError, cbor2.CBORError, EOFError, RecursionError):
-        raise Stranger("what it sends is not CBOR") from None
+        raise Stranger("the peer's handshake is not valid CBOR") from None
     if isinstance(message, str):
-        raise Stranger(f"it says of this member: {message[:_REASON_CHARACTERS_MAX]}")
+        raise Stranger(f"rejected by the other side, which reports: {message[:_REASON_CHARACTERS_MAX]}")
     return message
 
 
@@ -368,6 +370,6 @@ async def _exactly(stream: trio.abc.Stream, count: int) -> bytes:
                 raise Stranger(str(error)) from None
             piece = b""
         if not piece:
-            raise _Closed("it closed the connection")
+            raise _Closed("the peer closed the connection")
         data += piece
     return data

@@ -80,7 +80,7 @@ class MemberLink:
             self._queue.append((frame, size))
             self._unsent += size
         if self._unsent > self.unsent_max:
-            self.cut(f"it reads too slowly: {self._unsent} bytes wait for it")
+            self.cut(f"the peer reads too slowly: {self._unsent} bytes are unsent")
 
     def cut(self, reason: str) -> None:
         """Close the link, and drop what is unsent."""

@@ -199,7 +199,7 @@ class MemberNetwork:
     def _leave_outdated_upstream(self) -> None:
         role = self._peer.role
         if self._upstream.is_outdated and isinstance(role, Following) and role.link in self._links:
-            self._links[role.link].cut("with a vote, this member follows the leader itself")
+            self._links[role.link].cut("this member is now a voter and must follow the leader directly")
 
     async def send_history(self, link: Link, read: Callable[[], bytes]) -> None:
         """Send a follower history of any size (see `MemberLink.send_history`), unless the link has ended.
@@ -365,7 +365,9 @@ class MemberNetwork:
         # A clone has the same disk number. A restarted server also has a new start, but it has not moved.
         is_clone = known.start != about.start and (known.place, where) != (about.place, address)
         if member in self._receiving and (has_another_disk or is_clone):
-            raise Stranger(f"two servers are member {member}: stop one of them; the other one is at {where}")
+            raise Stranger(
+                f"two servers claim to be member {member}: stop one of them; the other one is at {where}"
+            )
         claimed = host_in(about.place)
         await self._tls.check_host(
             stream, address, self._addresses.hosts_of(member, claimed), claimed=claimed
@@ -419,7 +421,7 @@ class MemberNetwork:
             del self._links[link]
             connection.cut("")
         self.parted[member] = connection.reason
-        log.log(level, "link ended", extra=fields(member=member, reason=connection.reason or "closed"))
+        log.log(level, "link closed", extra=fields(member=member, reason=connection.reason or "closed"))
         self._shell.begin_turn()
         self._peer.unlinked(link)
         self._shell.settle()

@@ -120,7 +120,7 @@ def reason_of(error: Exception) -> str:
     if isinstance(error, trio.TooSlowError):
         return "no answer"
     if isinstance(error, UnicodeError):
-        return "this cannot be the name of a host"
+        return "invalid host name"
     causes = error.__cause__.exceptions if isinstance(error.__cause__, BaseExceptionGroup) else [error]
     return "; ".join(sorted({_why(cause) for cause in causes}))
 

@@ -50,7 +50,7 @@ class MemberTls:
         layer = TlsLayer(context, server_side=False, server_hostname=name)
         with trio.move_on_after(GREETING_SECONDS):
             return await _shaken(TlsStream(stream, layer))
-        raise Stranger("it does not answer by TLS; does it have sslQuorum or portUnification?")
+        raise Stranger("the peer did not answer with TLS; check that it has sslQuorum or portUnification")
 
     async def accept(self, stream: trio.SocketStream) -> trio.abc.Stream:
         """Encrypt a connection that was opened to this member, if the other side does (see `refusal`). Raises
@@ -63,13 +63,13 @@ class MemberTls:
                 layer = TlsLayer(self._accepting.at(self._seconds()), server_side=True)
                 return await _shaken(TlsStream(stream, layer))
             return stream
-        raise Stranger("it has not identified itself in time")
+        raise Stranger("the handshake timed out")
 
     def refusal(self, stream: trio.abc.Stream) -> str:
         """Return why nobody may connect by an accepted stream; "" if members may."""
         if self._plain_too or isinstance(stream, TlsStream):
             return ""
-        return "it does not speak TLS, which sslQuorum demands"
+        return "the peer does not use TLS, which sslQuorum requires"
 
     async def check_host(
         self, stream: trio.abc.Stream, address: str, hosts: Collection[str], *, claimed: str = ""
@@ -91,9 +91,11 @@ class MemberTls:
         possible = sorted(hosts or {claimed or address})
         wanted = " or ".join(possible)
         if not names_host(certificate, address, possible):
-            raise Stranger(f"its certificate is not for {wanted} (ssl.quorum.clientHostnameVerification)")
+            raise Stranger(
+                f"the peer's certificate is not valid for {wanted} (ssl.quorum.clientHostnameVerification)"
+            )
         if address not in await _addresses_of(possible):
-            raise Stranger(f"it connects from {address}, which by DNS is no address of {wanted}")
+            raise Stranger(f"the peer connects from {address}, but {wanted} does not resolve to that address")
 
 
 async def _addresses_of(hosts: Collection[str]) -> set[str]:
@@ -111,6 +113,6 @@ async def _shaken(stream: TlsStream) -> TlsStream:
     except trio.BrokenResourceError as error:
         if isinstance(error.__cause__, ssl.SSLError):
             raise Stranger(str(error)) from None
-        reason = "it breaks off the TLS handshake; does it have sslQuorum or portUnification?"
+        reason = "the peer aborted the TLS handshake; check that it has sslQuorum or portUnification"
         raise Stranger(reason) from None
     return stream

@@ -64,7 +64,7 @@ class TlsPort:
         if len(self.handshakes) >= HANDSHAKES_MAX:
             replica = self.replica
             replica.totals.tls_handshake_exceeded += 1
-            message = "too many TLS handshakes are under way"
+            message = "too many TLS handshakes are in progress"
             replica.clients.refusals.warn(message, "", replica.turn_ms, handshakes=HANDSHAKES_MAX)
             oldest = next(iter(self.handshakes))
             del self.handshakes[oldest]
@@ -130,7 +130,7 @@ class TlsChannel:
         self._is_plain = self.is_open = True
         self._port.handshakes.pop(self, None)
         if not self._port.plain_too:
-            self._connection.close("it does not speak TLS, which this port demands (secureClientPort)")
+            self._connection.close("the client does not use TLS, which this port requires (secureClientPort)")
 
     def _identify(self) -> None:
         """The handshake is complete: the client is whom its certificate names."""
@@ -139,12 +139,14 @@ class TlsChannel:
             return
         here = connection.address[0]
         if self._port.settings.client_hostname_verification and not names_host(self._tls.names, here):
-            connection.close("its certificate is for another address (ssl.clientHostnameVerification)")
+            connection.close(
+                "the client's certificate is not valid for its address (ssl.clientHostnameVerification)"
+            )
             return
         try:
             connection.certified(subject_of(certificate))
         except ValueError:  # OpenSSL reads more than is allowed
-            connection.close("the subject of its certificate cannot be read")
+            connection.close("the subject of the client's certificate cannot be read")
 
     def take_outbox(self) -> bytes:
         """Return the encrypted bytes to be sent."""

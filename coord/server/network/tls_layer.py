@@ -108,20 +108,22 @@ class TlsLayer:
     def explain(self, error: ssl.SSLError) -> str:
         """Return the log message for an error that this object has raised."""
         if isinstance(error, ssl.SSLCertVerificationError):
-            return f"TLS failed: its certificate is not accepted: {error.verify_message}"
+            return f"TLS failed: the peer's certificate was rejected: {error.verify_message}"
         reason = reason_of(error)
         known = _REASONS.get(reason) or record_fault(reason, established=self.established)
-        return f"TLS failed: {known or reason.lower().replace('_', ' ') or 'the connection broke'}"
+        return f"TLS failed: {known or reason.lower().replace('_', ' ') or 'the connection was lost'}"
 
 
 _REASONS: Final = {
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it has no certificate, which this server demands (ssl.clientAuth)",
-    "TLSV1_ALERT_UNKNOWN_CA": "it does not trust this server's certificate",
-    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it does not accept this server's certificate",
-    "SSLV3_ALERT_BAD_CERTIFICATE": "it does not accept this server's certificate",
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "this server's certificate has expired, by the other side's clock",
-    "TLSV1_ALERT_DECRYPT_ERROR": "it cannot verify this server's certificate",
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it demands a certificate, and this server shows none",
-    "UNSUPPORTED_PROTOCOL": "it speaks only versions of TLS that are not allowed (ssl.enabledProtocols)",
-    "NO_SHARED_CIPHER": "it has no cipher suite in common with this server (ssl.ciphersuites)",
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": (
+        "the peer sent no certificate, but this server requires one (ssl.clientAuth)"
+    ),
+    "TLSV1_ALERT_UNKNOWN_CA": "the peer does not trust this server's certificate",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the peer does not accept this server's certificate",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "the peer does not accept this server's certificate",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "this server's certificate has expired according to the peer's clock",
+    "TLSV1_ALERT_DECRYPT_ERROR": "the peer cannot verify this server's certificate",
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the peer requires a certificate, but this server sent none",
+    "UNSUPPORTED_PROTOCOL": "the peer supports none of the allowed TLS versions (ssl.enabledProtocols)",
+    "NO_SHARED_CIPHER": "the peer has no cipher suite in common with this server (ssl.ciphersuites)",
 }

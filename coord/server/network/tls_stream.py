@@ -39,7 +39,7 @@ class TlsStream(trio.abc.Stream):
         if not data:
             self.layer.ended = True
             if not self.layer.established:
-                raise trio.BrokenResourceError("it closed the connection during the TLS handshake")
+                raise trio.BrokenResourceError("the peer closed the connection during the TLS handshake")
             return
         try:
             self.received += self.layer.receive(bytes(data))

@@ -33,7 +33,7 @@ class SnappyFile:
             length = int.from_bytes(head, "big")
             block = self._packed.read(min(length, _BLOCK_BYTES_MAX))
             if len(head) < 4 or len(block) < length:
-                raise ValueError("a block is cut short")
+                raise ValueError("a block is truncated")
             parts.append(unpack(block))
             found += len(parts[-1])
         return b"".join(parts)

@@ -98,14 +98,14 @@ class Snapshot:
             stream.check_seal()
             self._read_end()
         elif stream.read_string() != _SENT_END:
-            raise StorageDamaged(stream.path, stream.offset, "it has no end")
+            raise StorageDamaged(stream.path, stream.offset, "it is truncated")
 
     def _read_end(self) -> None:
         stream = self._stream
         start, rest = stream.offset, stream.rest(_DIGEST_BYTES + _LAST_ZXID_BYTES + 1)
         if rest not in (0, _DIGEST_BYTES, _LAST_ZXID_BYTES, _DIGEST_BYTES + _LAST_ZXID_BYTES):
             raise StorageDamaged(
-                stream.path, start, "what follows the znodes is cut off, or of a later version"
+                stream.path, start, "the data after the znodes is truncated or from a later version"
             )
         if rest in (_DIGEST_BYTES, _DIGEST_BYTES + _LAST_ZXID_BYTES):
             zxid, version, value = stream.read_long(), stream.read_int(), stream.read_long()

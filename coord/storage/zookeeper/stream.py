@@ -80,7 +80,7 @@ class Stream:
         start = self.offset
         found = adler32(memoryview(self._data)[: self._position], self._checksum)
         if (self.read_long(), self.read_string()) != (found, "/"):
-            raise StorageDamaged(self.path, start, "the checksum of what stands before this place is wrong")
+            raise StorageDamaged(self.path, start, "the checksum of the preceding data is wrong")
 
     def unread(self) -> bytes:
         """What was read from the file, and not taken."""
@@ -108,7 +108,7 @@ class Stream:
             size += len(piece)
         self._data = b"".join(parts)
         if not 0 <= count <= size:
-            why = f"the file ends {count - size} bytes too early" if count > 0 else f"{count} is no length"
+            why = f"the file ends {count - size} bytes too early" if count > 0 else f"invalid length {count}"
             raise StorageDamaged(self.path, self._before, why)
 
 

@@ -57,7 +57,7 @@ def read_log(path: Path, start: int = 0) -> Iterator[tuple[int, LogEntry]]:
                 _need_end(path, file, offset)
                 return
             if adler32(content) != checksum or length < _HEADER.size:
-                raise StorageDamaged(path, offset, "the checksum of the transaction there is wrong")
+                raise StorageDamaged(path, offset, "the transaction's checksum is wrong")
             session_id, cxid, zxid, time_ms, kind = _HEADER.unpack_from(content)
             yield offset, LogEntry(session_id, cxid, zxid, time_ms, kind, content[_HEADER.size :])
             offset += _BEGIN.size + length + len(_END)
@@ -83,7 +83,7 @@ def _need_end(path: Path, file: BinaryIO, offset: int) -> None:
     end = rest.find(_END)
     while end != -1:
         if _is_entry(rest, end + 1):
-            raise StorageDamaged(path, offset, "the transaction there is not complete, but others follow")
+            raise StorageDamaged(path, offset, "the transaction is incomplete, but others follow")
         end = rest.find(_END, end + 1)
 
 

@@ -156,7 +156,9 @@ def test_changes_by_hand_are_not_undone(folders: dict[str, str], change: Callabl
     assert write_configuration({**folders, "ZOO_TICK_TIME": "4000"}, "host").read_text() != written
     write_configuration(folders, "host")
     file.write_text(change(written))
-    with pytest.raises(ConfigError, match="delete its first line to keep them, or the file to drop them"):
+    with pytest.raises(
+        ConfigError, match="delete its first line to keep them, or delete the file to discard"
+    ):
         write_configuration(folders, "host")
     assert file.read_text() == change(written)
     file.write_text(change(written).removeprefix(HEADER))
@@ -222,8 +224,8 @@ def test_a_volume_with_another_number_is_named(
     write_configuration({**environment, "ZOO_MY_ID": "1"}, "host")
     assert caplog.messages == []
     assert Config.from_file(write_configuration({**environment, "ZOO_MY_ID": "2"}, "host")).my_id == 1
-    assert [message.partition(":")[0] for message in caplog.messages] == [
-        f"ZOO_MY_ID is 2, but {folders['ZOO_DATA_DIR']}/myid says 1, and counts"
+    assert [message.partition(";")[0] for message in caplog.messages] == [
+        f"ZOO_MY_ID is 2, but {folders['ZOO_DATA_DIR']}/myid contains 1 and takes precedence"
     ]
 
 
@@ -236,9 +238,9 @@ def test_a_volume_with_another_number_is_named(
         (
             {"ZOO_PORT": "12181", "ZOO_SERVERS": "server.1=zoo1:2888:3888;2182"},
             2182,
-            ["ZOO_PORT has no effect; ZOO_SERVERS has the ports for clients"],
+            ["ZOO_PORT has no effect; ZOO_SERVERS sets the client ports"],
         ),
-        ({"ZOO_PORT_NUMBER": "12181"}, 2181, ["ZOO_PORT_NUMBER has no effect; write ZOO_PORT instead"]),
+        ({"ZOO_PORT_NUMBER": "12181"}, 2181, ["ZOO_PORT_NUMBER has no effect; use ZOO_PORT instead"]),
     ],
 )
 def test_the_clients_port(
@@ -268,14 +270,14 @@ def test_a_file_of_the_user_stays_as_it_is(folders: dict[str, str]) -> None:
         ({"ZOO_TICK_TIME": "2s"}, "ZOO_TICK_TIME: expected milliseconds"),
         ({"ZOO_SERVERS": "zoo1:2888:3888"}, "ZOO_SERVERS: expected entries like server.1="),
         ({"ZOO_SERVERS": "server.1=zoo1"}, "ZOO_SERVERS: server.1: expected "),
-        ({"ZOO_CFG_EXTRA": "snapCont=5"}, "ZOO_CFG_EXTRA: snapCont: not a key of zoo.cfg"),
-        ({"ZOO_SERVERS": SERVERS}, "ZOO_MY_ID is missing: the number of this server, one of 1, 2, 3"),
+        ({"ZOO_CFG_EXTRA": "snapCont=5"}, "ZOO_CFG_EXTRA: snapCont: unknown key"),
+        ({"ZOO_SERVERS": SERVERS}, "ZOO_MY_ID is missing: set it to this server's id, one of 1, 2, 3"),
         ({"ZOO_SERVERS": SERVERS, "ZOO_MY_ID": "4"}, "ZOO_MY_ID is '4': expected "),
         ({"ZOO_SERVERS": SERVERS, "ZOO_MY_ID": "one"}, "ZOO_MY_ID is 'one': expected "),
         ({"ZOO_DATA_DIR": "/dev/null", "ZOO_SERVERS": "server.1=a:1:2"}, "/dev/null/myid: cannot be written"),
-        ({"ZOO_SECURE_CLIENT_PORT": "2281"}, "write ZOO_CFG_EXTRA with secureClientPort=2281 instead"),
-        ({"ZOOKEEPER_SSL_QUORUM": "true"}, "write ZOO_CFG_EXTRA with sslQuorum=true instead"),
-        ({"ZOO_ENFORCE_AUTH_ENABLED": "true"}, "write ZOO_CFG_EXTRA with enforce.auth.enabled=true instead"),
+        ({"ZOO_SECURE_CLIENT_PORT": "2281"}, "add secureClientPort=2281 to ZOO_CFG_EXTRA instead"),
+        ({"ZOOKEEPER_SSL_QUORUM": "true"}, "add sslQuorum=true to ZOO_CFG_EXTRA instead"),
+        ({"ZOO_ENFORCE_AUTH_ENABLED": "true"}, "add enforce.auth.enabled=true to ZOO_CFG_EXTRA instead"),
     ],
 )
 def test_errors_name_the_variable(folders: dict[str, str], variables: dict[str, str], message: str) -> None:
@@ -284,7 +286,7 @@ def test_errors_name_the_variable(folders: dict[str, str], variables: dict[str, 
 
 
 def test_a_pod_that_is_not_listed_is_named(folders: dict[str, str]) -> None:
-    with pytest.raises(ConfigError, match=r"the host's name 'zk-3' stands for 4: expected .* 1, 2, 3"):
+    with pytest.raises(ConfigError, match=r"the host name 'zk-3' implies id 4: expected .* 1, 2, 3"):
         write_configuration({**folders, "ZOO_SERVERS": SERVERS}, "zk-3")
 
 

@@ -181,7 +181,7 @@ def test_editing_zoo_cfg_does_not_make_a_second_ensemble(grown: Members) -> None
     with client(alone.hosts) as zk:
         data, _ = zk.get("/zookeeper/config")
         assert data.count(b"server.") == 3
-    warning = re.findall("does not count right_lines=(.*)", alone.tail())[-1]
+    warning = re.findall("are ignored right_lines=(.*)", alone.tail())[-1]
     assert re.findall(r"server\.\d", warning) == ["server.1", "server.2", "server.3"]
 
 

@@ -274,7 +274,7 @@ async def test_a_leader_survives_history_that_it_cannot_read(tmp_path: Path) -> 
         ensemble.kill(wiped)
         ensemble.wipe(wiped)
         ensemble.spawn(wiped)
-        await ensemble.until(lambda: "cannot be given its history" in ensemble.log(leader))
+        await ensemble.until(lambda: "needs to catch up" in ensemble.log(leader))
         async with coord.connect(ensemble.hosts(other)) as zk:
             await zk.create("/more")
         # It is given what the leader has in memory instead.
@@ -300,7 +300,7 @@ async def test_s22_a_wiped_voter_does_not_help_to_lose_acknowledged_writes(tmp_p
         for one, other in ((behind, wiped), (wiped, behind)):
             await ensemble.until(partial(said_again_and_again, heard, one, other), "an election that goes on")
         assert set((await ensemble.modes()).values()) == {"waiting"}
-        assert "has no vote until" in ensemble.log(wiped)
+        assert "does not vote until" in ensemble.log(wiped)
         ensemble.spawn(leader)
         await ensemble.until_all_serve()
         async with coord.connect(ensemble.hosts(wiped)) as zk:

@@ -191,6 +191,6 @@ async def test_an_ensemble_starts_from_a_file_that_was_written_for_zookeeper(
                 assert await trio.to_thread.run_sync(write, f"{HOST}:{member.port}") == count
             for one, member in members.items():
                 log = member.tail(1000)
-                noted = set(re.findall(r"zoo\.cfg:\d+: (\S+): (?:accepted without|coord|there is)", log))
+                noted = set(re.findall(r"zoo\.cfg:\d+: (\S+): (?:accepted but|coord|there is)", log))
                 assert noted == NOTED, log
                 assert (tmp_path / str(one) / "logs" / "coord" / "log").is_dir()

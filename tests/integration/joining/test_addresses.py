@@ -337,9 +337,9 @@ async def test_a_certificate_must_be_for_the_host_that_its_server_claims(open_si
             return "".join((await others.ask(lambda: newcomer("0123"))).refused.values())
 
         assert await refusal("zk1.test") == ""
-        assert "its certificate is not for zk0.test" in await refusal("zk0.test")
+        assert "certificate is not valid for zk0.test" in await refusal("zk0.test")
         site.network.names["zk1.test"] = ["192.0.2.9"]
-        assert "which by DNS is no address of zk1.test" in await refusal("zk1.test")
+        assert "zk1.test does not resolve to that address" in await refusal("zk1.test")
 
 
 async def test_nobody_bootstraps_at_an_address_that_its_certificate_lacks(open_site, tmp_path) -> None:

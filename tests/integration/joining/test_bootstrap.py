@@ -107,7 +107,7 @@ async def test_init_bootstraps_nothing_during_a_dns_outage(tmp_path: Path) -> No
         resolver = behind_dns(world.machines[1])
         world.start(1)
         with pytest.raises(
-            CannotFound, match=r"within 1 seconds: .*zk.test: the name is not resolved.*--force"
+            CannotFound, match=r"within 1 seconds: .*zk.test: the name does not resolve.*--force"
         ):
             await world.found(1, seconds=1)
         resolver.is_down = False
@@ -120,7 +120,7 @@ async def test_force_overrides_silence_but_not_expect(tmp_path: Path) -> None:
         behind_dns(world.machines[0])
         world.start(0)
         await init_waits(world, 0, "expected 2 servers", expect=2, force=True)
-        assert "zk.test: the name is not resolved" in await world.found(0, force=True)
+        assert "zk.test: the name does not resolve" in await world.found(0, force=True)
 
 
 async def test_force_cannot_bootstrap_without_an_address(tmp_path: Path) -> None:
@@ -195,7 +195,7 @@ async def test_init_waits_for_its_server_and_can_be_repeated(tmp_path: Path, cap
     async with running(tmp_path, 1) as world:
         (machine,) = world.machines
         assert await run_command(init, machine, "--timeout", "1") == 1
-        assert "no server that was started with --join runs in" in capsys.readouterr().err
+        assert "no server that was started with --join is running in" in capsys.readouterr().err
 
         async def start_late() -> None:
             await trio.sleep(0.3)
@@ -296,12 +296,12 @@ async def test_the_health_check_tells_waiting_for_init_from_a_missing_server(
         await until(lambda: "coord init" in machine.member.why_no_server())
         assert await check_health(machine) == 0
         assert "run `coord init`" in capsys.readouterr().out
-        assert "told by a command" not in caplog.text
+        assert "received a command" not in caplog.text
         await world.found(0)
         assert machine.member.why_no_server() == ""
         await machine.stop()  # the command socket stays, as it does while the disk has failed
         assert await check_health(machine) == 1
-        assert "waits for its disk" in capsys.readouterr().err
+        assert "waiting for its disk" in capsys.readouterr().err
 
 
 async def test_ready_says_that_the_server_waits_for_init(tmp_path: Path) -> None:
@@ -324,5 +324,5 @@ async def test_ready_says_that_the_server_waits_for_init(tmp_path: Path) -> None
         await until(lambda: "coord init" in member.why_no_server())
         answer = await until(ready, "the admin port answers")
         assert answer.startswith(b"HTTP/1.1 503")
-        assert b"waits for an ensemble" in answer
+        assert b"waiting for an ensemble" in answer
         assert b"run `coord init`" in answer

@@ -83,7 +83,7 @@ async def test_a_salvaged_member_serves_at_once(arguments: list[str], capsys) ->
             disk.fence("a second ensemble had answered")
         assert main(["salvage", *arguments, "--write"]) == 0
         printed = capsys.readouterr().out
-        assert "lost: what other members had acknowledged" in printed
+        assert "lost: any acknowledged writes that had not reached" in printed
         assert "coord init" not in printed
         world.start(0)
         await check_that_the_others_join(world)

@@ -258,7 +258,7 @@ async def test_the_disk_of_another_ensemble_takes_nothing_from_this_one(open_wor
         await until(lambda: "ensemble=" in (there.folder / "coord" / "owner").read_text())
         await there.stop()
         there.name = name
-        with pytest.raises(CannotJoin, match="has the data of another ensemble"):
+        with pytest.raises(CannotJoin, match="contains data from a different ensemble"):
             await there.begin()
         there.name = f"{HOST}:{there.place.election_port}"
         world.start(1)

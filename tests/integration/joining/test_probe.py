@@ -46,7 +46,7 @@ async def test_the_younger_of_two_ensembles_stops_until_an_operator_acts(tmp_pat
             await world.found(index, force=True)
         resolver.is_down = False
         assert "takes precedence" in await until_stopped(accidental)
-        await until(lambda: caplog.text.count("another ensemble answers behind the name") == 2)
+        await until(lambda: caplog.text.count("another ensemble answers at the --join address") == 2)
 
         resolver.is_down = True  # a restart without contact to the others must not end the fence
         await accidental.stop()

@@ -51,7 +51,7 @@ def test_changes(
 
 
 def test_two_servers_at_one_place_are_told() -> None:
-    with pytest.raises(PlaceTaken, match="member 2 is at b, too: see --advertise"):
+    with pytest.raises(PlaceTaken, match=r"member 2 has the same address, b; .* --advertise"):
         next_change(4, at("b"), THREE, {}, {2: at("b")})
 
 

@@ -143,7 +143,7 @@ def test_it_ends_when_nobody_uses_it(directory: Path) -> None:
     )
     assert started.stdout.startswith("serving ")
     wait_until(lambda: not servers_of(directory))
-    assert "nobody has used this server" in (home / "server.log").read_text()
+    assert "the server has been idle" in (home / "server.log").read_text()
     assert outputs([program(directory)]) == ["reporting"], "the next server finds what this one has left"
 
 

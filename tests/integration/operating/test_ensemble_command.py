@@ -42,7 +42,7 @@ def test_ports_are_different_even_if_few_are_free(tmp_path: Path, monkeypatch: p
 
 def test_the_same_folders_are_the_same_ensemble(tmp_path: Path) -> None:
     assert prepare(tmp_path, 3) == prepare(tmp_path, 3)
-    with pytest.raises(ConfigError, match="an ensemble of 3 members, not of 5"):
+    with pytest.raises(ConfigError, match="an ensemble of 3 members, but 5 were requested"):
         prepare(tmp_path, 5)
 
 
@@ -102,7 +102,7 @@ async def test_an_ensemble_starts_loses_its_leader_and_ends(tmp_path: Path) -> N
             write_and_read_elsewhere(ports)
             leader = next(member for member, mode in ensemble.modes().items() if mode == "leader")
             os.kill(ensemble.pids()[leader], signal.SIGKILL)
-            await ensemble.read_until(lambda: f"member {leader}: ended by SIGKILL" in ensemble.said)
+            await ensemble.read_until(lambda: f"member {leader}: killed by SIGKILL" in ensemble.said)
             await ensemble.read_until(
                 lambda: (
                     sorted(mode for one, mode in ensemble.modes().items() if one != leader)

@@ -43,7 +43,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 
 
 def pid_of_reader(server: ServerProcess) -> int:
-    return int(re.findall(r"a reader begins reader=1 pid=(\d+)", server.tail(1000))[-1])
+    return int(re.findall(r"starting a reader reader=1 pid=(\d+)", server.tail(1000))[-1])
 
 
 def listens(port: int) -> bool:
@@ -130,13 +130,13 @@ def test_a_reader_has_its_own_id_and_no_files() -> None:
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({}, "readers needs a server line, also for a single server"),
+        ({}, "readers requires a server line, even for a single server"),
         (
             {"members": {16: MEMBER}, "my_id": 16},
-            "readers needs servers with ids from 1 to 15; there is a server.16",
+            "readers requires server ids from 1 to 15, got server.16",
         ),
-        ({"members": {0: MEMBER}, "my_id": 0}, "ids from 1 to 15; there is a server.0"),
-        ({"members": {1: MEMBER}, "my_id": 1, "rules_max": 1}, "readers needs a rulesMax of 2 or more"),
+        ({"members": {0: MEMBER}, "my_id": 0}, "ids from 1 to 15, got server.0"),
+        ({"members": {1: MEMBER}, "my_id": 1, "rules_max": 1}, "readers requires a rulesMax of 2 or more"),
     ],
 )
 def test_where_readers_cannot_work_they_are_refused(settings: dict[str, Any], message: str) -> None:

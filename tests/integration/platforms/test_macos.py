@@ -206,7 +206,7 @@ def test_the_ensemble_saves_snapshots_and_survives_its_leader(ensemble: list[Ser
     with RawClient.open(leader.port) as zk:
         for number in range(40):
             assert zk.create(f"/n{number}").err == 0
-    wait_until(lambda: any("snapshot made" in member.tail(1000) for member in ensemble), leader.tail)
+    wait_until(lambda: any("snapshot written" in member.tail(1000) for member in ensemble), leader.tail)
     leader.kill()
     wait_until(lambda: leaders(ensemble), "a new leader")
     leader.start()

@@ -77,7 +77,7 @@ def test_sigterm_ends_it_cleanly(server: ServerProcess) -> None:
         with RawClient.open(server.port) as zk:
             assert zk.create("/a", b"x").err == 0
         assert server.stop() == 0
-        assert "ending on SIGTERM" in server.tail()
+        assert "shutting down on SIGTERM" in server.tail()
         server.start()
         with RawClient.open(server.port) as zk:
             assert zk.exists("/a").err == 0
@@ -89,7 +89,7 @@ def test_sighup_ends_it_cleanly_unless_it_is_ignored(server: ServerProcess) -> N
         os.kill(server.pid, signal.SIGHUP)
         assert server.process is not None
         assert server.process.wait(WAIT_SECONDS) == 0
-        assert "ending on SIGHUP" in server.tail()
+        assert "shutting down on SIGHUP" in server.tail()
         server.kill()
         before = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as `nohup` does
         try:
@@ -100,7 +100,7 @@ def test_sighup_ends_it_cleanly_unless_it_is_ignored(server: ServerProcess) -> N
         with RawClient.open(server.port) as zk:
             assert zk.create("/a", b"x").err == 0
         assert server.stop() == 0
-        assert "ending on SIGTERM" in server.tail()
+        assert "shutting down on SIGTERM" in server.tail()
 
 
 def test_sigterm_answers_the_requests_that_were_read_and_says_goodbye(server: ServerProcess) -> None:
@@ -158,7 +158,7 @@ def test_a_full_disk_ends_the_server_and_nothing_is_acknowledged_after(server: S
         assert server.process is not None
         assert server.process.wait(WAIT_SECONDS) == 1
         last = server.tail(3)
-        assert "the server ends" in last
+        assert "server failed" in last
         assert "log." in last, "the message names the file"
         assert "Traceback" not in server.tail(100)
         server.kill()
@@ -183,7 +183,7 @@ def test_clients_leave_file_descriptors_for_the_log_and_its_snapshots(tmp_path: 
         server.wait_for_log("too many connections")
         for number in range(120):
             assert zk.create(f"/n{number}").err == 0
-        server.wait_for_log("snapshot made")
+        server.wait_for_log("snapshot written")
 
 
 @needs_prlimit
@@ -266,7 +266,7 @@ def test_a_torn_end_of_the_log_is_dropped_and_logged(server: ServerProcess) -> N
         with segment.open("ab") as log:
             log.write(b"half a rec")
         server.start()
-        assert "dropped" in server.tail()
+        assert "discarding an unacknowledged write" in server.tail()
         with RawClient.open(server.port) as zk:
             assert zk.exists("/a").err == 0
 
@@ -275,7 +275,7 @@ def test_zookeepers_own_files_in_the_directory_are_left_alone(server: ServerProc
     theirs = server.directory / "data" / "version-2"
     theirs.mkdir(parents=True)
     (theirs / "log.1").write_bytes(b"ZKLG")
-    with pytest.raises(RuntimeError, match="start with --take-over to go on with them"):
+    with pytest.raises(RuntimeError, match="start with --take-over to migrate it"):
         server.start()
     theirs.rename(theirs.with_name("elsewhere"))
     with server:  # from now on it has data of its own

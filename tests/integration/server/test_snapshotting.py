@@ -37,7 +37,7 @@ async def test_a_process_that_ends_without_a_word_was_killed(monkeypatch, tmp_pa
     (tmp_path / "python").write_text("#!/bin/sh\nkill -9 $$\n")
     (tmp_path / "python").chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
-    with pytest.raises(ProcessFailed, match="its process was killed"):
+    with pytest.raises(ProcessFailed, match="the child process was killed"):
         await run("coord.server.disk.snapshot_from_log", {})
 
 

@@ -55,7 +55,7 @@ async def test_a_member_ends_when_its_standard_input_does(tmp_path: Path) -> Non
             assert await process.wait() == 0
     finally:
         process.kill()
-    assert "ending with standard input" in member.log_file.read_text()
+    assert "standard input was closed" in member.log_file.read_text()
 
 
 @pytest.mark.trio

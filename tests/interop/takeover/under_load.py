@@ -220,7 +220,7 @@ def take_over_by_network(theirs: Servers, ours: Servers) -> dict[str, float]:
     first.arguments = "--take-over", "--from", ",".join(line.rpartition(":")[0] for line in lines)
     first.flavour = Flavour.COORD
     first.spawn()
-    wait_for_line(first, "following ZooKeeper until it ends")
+    wait_for_line(first, "following ZooKeeper until it stops")
     for member in others:
         copied = ours.data_of(member) / "coord" / "snapshots"
         shutil.copytree(ours.data_of(first) / "coord-prepared" / "coord" / "snapshots", copied)
@@ -231,7 +231,7 @@ def take_over_by_network(theirs: Servers, ours: Servers) -> dict[str, float]:
             if member is not leader:
                 member.stop()
     with timed(steps, "until coord has everything"):
-        wait_for_line(first, "stop its leader")
+        wait_for_line(first, "stop ZooKeeper's leader")
     with timed(steps, "stop ZooKeeper's leader"):
         leader.stop()
     with timed(steps, "until coord serves"):

@@ -80,7 +80,7 @@ def accepted_keys(recorded: set[str], *, search: bool) -> Iterator[str]:
         for key in recorded | (_possible_keys() if search else set()):
             prefix = re.match(r"(connection_throttle_|.*\.)?", key)[0]
             # An unknown key that resembles a known one gets an error of its own.
-            if reaction(key) != reaction(f"{prefix}misspelled") and "not a key" not in str(reaction(key)):
+            if reaction(key) != reaction(f"{prefix}misspelled") and "unknown key" not in str(reaction(key)):
                 yield f"zoo.cfg {key}"
 
 

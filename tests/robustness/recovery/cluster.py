@@ -60,7 +60,7 @@ LIMIT_SECONDS = 100.0
 """The limit of every wait, in virtual time. Replacing a member takes a minute."""
 SUPER_USER = ("digest", "super:recovery-test")
 
-_NOISE = ("session opened", "connection closed", "only this machine can connect")
+_NOISE = ("session opened", "connection closed", "resolves to a loopback address")
 _SETTINGS = """\
 tickTime=4000
 reconfigEnabled=true
@@ -144,7 +144,7 @@ class Machine:
                     await self._serve()
                 except* (CoordError, OSError) as group:
                     for error in errors_in(group):
-                        logging.getLogger("coord.server").error("the server ends: %s", error)
+                        logging.getLogger("coord.server").error("server failed: %s", error)
                 await trio.sleep(RESTART_SECONDS)
         ended.set()
 

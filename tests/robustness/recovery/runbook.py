@@ -14,8 +14,8 @@ from tests.robustness.recovery.faults import reconfig
 
 Step = Callable[[], Awaitable[None]]
 
-MOVE_DATA_AWAY = r"ERROR .*(has diverged|has stopped serving|begin with an empty folder)"
-STOP_DUPLICATE = r"two servers are member \d+: stop one of them"
+MOVE_DATA_AWAY = r"ERROR .*(has diverged|has stopped serving|start with an empty directory)"
+STOP_DUPLICATE = r"two servers claim to be member \d+: stop one of them"
 SALVAGE = r"(WARNING|ERROR) .*coord salvage"
 RECONFIG = r"coord reconfig --add '?([^' ]+)"
 
@@ -84,7 +84,7 @@ class Operator:
         survivor = max(machines, key=zxids.__getitem__)
         status, report = await survivor.command(salvage.main, "--write")
         assert status == 0, report
-        assert "lost: what other members had acknowledged" in report
+        assert "lost: any acknowledged writes that had not reached" in report
         self.has_salvaged = True
         self._note(survivor, "coord salvage --write")
         survivor.start()

@@ -91,7 +91,7 @@ def test_each_connection_authenticates() -> None:
             reply(1, ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH),
             "SASL credentials, and it requires authentication",
         ),
-        (reply(1), "SASL: the server does not authenticate by DIGEST-MD5"),
+        (reply(1), "SASL: the server does not support DIGEST-MD5"),
     ],
 )
 def test_refused(answer: bytes, message: str) -> None:
@@ -156,7 +156,7 @@ async def test_credentials_as_the_commands_have_them() -> None:
     ("settings", "password", "message"),
     [
         ({"sasl": USERS}, "guessed", "connect: the server refused the SASL credentials"),
-        ({}, "secret", "connect: SASL: the server does not authenticate by DIGEST-MD5"),
+        ({}, "secret", "connect: SASL: the server does not support DIGEST-MD5"),
     ],
 )
 async def test_connecting_fails_with_the_reason(

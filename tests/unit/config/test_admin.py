@@ -65,7 +65,7 @@ def test_what_the_first_release_ignored_still_starts(tmp_path: Path) -> None:
     assert notes == [
         "2: admin.serverPort: expected a port, 0 to 65535; the line is ignored",
         "3: admin.idleTimeout: expected milliseconds, 1 to 2147483647; the line is ignored",
-        "4: admin.httpVersion: accepted without effect",
+        "4: admin.httpVersion: accepted but has no effect",
     ]
 
 
@@ -88,6 +88,6 @@ def test_naming_the_provider_asks_for_its_port(tmp_path: Path) -> None:
     config, notes = read(tmp_path, *own)
     assert config.metrics is None
     assert [note.partition(": ")[2] for note in notes] == [
-        "metricsProvider.httpHost: accepted without effect",
-        "metricsProvider.httpPort: accepted without effect",
+        "metricsProvider.httpHost: accepted but has no effect",
+        "metricsProvider.httpPort: accepted but has no effect",
     ]

@@ -26,10 +26,10 @@ def test_a_client_must_be_able_to_authenticate(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     tls = f"secureClientPort=0\nssl.keyStore.location={authority.issue('localhost')}\n"
     trust = f"ssl.trustStore.location={authority.file}\n"
-    with pytest.raises(ConfigError, match="which needs a port with TLS"):
+    with pytest.raises(ConfigError, match="which requires a TLS port"):
         load(tmp_path, X509, [])
     for lines in trust + "ssl.clientAuth=none\n", "ssl.clientAuth=want\n":
-        with pytest.raises(ConfigError, match=r"which needs ssl\.clientAuth=need"):
+        with pytest.raises(ConfigError, match=r"which requires ssl\.clientAuth=need"):
             load(tmp_path, X509 + tls + lines, [])
         assert load(tmp_path, tls + lines, []).proven_schemes == frozenset()
     assert load(tmp_path, X509 + tls + trust, []).proven_schemes == {"x509"}
@@ -38,7 +38,7 @@ def test_a_client_must_be_able_to_authenticate(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("jaas", "more", "fault"),
     [
-        (USERS, "fips-mode=true", "asks for DIGEST-MD5, which fips-mode=true does not allow"),
+        (USERS, "fips-mode=true", "uses DIGEST-MD5, which fips-mode=true does not allow"),
         ("Server { x.Krb5LoginModule required; };", "", "expected principal="),
         ("Server {", "", "expected the class of a login module"),
     ],
@@ -51,7 +51,7 @@ def test_java_options_for_another_program_stop_nothing(
     notes: list[str] = []
     options = "-Djava.security.auth.login.config=JAAS " + (more and f"-Dzookeeper.{more}")
     assert load(tmp_path, "", notes, jaas, options).sasl is None
-    assert any(fault in note and note.endswith("clients cannot authenticate by SASL") for note in notes)
+    assert any(fault in note and note.endswith("clients cannot authenticate with SASL") for note in notes)
 
 
 def test_javas_own_options_mean_something_else(tmp_path: Path) -> None:
@@ -65,4 +65,4 @@ def test_javas_own_options_mean_something_else(tmp_path: Path) -> None:
 def test_a_section_without_users_is_noted(tmp_path: Path) -> None:
     notes: list[str] = []
     load(tmp_path, "java.security.auth.login.config=JAAS", notes, "Server { DigestLoginModule required; };")
-    assert notes == [f"{tmp_path}/jaas: section Server has no users, so nobody can authenticate by SASL"]
+    assert notes == [f"{tmp_path}/jaas: section Server has no users, so no client can authenticate with SASL"]

@@ -12,7 +12,8 @@ from coord.errors import ConfigError
 from tests.support.certificates import Authority
 
 SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
-FROM, TO = "serverAuth, so others refuse connections to", "clientAuth, so others refuse connections from"
+FROM = "serverAuth, so peers will reject connections to"
+TO = "clientAuth, so peers will reject connections from"
 
 
 @pytest.mark.parametrize(
@@ -48,5 +49,5 @@ def test_the_key_of_members_is_none_of_clients(tmp_path: Path) -> None:
     file = Authority(tmp_path).issue()
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nssl.client.keyStore.location={file}")
     notes: list[str] = []
-    with pytest.raises(ConfigError, match=r"zoo.cfg:2: ssl.client.keyStore.location: not a key of zoo.cfg"):
+    with pytest.raises(ConfigError, match=r"zoo.cfg:2: ssl.client.keyStore.location: unknown key"):
         Config.from_file(tmp_path / "zoo.cfg", notes.append)

@@ -84,31 +84,31 @@ def test_a_byte_order_mark_is_a_part_of_the_secret(home: Path) -> None:
     [
         (
             "dataDir=zk # must be writable",
-            "a comment needs a line of its own; this is read as 'zk # must be writable'",
+            "a comment must be on its own line; this is read as 'zk # must be writable'",
         ),
-        ('dataDir="zk"', "quotes are a part of the value; this is read as '\"zk\"'"),
-        ("dataDir=${ZOO_DATA_DIR}", "variables are not replaced; this is read as '${ZOO_DATA_DIR}'"),
-        ("dataDir=~/zk", "~ does not stand for the home folder; this is read as '~/zk'"),
+        ('dataDir="zk"', "quotes are treated as part of the value; this is read as '\"zk\"'"),
+        ("dataDir=${ZOO_DATA_DIR}", "variables are not expanded; this is read as '${ZOO_DATA_DIR}'"),
+        ("dataDir=~/zk", "~ is not expanded to the home directory; this is read as '~/zk'"),
         (
             "4lw.commands.whitelist=mntr ruok",
-            "the words need commas between them; this is read as 'mntr ruok'",
+            "the words must be separated by commas; this is read as 'mntr ruok'",
         ),
         (
             "4lw.commands.whitelist=srvr;mntr",
-            "the words need commas between them; this is read as 'srvr;mntr'",
+            "the words must be separated by commas; this is read as 'srvr;mntr'",
         ),
-        ("4lw.commands.whitelist=*, MNTR", "there is no word MNTR; this is read as '*, MNTR'"),
-        ("dataDir=“zk”", "quotes are a part of the value; this is read as '“zk”'"),
-        ("dataDir=zk\u200b", r"an invisible character is a part of the value; this is read as 'zk\u200b'"),
-        ("extendedTypesEnabled=yes", "yes does not switch it on, as in ZooKeeper; only true does"),
-        ("skipACL=true", "true does not switch it on, as in ZooKeeper; only yes does"),
-        ("snapCount=1", "2 counts, not 1"),
-        ("jute.maxbuffer=2147483647", "33554432 counts, not 2147483647"),
+        ("4lw.commands.whitelist=*, MNTR", "unknown four-letter word MNTR; this is read as '*, MNTR'"),
+        ("dataDir=“zk”", "quotes are treated as part of the value; this is read as '“zk”'"),
+        ("dataDir=zk\u200b", r"the value contains an invisible character; this is read as 'zk\u200b'"),
+        ("extendedTypesEnabled=yes", "yes does not enable this setting; as in ZooKeeper, only true does"),
+        ("skipACL=true", "true does not enable this setting; as in ZooKeeper, only yes does"),
+        ("snapCount=1", "using 2 instead of 1"),
+        ("jute.maxbuffer=2147483647", "using 33554432 instead of 2147483647"),
         ("zookeeper.skipACL=yes", "has no effect, as in ZooKeeper; the key is skipACL"),
         ("zookeeper.set.acl=true", "has no effect, as in ZooKeeper"),
-        ("traceFile=trace", "accepted without effect"),
-        ("autopurge.purgeInteval=12", "accepted without effect"),
-        ("requestThrottleLimit=100", "accepted without effect"),
+        ("traceFile=trace", "accepted but has no effect"),
+        ("autopurge.purgeInteval=12", "accepted but has no effect"),
+        ("requestThrottleLimit=100", "accepted but has no effect"),
     ],
 )
 def test_what_is_probably_not_meant_is_said(home: Path, line: str, note: str) -> None:
@@ -123,11 +123,11 @@ def test_what_is_probably_not_meant_is_said(home: Path, line: str, note: str) ->
         ("dataDir=data".encode("utf-16"), ": this is UTF-16 text; save the file as UTF-8"),
         ("dataDir=data".encode("utf-16-le"), ": this is UTF-16 text; save the file as UTF-8"),
         ("\ndataDir=daten\xe4".encode("latin-1"), ":2: not UTF-8 text; save the file as UTF-8"),
-        (b"datadir=data", ":1: datadir: not a key of zoo.cfg; did you mean dataDir?"),
-        (b"TICKTIME=2000", ":1: TICKTIME: not a key of zoo.cfg; did you mean tickTime?"),
+        (b"datadir=data", ":1: datadir: unknown key; did you mean dataDir?"),
+        (b"TICKTIME=2000", ":1: TICKTIME: unknown key; did you mean tickTime?"),
         (
             "tickTime\u200b=2".encode(),
-            r":1: 'tickTime\u200b': not a key of zoo.cfg; did you mean tickTime?",
+            r":1: 'tickTime\u200b': unknown key; did you mean tickTime?",
         ),
     ],
 )
@@ -140,7 +140,7 @@ def test_what_cannot_be_read_is_named(home: Path, data: bytes, message: str) -> 
 def test_a_server_id_that_does_not_fit_into_a_session_id_is_refused(home: Path) -> None:
     (home / "data/myid").write_text("256")
     text = CLEAN.format(data=home / "data") + "server.256=zk3:2888:3888"
-    with pytest.raises(ConfigError, match=r"this server's id \(myid\) is 256, but at most 255 is possible"):
+    with pytest.raises(ConfigError, match=r"this server's id \(myid\) must be at most 255, got 256"):
         load(home, text, [])
     (home / "data/myid").write_text("1")
     assert load(home, text, []).my_id == 1
@@ -224,7 +224,7 @@ def test_java_env_is_not_read(home: Path) -> None:
 def test_java_options_do_not_switch_acls_off(home: Path) -> None:
     notes: list[str] = []
     assert not load(home, f"dataDir={home}/data", notes, {"JVMFLAGS": "-Dzookeeper.skipACL=yes"}).skip_acl
-    assert notes == ["JVMFLAGS: -Dzookeeper.skipACL: ignored; only zoo.cfg can switch ACLs off"]
+    assert notes == ["JVMFLAGS: -Dzookeeper.skipACL: ignored; ACL checks can be disabled only in zoo.cfg"]
 
 
 def test_a_bad_java_option_is_ignored(home: Path) -> None:

@@ -266,13 +266,16 @@ def test_a_java_option_protects_or_stops_the_start(home: Home, key: str) -> None
 
 def test_a_contradiction_names_both_lines(home: Home) -> None:
     twice = home.start(f"{SASL} sessionRequireClientSASLAuth=true sessionRequireClientSASLAuth=no").notes
-    assert "zoo.cfg:4: sessionRequireClientSASLAuth contradicts line 3, which is stricter and counts" in twice
+    assert (
+        "zoo.cfg:4: sessionRequireClientSASLAuth contradicts line 3, which is stricter and takes precedence"
+        in twice
+    )
     enforced = "enforce.auth.enabled=true enforce.auth.schemes=digest sessionRequireClientSASLAuth=true"
     start = home.start(f"{SASL} {enforced}")
     assert start.config
     assert demands_sasl(start.config)
     assert "zoo.cfg:4: enforce.auth.schemes: contradicts " in start.notes
-    assert "zoo.cfg:5: sessionRequireClientSASLAuth, which is stricter and counts" in start.notes
+    assert "zoo.cfg:5: sessionRequireClientSASLAuth, which is stricter and takes precedence" in start.notes
     option = "-Dzookeeper.sessionRequireClientSASLAuth=true"
     mixed = home.start(f"{SASL} sessionRequireClientSASLAuth=false", option).notes
     assert f"zoo.cfg:3: sessionRequireClientSASLAuth contradicts SERVER_JVMFLAGS: {option[:-5]}" in mixed
@@ -280,8 +283,14 @@ def test_a_contradiction_names_both_lines(home: Home) -> None:
 
 def test_of_two_lines_the_stricter_one_counts_and_a_warning_names_both(home: Home) -> None:
     for lines, words in (
-        ("reconfigEnabled=false reconfigEnabled=true", "contradicts line 2, which is stricter and counts"),
-        ("reconfigEnabled=true reconfigEnabled=false", "was set in line 2; this one counts"),
+        (
+            "reconfigEnabled=false reconfigEnabled=true",
+            "contradicts line 2, which is stricter and takes precedence",
+        ),
+        (
+            "reconfigEnabled=true reconfigEnabled=false",
+            "was already set on line 2; this line takes precedence",
+        ),
     ):
         file = home.folder / "zoo.cfg"
         file.write_text("\n".join([f"dataDir={home.folder}", *lines.split()]))
@@ -308,14 +317,14 @@ def test_certificates_protect_no_port_without_tls(home: Home, key: str) -> None:
     if "quorum" in key and key not in REFUSED:  # a server that is alone has no port for members
         start = home.start(f"server.1=a:2888:3888 {key}={CASES[key].strict}")
         assert start.config
-        assert "no port uses it: an ensemble needs sslQuorum=true, too" in start.notes
+        assert "no port uses this setting; an ensemble also needs sslQuorum=true" in start.notes
         assert not home.start(f"server.1=a:2888:3888 standaloneEnabled=no {key}={CASES[key].strict}").config
 
 
 def test_members_are_not_protected_by_the_certificates_of_the_admin_port(home: Home) -> None:
     lines = f"{TWO} {ADMIN} admin.forceHttps=true {MEMBERS_STORES}"
     assert home.start(lines).config
-    assert "write sslQuorum=true, too" in home.start(f"{lines} ssl.quorum.clientAuth=need").notes
+    assert "also set sslQuorum=true" in home.start(f"{lines} ssl.quorum.clientAuth=need").notes
 
 
 def test_an_address_belongs_to_its_port(home: Home) -> None:
@@ -323,7 +332,7 @@ def test_an_address_belongs_to_its_port(home: Home) -> None:
     start = home.start(f"{TLS} {local}")
     assert start.config is None
     assert "zoo.cfg:5: clientPortAddress: " in start.notes
-    assert "write secureClientPortAddress=127.0.0.1 instead" in start.notes
+    assert "set secureClientPortAddress=127.0.0.1 instead" in start.notes
     assert home.start(f"{TLS} clientPort=0 {local}").config is None
     for safe in "clientPort=2181", "secureClientPortAddress=127.0.0.1", f"{TWO.replace(' ', ';2181 ')}":
         assert home.start(f"{TLS} {local} {safe}").config
@@ -345,7 +354,7 @@ def test_who_can_not_prove_who_he_is_is_named(home: Home, line: str, needed: str
     key = line.partition("=")[0]
     config, notes = home.start(line)
     assert config
-    assert f"zoo.cfg:2: {key}: no client can authenticate by " in notes
+    assert f"zoo.cfg:2: {key}: no client can authenticate with " in notes
     assert needed.partition("=")[0] in notes
     assert "no client can" not in home.start(f"{needed} {line}").notes
 
@@ -363,7 +372,7 @@ def test_keys_that_contradict_each_other_are_named(home: Home, strict: str, loos
     assert config
     assert demands_sasl(config)
     assert f"zoo.cfg:3: {loose.partition('=')[0]}: contradicts " in notes
-    assert f"zoo.cfg:4: {strict.partition('=')[0]}, which is stricter and counts" in notes
+    assert f"zoo.cfg:4: {strict.partition('=')[0]}, which is stricter and takes precedence" in notes
 
 
 @pytest.mark.parametrize(
@@ -386,8 +395,8 @@ def test_a_line_that_another_one_has_swallowed_is_missed(home: Home, first: str,
         ("bindTo=127.0.0.1", "did you mean metricsProvider.httpHost?"),
         ("address=10.8.8.8", "did you mean metricsProvider.httpHost?"),
         ("enabled=false", "remove metricsProvider.className to close the port"),
-        ("tls.enabled=true", "this port speaks only HTTP"),
-        ("password=secret", "this port speaks only HTTP"),
+        ("tls.enabled=true", "this port supports only HTTP"),
+        ("password=secret", "this port supports only HTTP"),
     ],
 )
 def test_an_unknown_key_that_would_close_the_port_for_metrics_is_refused(
@@ -417,7 +426,7 @@ def test_an_unknown_key_that_would_close_the_admin_port_is_refused(home: Home, l
     is_open = f"{ADMIN} admin.serverAddress=0.0.0.0"
     start = home.start(f"{is_open} {line}")
     assert start.config is None
-    assert f"zoo.cfg:4: {line.partition('=')[0]}: not a key of zoo.cfg; did you mean {right}?" in start.notes
+    assert f"zoo.cfg:4: {line.partition('=')[0]}: unknown key; did you mean {right}?" in start.notes
     assert home.start(line).config  # there is no port
     assert home.start(f"{is_open} {line.partition('=')[0]}=").config
 
@@ -446,7 +455,7 @@ def test_a_port_without_tls_brings_a_warning(
 ) -> None:
     assert home.start(lines).config
     Config.from_file(home.folder / "zoo.cfg")
-    assert [one.levelname for one in caplog.records if "without TLS, too" in one.message] == ["WARNING"]
+    assert [one.levelname for one in caplog.records if "without TLS" in one.message] == ["WARNING"]
 
 
 def test_a_port_without_tls_for_this_machine_brings_none(home: Home) -> None:
@@ -468,7 +477,7 @@ def test_a_secret_that_nobody_has_filled_in_is_none(home: Home, secret: str, bef
     (home.folder / "secret").write_text(f"{before}{secret}\n")
     start = home.start(f"memberSecretFile={home.folder}/secret")
     assert start.config is None
-    assert "secret: has a placeholder in it" in start.notes
+    assert "secret: contains a placeholder" in start.notes
 
 
 def test_a_password_that_nobody_has_filled_in_is_none(home: Home) -> None:
@@ -479,7 +488,7 @@ def test_a_password_that_nobody_has_filled_in_is_none(home: Home) -> None:
     jaas.write_text(USERS.replace("secret", "%PASSWORD%"))
     start = home.start(f"java.security.auth.login.config={jaas}")
     assert start.config is None
-    assert "jaas:1: a user has a placeholder for a password" in start.notes
+    assert "jaas:1: a user's password is a placeholder" in start.notes
 
 
 @pytest.mark.parametrize("password", ["admins-password", "secret"])
@@ -487,11 +496,13 @@ def test_a_super_user_whose_password_everybody_can_guess_is_named(home: Home, pa
     jaas = home.folder / "jaas"
     jaas.write_text(USERS.replace("secret", password))
     lines = f"java.security.auth.login.config={jaas}"
-    guess = "everybody can guess the password of"
+    guess = "the password of the super user"
     notes = home.start(f"{lines} superUser=ann").notes
-    assert f"zoo.cfg:2: java.security.auth.login.config: {guess} ann, a super user" in notes
+    assert f"zoo.cfg:2: java.security.auth.login.config: {guess} ann is easy to guess" in notes
     key = "SASLAuthenticationProvider.superPassword"
-    assert f"zoo.cfg:3: {key}: {guess} super, a super user" in home.start(f"{lines} {key}={password}").notes
+    assert (
+        f"zoo.cfg:3: {key}: {guess} super is easy to guess" in home.start(f"{lines} {key}={password}").notes
+    )
     assert "guess" not in home.start(f"{lines} superUser=bob").notes
 
 
@@ -528,7 +539,7 @@ def test_readers_open_no_port_beside_clients_that_are_checked(
     start = home.start(alone)
     assert (start.config is None) == protected, start.notes
     if protected:
-        assert "write server.X=127.0.0.1:2888:3888, or a memberSecretFile" in start.notes
+        assert "use server.X=127.0.0.1:2888:3888, or set memberSecretFile" in start.notes
     assert home.start(alone.replace("10.0.0.7", "127.0.0.1")).config
     for more in "memberSecretFile=SECRET", f"sslQuorum=true {MEMBERS_STORES}", "server.2=b:2888:3888":
         assert home.start(f"{alone} {more}").config
@@ -568,7 +579,7 @@ def test_options_in_scripts_are_no_protection(home: Home) -> None:
     assert home.start(SASL).config is None
     (home.folder / "environment").unlink()
     script.write_text(option)
-    assert "write sessionRequireClientSASLAuth=true into" in home.start(SASL).notes
+    assert "add sessionRequireClientSASLAuth=true to" in home.start(SASL).notes
     assert home.start(f"{SASL} sessionRequireClientSASLAuth=true").config
 
 
@@ -621,7 +632,7 @@ def test_options_in_a_file_of_options_count(home: Home, variable: str, form: str
     options.unlink()
     start = home.start(SASL, named, variable)
     assert start.config is None
-    assert "zk.options: cannot be read: No such file or directory; write the -D options" in start.notes
+    assert "zk.options: cannot be read: No such file or directory; pass the -D options" in start.notes
 
 
 @pytest.mark.parametrize("variable", ["SERVER_JVMFLAGS", "KAFKA_OPTS", "JDK_JAVA_OPTIONS"])
@@ -629,7 +640,7 @@ def test_options_in_a_file_of_options_count(home: Home, variable: str, form: str
 def test_options_that_nobody_has_filled_in_are_missed(home: Home, variable: str, word: str) -> None:
     start = home.start(SASL, f"-Xmx1g {word}", variable)
     assert start.config is None
-    assert start.notes.startswith(f"{variable}: {word} stands for options that are missing")
+    assert start.notes.startswith(f"{variable}: {word} is an unexpanded placeholder")
 
 
 @pytest.mark.parametrize("variable", ["SERVER_JVMFLAGS", "KAFKA_OPTS", "JDK_JAVA_OPTIONS", "java.env"])
@@ -787,7 +798,7 @@ def test_unknown_variables_that_speak_of_protection_stop_the_start(
 def test_who_wants_one_address_for_members_has_it(home: Home, files: Mapping[str, str], name: str) -> None:
     members = {"ZOO_SERVERS": TWO, "ZOO_MY_ID": "1"}
     refused = in_container(home, files, {name: "no", **members})
-    assert "write ZOO_CFG_EXTRA with quorumListenOnAllIPs=" in refused.notes
+    assert "add quorumListenOnAllIPs=" in refused.notes
     assert in_container(home, files, {name: "yes", **members}).config
     assert in_container(home, files, {name: "no"}).config  # it has no port for members
 
@@ -823,7 +834,7 @@ def test_variables_that_leave_nothing_open_are_named(
     variables = {"ZOOKEEPER_CLIENT_PORT": "2182", "ZOOKEEPER_PORT": "tcp://10.0.0.1:2181"}
     assert in_container(home, files, variables).config
     assert caplog.messages == [
-        "ZOOKEEPER_CLIENT_PORT has no effect; write ZOO_CFG_EXTRA with clientPort= instead"
+        "ZOOKEEPER_CLIENT_PORT has no effect; add clientPort= to ZOO_CFG_EXTRA instead"
     ]
 
 
@@ -874,7 +885,7 @@ def test_variables_that_do_not_change_the_users_file_stop_the_start(
     file.write_text(f"dataDir={home.folder}/data\n")
     assert in_container(home, files, {"ZOO_CFG_EXTRA": "snapCount=7", "ZOO_TICK_TIME": "2"}).config
     start = in_container(home, files, {"ZOO_CFG_EXTRA": EXTRA})
-    assert start.notes == f"ZOO_CFG_EXTRA: does not change {file}; write {EXTRA.split()[0]} into that file"
+    assert start.notes == f"ZOO_CFG_EXTRA: does not change {file}; add {EXTRA.split()[0]} to that file"
 
 
 def test_java_options_have_what_a_variable_asks_for(home: Home) -> None:
@@ -947,7 +958,7 @@ def revoked(tmp_path: Path, files: dict[str, str]) -> Home:
 def test_a_list_of_revoked_certificates_counts(revoked: Home, lines: str, key: str) -> None:
     start = revoked.start(lines)
     assert start.config is None
-    assert f"without effect unless there is {key}=true" in start.notes
+    assert f"has no effect unless {key}=true" in start.notes
     for value in "true", "false":
         assert revoked.start(f"{lines} {key}={value}").config
 
@@ -963,17 +974,17 @@ def test_a_list_is_not_needed_where_nobody_shows_a_certificate(revoked: Home, li
 def test_no_four_letter_word_can_be_excluded(home: Home, words: str) -> None:
     (home.folder / "zoo.cfg").write_text(f"dataDir={home.folder}\n4lw.commands.whitelist={words}")
     with pytest.raises(
-        ConfigError, match=r"zoo\.cfg:2: 4lw\.commands\.whitelist: .*none can be .*dump, envi"
+        ConfigError, match=r"zoo\.cfg:2: 4lw\.commands\.whitelist: .*exclusions are not .*dump, envi"
     ):
         Config.from_file(home.folder / "zoo.cfg")
 
 
 def test_who_has_users_is_told_that_clients_need_not_be_one(home: Home) -> None:
-    line = "zoo.cfg:2: java.security.auth.login.config: clients need not authenticate"
+    line = "zoo.cfg:2: java.security.auth.login.config: authentication is optional"
     loose = home.start(SASL).notes
     assert line in loose
-    assert "sessionRequireClientSASLAuth=true demands it" in loose
-    assert "need not" not in home.start(f"{SASL} sessionRequireClientSASLAuth=true").notes
+    assert "sessionRequireClientSASLAuth=true to require it" in loose
+    assert "is optional" not in home.start(f"{SASL} sessionRequireClientSASLAuth=true").notes
 
 
 def test_secrets_that_everybody_can_read(tmp_path: Path) -> None:
@@ -986,7 +997,7 @@ def test_secrets_that_everybody_can_read(tmp_path: Path) -> None:
     lines = f"{TLS} {SASL}"
     for file, what in (key, "the private key"), (jaas, "the clients' passwords"):
         file.chmod(0o644)
-        assert f"{file}: every user of this machine can read {what} (chmod 600)" in home.start(lines).notes
+        assert f"{file}: every user of this machine can read {what}; run chmod 600" in home.start(lines).notes
         file.chmod(0o640)  # a group may be the server's own
         assert f"{file}: every" not in home.start(lines).notes
     key.chmod(0o644)
@@ -1015,7 +1026,7 @@ def test_secrets_that_everybody_can_read(tmp_path: Path) -> None:
 def test_who_closes_the_admin_port_hears_of_open_metrics(home: Home, guard: str, named: str) -> None:
     notes = home.start(f"{guard} {PROMETHEUS}").notes
     assert f"{named}: does not protect the metrics" in notes
-    assert "metricsProvider.httpHost=127.0.0.1 closes it" in notes
+    assert "metricsProvider.httpHost=127.0.0.1 to allow local access only" in notes
     for quiet in f"{guard} {PROMETHEUS} metricsProvider.httpHost=127.0.0.1", guard, PROMETHEUS:
         assert "does not protect" not in home.start(quiet).notes
 
@@ -1024,11 +1035,11 @@ def test_who_asks_clients_for_proof_hears_of_an_open_admin_port(home: Home) -> N
     proof = f"{SASL} sessionRequireClientSASLAuth=true"
     is_open = f"{ADMIN} admin.serverAddress=0.0.0.0"
     secured = f"{is_open} {MEMBERS_STORES} admin.forceHttps=true"
-    everybody = "everybody can see on port 8080 which clients and znodes there are"
+    everybody = "anyone can list clients and znodes on port 8080"
     for lines in is_open, secured:
         assert everybody in home.start(f"{proof} {lines}").notes
     for quiet in is_open, f"{proof} {ADMIN}", f"{proof} {secured} admin.needClientAuth=true":
-        assert "everybody can see" not in home.start(quiet).notes
+        assert "anyone can list" not in home.start(quiet).notes
 
 
 def test_an_address_for_one_port_only_is_named(home: Home) -> None:
@@ -1055,15 +1066,18 @@ def test_the_super_users_password_is_no_digest(home: Home, password: str) -> Non
     [
         (
             "secureClientPort=2281 ssl.keyStore.location=CERT",
-            "secureClientPort: needs ssl.trustStore.location=",
+            "secureClientPort: requires ssl.trustStore.location=",
         ),
         (
             "secureClientPort=2281 ssl.keyStore.location=CERT ssl.trustStore.location=",
-            "zoo.cfg:4: ssl.trustStore.location: needs ssl.trustStore.location=",
+            "zoo.cfg:4: ssl.trustStore.location: requires ssl.trustStore.location=",
         ),
-        ("secureClientPort=2281 ssl.keyStore.location=CERT", "; ssl.clientAuth=none"),
-        ("secureClientPort=2281", "secureClientPort: needs ssl.keyStore.location="),
-        (f"{TWO} sslQuorum=true ssl.quorum.keyStore.location=CERT", "needs ssl.quorum.trustStore.location="),
+        ("secureClientPort=2281 ssl.keyStore.location=CERT", ", set ssl.clientAuth=none"),
+        ("secureClientPort=2281", "secureClientPort: requires ssl.keyStore.location="),
+        (
+            f"{TWO} sslQuorum=true ssl.quorum.keyStore.location=CERT",
+            "requires ssl.quorum.trustStore.location=",
+        ),
         (f"{SASL} enforce.auth.enabled=true enforce.auth.schemes=SASL", "sasl, x509, in lower case"),
     ],
 )
@@ -1086,13 +1100,13 @@ def test_blanks_separate_the_lines_in_a_variable(home: Home, files: Mapping[str,
     start = in_container(home, files, {"ZOO_CFG_EXTRA": extra})
     assert start.config is None
     assert start.notes.startswith("ZOO_CFG_EXTRA: ")
-    assert "blanks separate the lines" in start.notes
+    assert "separate the entries with spaces" in start.notes
     for usual in "X509AuthenticationProvider.superUser=CN=ann,O=Example", "server.1=a:2888:3888;2181":
         assert in_container(home, files, {"ZOO_CFG_EXTRA": usual}).config
 
 
 def test_who_only_wants_certificates_is_told_that_clients_need_none(home: Home) -> None:
-    assert "clients without a certificate are served, too" in home.start(f"{TLS} ssl.clientAuth=want").notes
+    assert "clients without a certificate are also accepted" in home.start(f"{TLS} ssl.clientAuth=want").notes
     assert "without a certificate" not in home.start(f"{TLS} ssl.clientAuth=need").notes
 
 
@@ -1103,7 +1117,7 @@ def test_a_super_users_password_from_a_tutorial_is_noticed(home: Home) -> None:
             digest = b64encode(function(f"super:{password}".encode()).digest()).decode()
             hashed = f"DigestAuthenticationProvider.digestAlg={algorithm}"
             known = home.start(f"{key}=super:{digest} {hashed}").notes
-            assert f"zoo.cfg:2: {key}: everybody can guess this password" in known
+            assert f"zoo.cfg:2: {key}: the super user's password is easy to guess" in known
     assert "guess" not in home.start(f"{key}=super:AAAAxLMiHGwaqBvst5y6rkB6HQs=").notes
 
 
@@ -1119,7 +1133,7 @@ def test_a_line_that_a_comment_has_swallowed_is_named(home: Home) -> None:
     setting = "clientPortAddress=127.0.0.1"
     for before in "# clients: see the wiki", "# see the wiki.", "#wiki":
         assert warnings(before + setting) == [
-            f"{file}:2: {setting} is a part of the comment; write it into a line of its own"
+            f"{file}:2: {setting} is part of a comment; move it to its own line"
         ]
     for comment in (
         *(
@@ -1140,7 +1154,10 @@ def test_a_trust_store_that_lets_in_too_many_is_noticed(tmp_path: Path, files: M
     public.write_bytes(b"".join(trustme.CA().cert_pem.bytes() for _ in range(21)))
     home = Home(tmp_path, {**files, "PUBLIC": str(public)})
     lines = "secureClientPort=2281 ssl.keyStore.location=CERT ssl.trustStore.location="
-    many, key = "whoever has a certificate of any of 21 authorities is let in", "has a private key, too"
+    many, key = (
+        "a client certificate from any of 21 CAs is accepted",
+        "the trust store contains a private key",
+    )
     assert f"{public}: {many}" in home.start(f"{lines}PUBLIC").notes
     assert many in home.start(f"{lines}PUBLIC ssl.clientAuth=want").notes
     assert f"{files['CERT']}: {key}" in home.start(f"{lines}CERT").notes
@@ -1155,5 +1172,5 @@ def test_the_dynamic_file_names_no_other(home: Home) -> None:
     dynamic.write_text("dynamicConfigFile=another")
     start = home.start(f"dynamicConfigFile={dynamic}")
     assert start == Start(
-        None, f"{dynamic}: dynamicConfigFile: only {home.folder}/zoo.cfg can name another file"
+        None, f"{dynamic}: dynamicConfigFile: this key is allowed only in {home.folder}/zoo.cfg"
     )

@@ -101,7 +101,7 @@ def test_a_file_that_was_not_named_is_not_read(
     monkeypatch.chdir(tmp_path)
     caplog.set_level("INFO")
     read_config(None, {})
-    assert caplog.messages == ["no zoo.cfg was named: only this machine is served"]
+    assert caplog.messages == ["no zoo.cfg was given: serving local clients only"]
     (tmp_path / "zoo.cfg").touch()
     for environment, file in (
         ({}, "zoo.cfg"),
@@ -110,4 +110,4 @@ def test_a_file_that_was_not_named_is_not_read(
     ):
         caplog.clear()
         read_config(None, environment)
-        assert caplog.messages[-1].endswith(f" is not read; to use it: coord serve {file}")
+        assert caplog.messages[-1].endswith(f" is ignored; to use it, run: coord serve {file}")

@@ -152,25 +152,25 @@ def test_every_key_sets_its_field(home: Home, key: str) -> None:
         ("skipACL=maybe", "skipACL: expected yes or no, got 'maybe'"),
         ("maxSessionTimeout=-2", ("maxSessionTimeout: expected milliseconds, 1 to 2147483647, "
          "or -1 for the default, got '-2'")),
-        ("dataLogDir=", "dataLogDir: expected a folder, got ''"),
-        ("ticktime=2000", "ticktime: not a key of zoo.cfg; did you mean tickTime?"),
+        ("dataLogDir=", "dataLogDir: expected a directory, got ''"),
+        ("ticktime=2000", "ticktime: unknown key; did you mean tickTime?"),
         ("tickTime=2000 # ms", ("tickTime: expected milliseconds, 1 to 2147483647, got '2000 # ms' "
-         "(a comment needs a line of its own)")),
-        ("frobnicate=1", "frobnicate: not a key of zoo.cfg"),
+         "(a comment must be on its own line)")),
+        ("frobnicate=1", "frobnicate: unknown key"),
         (
             "enforce.auth.enable=1",
-            "enforce.auth.enable: not a key of zoo.cfg; did you mean enforce.auth.enabled?",
+            "enforce.auth.enable: unknown key; did you mean enforce.auth.enabled?",
         ),
         ("tickTime=" + "9" * 5000, "tickTime: the number has too many digits: 5000"),
         ("snapCount=0x" + "f" * 5000, "snapCount: the number has too many digits: 5002"),
         ("DigestAuthenticationProvider.digestAlg=CRC32", ("DigestAuthenticationProvider.digestAlg: expected "
-         "SHA1, SHA-256, SHA-512 or another hash function of Java's, got 'CRC32'")),
+         "SHA1, SHA-256, SHA-512 or another Java hash algorithm, got 'CRC32'")),
         ("server.1=host", ("server.1: expected hostname:peerPort:leaderPort"
          "[:observer|participant][;[address:]clientPort], got 'host'")),
         ("server.one=a:1:2", "server.one: expected an integer after server., got 'one'"),
         ("server.1=a:1:2:boss", ("server.1: expected participant or observer after the ports of "
          "hostname:peerPort:leaderPort[:observer|participant][;[address:]clientPort], got 'a:1:2:boss'")),
-        ("group.1=a", "group.1: expected server ids with colons between, as in 1:2:3, got 'a'"),
+        ("group.1=a", "group.1: expected server ids separated by colons, such as 1:2:3, got 'a'"),
     ],
 )  # fmt: skip
 def test_a_mistake_is_named_with_its_place(home: Home, line: str, message: str) -> None:
@@ -199,7 +199,7 @@ def test_the_members_secret_is_read_from_its_file(home: Home, caplog: pytest.Log
     assert caplog.text == ""
     path.chmod(0o644)
     home.load(f"memberSecretFile={path}")
-    assert "every user of this machine can read the members' secret" in caplog.text
+    assert "every user of this machine can read the member secret" in caplog.text
     assert "hunter2" not in caplog.text
 
 
@@ -209,7 +209,7 @@ def test_an_invalid_secret_is_refused(home: Home) -> None:
     assert message == "secret: cannot be read: No such file or directory"
     path.write_text(" 123456789012345\n")
     message = home.refusal(f"memberSecretFile={path}")
-    assert message == "secret: a secret of the members has at least 16 bytes, this one has 15"
+    assert message == "secret: the member secret must have at least 16 bytes, got 15"
     assert "memberSecretFile: expected a file, got ''" in home.refusal("memberSecretFile=")
     with pytest.raises(ConfigError):
         Config(member_secret=b"short")
@@ -219,7 +219,7 @@ def test_an_invalid_secret_is_refused(home: Home) -> None:
 def test_keys_without_effect_are_noted(key: str) -> None:
     notes: list[str] = []
     assert read_settings(f"{key}=1", "zoo.cfg", notes.append) == {}
-    assert notes == [f"zoo.cfg:1: {key}: accepted without effect"]
+    assert notes == [f"zoo.cfg:1: {key}: accepted but has no effect"]
 
 
 @pytest.mark.parametrize("key", REFUSED)
@@ -247,7 +247,7 @@ def test_no_key_stands_in_two_lists() -> None:
 
 def test_a_key_given_twice_is_noted(home: Home) -> None:
     assert home.load("tickTime=1\ntickTime=3000").tick_time_ms == 3000
-    assert home.said() == ["zoo.cfg:3: tickTime was set in line 2; this one counts"]
+    assert home.said() == ["zoo.cfg:3: tickTime was already set on line 2; this line takes precedence"]
 
 
 def test_relations_are_checked_wherever_a_config_is_made(home: Home) -> None:
@@ -295,7 +295,7 @@ def test_server_lines(line: str, member: Member) -> None:
 @pytest.mark.parametrize(
     ("my_id", "message"),
     [
-        (None, "data/myid: missing: it must hold this server's id, one of 1, 2, 3"),
+        (None, "data/myid: file not found; it must contain this server's id, one of 1, 2, 3"),
         ("one", "data/myid: expected this server's id, an integer, got 'one'"),
         ("", "data/myid: expected this server's id, an integer, got ''"),
         ("4", "data/myid: there is no server.4 among the servers 1, 2, 3"),
@@ -316,10 +316,13 @@ def test_one_server_alone_is_standalone_and_needs_no_myid(home: Home) -> None:
     [
         ("server.3=a:2888:4000", "two servers (or two ports of one) share a:2888"),
         ("server.3=c:1:1", "two servers (or two ports of one) share c:1"),
-        ("weight.9=1", "weight or group names server 9, which has no server line"),
+        ("weight.9=1", "a weight or group refers to server 9, which has no server line"),
         ("group.1=1:2\ngroup.2=2", "a server is in two groups"),
-        ("group.1=1", "where there are groups, each participant must be in one"),
-        ("clientPort=1\nserver.1=a:2888:3888;2", "clientPort is 1, but the own server line says 2"),
+        ("group.1=1", "if groups are configured, every participant must be in one"),
+        (
+            "clientPort=1\nserver.1=a:2888:3888;2",
+            "clientPort is 1, but this server's server.N line has 2; make them match",
+        ),
     ],
 )
 def test_impossible_ensembles_are_refused(home: Home, lines: str, message: str) -> None:
@@ -353,10 +356,10 @@ def test_the_own_line_may_name_the_port_for_tls(
     plain = place(config.client_port_address, config.client_port)
     assert (plain, place(config.secure_client_port_address, config.secure_client_port)) == ports
     warning = (
-        "zoo.cfg: clients are served without TLS on port 2181, which the own server line names; with "
-        "secureClientPort=2181 it demands TLS"
+        "zoo.cfg: clients can connect without TLS on port 2181, which this server's server.N line opens; "
+        "set secureClientPort=2181 to require TLS"
     )
-    both = "zoo.cfg: clients are served without TLS, too: clientPort=0 closes that port"
+    both = "zoo.cfg: clients can also connect without TLS; set clientPort=0 to close that port"
     told = [both] if "\nclientPort" in keys else [warning] if plain else []
     assert home.said() == told
 
@@ -364,21 +367,24 @@ def test_the_own_line_may_name_the_port_for_tls(
 def test_one_port_cannot_demand_tls_and_do_without(home: Home, authority: Authority) -> None:
     tls = f"ssl.keyStore.location={authority.issue('localhost')}\nssl.clientAuth=none\n"
     both = f"{tls}clientPort=2181\nsecureClientPort=2181\n"
-    assert "clientPort and secureClientPort are both 2181: leave out clientPort" in home.refusal(both)
+    assert "clientPort and secureClientPort are both 2181: remove clientPort" in home.refusal(both)
     apart = "clientPortAddress=127.0.0.1\nsecureClientPortAddress=10.0.0.1"
     assert home.load(both + apart).client_port == 2181
 
 
 def test_an_ensemble_needs_a_participant(home: Home) -> None:
     text = "server.1=a:2888:3888:observer\nserver.2=b:2888:3888:observer\n"
-    assert home.refusal(text, my_id="1") == "zoo.cfg: no server is a participant: nobody could lead"
+    assert (
+        home.refusal(text, my_id="1")
+        == "zoo.cfg: at least one server must be a participant, or no leader can be elected"
+    )
 
 
 def test_the_dynamic_file_is_read_too(home: Home, tmp_path: Path) -> None:
     dynamic = tmp_path / "zoo.cfg.dynamic"
     dynamic.write_text(THREE + "version=100000000\n")
     assert set(home.load(f"dynamicConfigFile={dynamic}", my_id="1").members) == {1, 2, 3}
-    assert "server lines stand both here and in" in home.refusal(f"dynamicConfigFile={dynamic}\n{THREE}")
+    assert "there are server lines both here and in" in home.refusal(f"dynamicConfigFile={dynamic}\n{THREE}")
     dynamic.write_text("\nserver.1=nonsense")
     assert home.refusal(f"dynamicConfigFile={dynamic}").startswith("zoo.cfg.dynamic:2: server.1: expected")
 
@@ -388,10 +394,10 @@ def test_the_dynamic_file_undoes_no_setting(home: Home) -> None:
     dynamic.write_text(f"{THREE}\nskipACL=yes\nclientPort=2181\n")
     first = f"dynamicConfigFile={dynamic}\nclientPort=2181\n"
     assert home.load(first, my_id="1").skip_acl
-    assert "skipACL: zoo.cfg, or a Java option, has another value" in home.refusal(f"{first}skipACL=no")
+    assert "skipACL: zoo.cfg or a Java option sets a different value" in home.refusal(f"{first}skipACL=no")
     dynamic.write_text(f"{THREE}\nallowSaslFailedClients=false\n")
     assert home.load(f"{first}allowSaslFailedClients=false", my_id="1")
-    assert "has another value" in home.refusal(f"{first}allowSaslFailedClients=true")
+    assert "sets a different value" in home.refusal(f"{first}allowSaslFailedClients=true")
 
 
 def test_authentication_by_a_java_class_of_ones_own_is_a_warning(home: Home) -> None:
@@ -400,18 +406,21 @@ def test_authentication_by_a_java_class_of_ones_own_is_a_warning(home: Home) -> 
         "org.apache.zookeeper.server.auth.DigestAuthenticationProvider\nssl.quorum.authProvider=x509"
     )
     assert home.said() == [
-        "zoo.cfg:2: ssl.authProvider: accepted without effect",
-        "zoo.cfg:5: ssl.quorum.authProvider: accepted without effect",
-        "zoo.cfg:3: authProvider.mine: coord cannot load com.example.Mine; nobody can authenticate by it",
+        "zoo.cfg:2: ssl.authProvider: accepted but has no effect",
+        "zoo.cfg:5: ssl.quorum.authProvider: accepted but has no effect",
+        (
+            "zoo.cfg:3: authProvider.mine: coord cannot load com.example.Mine, so no client can "
+            "authenticate with it"
+        ),
     ]
 
 
 def test_certificates_without_a_use_are_refused(home: Home) -> None:
-    assert home.refusal("ssl.crll=true") == "zoo.cfg:2: ssl.crll: not a key of zoo.cfg; did you mean ssl.crl?"
-    unused = "no port uses it: write secureClientPort=2281, too, or remove the line"
+    assert home.refusal("ssl.crll=true") == "zoo.cfg:2: ssl.crll: unknown key; did you mean ssl.crl?"
+    unused = "no port uses this setting; also set secureClientPort=2281, or remove the line"
     assert home.refusal("ssl.trustStore.location=/a") == f"zoo.cfg:2: ssl.trustStore.location: {unused}"
     home.load("ssl.clientAuth=none\nssl.quorum.sslProvider=JDK")
     assert home.said() == [
-        "zoo.cfg:2: ssl.clientAuth: accepted without effect",
-        "zoo.cfg:3: ssl.quorum.sslProvider: accepted without effect",
+        "zoo.cfg:2: ssl.clientAuth: accepted but has no effect",
+        "zoo.cfg:3: ssl.quorum.sslProvider: accepted but has no effect",
     ]

@@ -288,7 +288,7 @@ def test_zookeepers_default_is_no_reason_to_worry(line: str) -> None:
     settings = read_settings(f"{key}={value}", "zoo.cfg", notes.append, warnings.append)
     assert [field for field, value in settings.items() if not isinstance(value, Unread)] == []
     assert warnings == []
-    assert notes in ([], [f"zoo.cfg:1: {key}: accepted without effect"])
+    assert notes in ([], [f"zoo.cfg:1: {key}: accepted but has no effect"])
 
 
 def test_a_file_with_all_of_zookeepers_defaults_starts_without_a_warning(tmp_path: Path) -> None:
@@ -298,7 +298,7 @@ def test_a_file_with_all_of_zookeepers_defaults_starts_without_a_warning(tmp_pat
     file.write_text("\n".join([f"dataDir={tmp_path}", *no_tls, *lines]))
     notes: list[str] = []
     config = Config.from_file(file, notes.append)
-    assert [note for note in notes if not note.endswith("accepted without effect")] == []
+    assert [note for note in notes if not note.endswith("accepted but has no effect")] == []
     assert (config.tls, config.sasl, config.enforced_schemes) == (None, None, frozenset())
 
 

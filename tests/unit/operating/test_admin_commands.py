@@ -168,12 +168,12 @@ def test_nothing_shows_a_secret() -> None:
     ("view", "reason"),
     [
         (View(), ""),
-        (None, "the server reads its data, or waits for its disk"),
-        (View(is_ending=True), "the server is ending"),
-        (View(is_read_only=True), "there is no majority; only clients that accept old data are served"),
+        (None, "the server is loading its data or waiting for its disk"),
+        (View(is_ending=True), "the server is shutting down"),
+        (View(is_read_only=True), "there is no quorum; only read-only clients are served"),
         (View(is_serving=False), "there is no leader"),
         (View(awaits_vote=True), "this member has no vote yet"),
-        (View(is_serving=False, leader=2), "this member is joining its leader"),
+        (View(is_serving=False, leader=2), "this member is synchronizing with its leader"),
     ],
 )
 def test_a_server_is_ready_only_while_clients_would_be_served(view: View | None, reason: str) -> None:

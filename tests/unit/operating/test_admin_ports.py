@@ -116,7 +116,7 @@ async def test_commands_metrics_and_probes(caplog: pytest.LogCaptureFixture) -> 
         assert (await port.get("/live"))[:2] == (200, "ok\n")
         assert (await port.get("/ready"))[:2] == (200, "ok\n")
         view.is_ending = True
-        assert (await port.get("/ready"))[:2] == (503, "the server is ending\n")
+        assert (await port.get("/ready"))[:2] == (503, "the server is shutting down\n")
         assert (await port.get("/nothing")).status == 404
 
 
@@ -157,7 +157,7 @@ async def test_a_disk_that_hangs_holds_up_nothing_else(
     monkeypatch.setattr("coord.operating.admin.app.SLOW_SECONDS", 0.1)
     async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), SickDisk()) as port:
         for _ in range(3):  # more than there are threads
-            assert "it takes too long" in (await port.get("/commands/dirs")).text
+            assert "timed out" in (await port.get("/commands/dirs")).text
         assert json.loads((await port.get("/commands/mntr")).text)["error"] is None
         SickDisk.recovers.set()
 
@@ -530,11 +530,13 @@ async def test_without_the_extra_there_is_a_warning(
     monkeypatch.setitem(sys.modules, missing, None)
     monkeypatch.delitem(sys.modules, user, raising=False)
     await run_admin_ports(Config(admin_enable_server=True, admin=ADMIN), View)
-    assert [record.message for record in caplog.records] == [f"no HTTP port: {how_to_install('admin')}"]
+    assert [record.message for record in caplog.records] == [
+        f"the HTTP port is disabled: {how_to_install('admin')}"
+    ]
 
 
 @pytest.mark.trio
 async def test_without_certificates_there_is_no_https(caplog: pytest.LogCaptureFixture) -> None:
     admin = AdminSettings(port=0, problem="zoo.cfg:3: ssl.quorum.clientAuth: expected need, want, none")
     await run_admin_ports(Config(admin_enable_server=True, admin=admin), View)
-    assert "no admin port, since it cannot speak HTTPS: zoo.cfg:3" in caplog.text
+    assert "the admin port is disabled because HTTPS cannot be set up: zoo.cfg:3" in caplog.text

@@ -219,8 +219,8 @@ async def test_a_server_goes_on_without_its_archive(
         ):
             for number in range(10):
                 await zk.create(f"/{number}")
-            await logs("the archive cannot be written; the server goes on")
-            await logs("snapshot made")  # the server itself does not need the log before it any more
+            await logs("cannot write the archive; the server keeps running")
+            await logs("snapshot written")  # the server itself does not need the log before it any more
             await zk.create("/after")
             folder.unlink()
             await logs("the archive has caught up")

@@ -57,7 +57,7 @@ def test_one_that_is_not_valid_yet(authority: Authority, caplog: pytest.LogCaptu
     watch = watch_of(TlsSettings(key_store=pem(file), client_auth=ClientAuth.NONE))
     begins = watch.in_use()[0].lifetime.begins
     (line,) = told(watch, caplog, begins - DAY, 0)
-    assert line == f"certificate not valid yet: {file}, only from {begins:%Y-%m-%d %H:%M} UTC"
+    assert line == f"certificate not valid yet: {file}, valid from {begins:%Y-%m-%d %H:%M} UTC"
 
 
 def test_renewed_files_count_at_once_and_bad_ones_not_at_all(
@@ -131,7 +131,10 @@ def test_a_list_that_comes_later_and_does_not_count(
     watch = watch_of(settings)
     assert told(watch, caplog, NOW, 0) == []
     authority.revoke(authority.issue())
-    ignored = f"revoked certificates are accepted: {authority.file} has a list of them, without ssl.crl=true"
+    ignored = (
+        f"revoked certificates are accepted: {authority.file} contains a revocation list, but "
+        "ssl.crl=true is not set"
+    )
     assert told(watch, caplog, NOW, 10) == [ignored]
     assert told(watch, caplog, NOW, 20) == []
     assert told(watch_of(replace(settings, check_revoked=True)), caplog, NOW, 0) == []

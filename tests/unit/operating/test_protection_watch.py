@@ -34,12 +34,12 @@ def test_it_is_said_at_once_daily_and_when_it_ends(caplog: pytest.LogCaptureFixt
     assert told(0) == []
     members.abouts = {2: about(OPEN), 3: about(GUARDED), 9: about(OPEN)}
     members.connected = lambda: [2, 3]  # 9 was stopped
-    line = "a member is protected less than others {'member': 2, 'lacks': 'authentication'}"
+    line = "a member has weaker security settings than others {'member': 2, 'lacks': 'authentication'}"
     assert told(1) == [line]
     assert told(1 + LOOK_SECONDS) == []
     assert told(1 + REPEAT_SECONDS) == [line]
     members.abouts = {2: about(GUARDED), 3: about(GUARDED)}
-    assert told(2 + REPEAT_SECONDS) == ["all members are protected alike {}"]
+    assert told(2 + REPEAT_SECONDS) == ["all members have the same security settings {}"]
     assert told(3 + REPEAT_SECONDS) == []
 
 

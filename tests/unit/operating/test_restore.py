@@ -55,7 +55,7 @@ def test_a_folder_with_data_is_refused(tmp_path: Path, capsys: pytest.CaptureFix
     assert main(arguments) == 0
     assert "restored: 6 znodes, as they were at zxid 0x500000005 (2025-12-20 " in capsys.readouterr().out
     assert main(arguments) == 1
-    assert re.search(r"0/coord has data: move it away", capsys.readouterr().err)
+    assert re.search(r"0/coord already contains data; move it away", capsys.readouterr().err)
 
 
 def test_a_damaged_backup_leaves_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -76,7 +76,7 @@ def test_a_compressed_backup_is_to_be_unpacked(tmp_path: Path, capsys: pytest.Ca
 def test_an_option_may_stand_between_source_and_zoo_cfg(tmp_path: Path, capsys) -> None:
     (tmp_path / "state").touch()
     assert main(["restore", str(tmp_path / "state"), "--until", "0x1", zoo_cfg(tmp_path)]) == 1
-    assert "has one state only" in capsys.readouterr().err
+    assert "contains a single state" in capsys.readouterr().err
 
 
 def test_a_time_may_be_written_with_a_dot() -> None:

@@ -149,9 +149,9 @@ def test_silence_and_slowness_are_different_reasons(caplog: pytest.LogCaptureFix
         [(message, what)] = watched.said()
         reasons.append((message, what["reason"]))
     assert reasons == [
-        ("gave up joining a leader, looking for one", "it did not begin to lead in time"),
-        ("gave up joining a leader, looking for one", "synchronisation did not end in time"),
-        ("lost the leader, looking for one", "it was silent for too long"),
+        ("gave up joining a leader, looking for one", "the elected member did not start leading in time"),
+        ("gave up joining a leader, looking for one", "synchronization timed out"),
+        ("lost the leader, looking for one", "the leader timed out"),
     ]
 
 
@@ -161,7 +161,7 @@ def test_a_leader_that_does_not_fit_is_left(caplog: pytest.LogCaptureFixture) ->
     watched.said()
     watched.receive(Commit(7 << 32))
     [(_, what)] = watched.said()
-    assert what["reason"] == "its history or its epoch does not go together with this member's"
+    assert what["reason"] == "the leader's history or epoch is incompatible with this member's"
 
 
 def test_how_it_was_synchronised(caplog: pytest.LogCaptureFixture) -> None:
@@ -201,7 +201,7 @@ def test_a_leader_that_hands_over_says_so(caplog: pytest.LogCaptureFixture) -> N
     watched.follow()
     watched.said()
     watched.receive(HandOver(2))
-    reason = {"reason": "member 3 hands over"}
+    reason = {"reason": "member 3 is transferring the leadership"}
     assert watched.said() == [("joining a leader", {"leader": 2, "round": 1, **reason})]
     watched = Watched(caplog)
     watched.follow()
@@ -218,14 +218,15 @@ def test_a_member_is_elected_leads_and_steps_down(caplog: pytest.LogCaptureFixtu
     assert watched.said() == [
         ("elected to lead", {"round": 1}),
         ("leading", {"epoch": 1, "zxid": "0x0", "members": "1"}),
-        ("the members", {"ids": "1,2,3", "version": "100000002"}),
+        ("current members", {"ids": "1,2,3", "version": "100000002"}),
     ]
     watched.peer.rosters = Rosters(Roster(Majority({1, 2, 3})), [], 0)
     watched.peer.tick()
     [(message, what)] = watched.said()
     assert message == "stepped down, looking for a leader"
     assert (
-        what.items() >= {"epoch": 1, "reason": "no quorum is in touch", "round": 2, "vote_epoch": 1}.items()
+        what.items()
+        >= {"epoch": 1, "reason": "lost contact with the quorum", "round": 2, "vote_epoch": 1}.items()
     )
 
 
@@ -235,7 +236,7 @@ def test_a_port_that_is_open_wider_than_its_line_says_is_named(caplog: pytest.Lo
     watched.peer.rosters = Rosters(Roster(Majority({1})), [], 0)
     watched.peer.tick()
     message, what = watched.said()[-1]
-    assert message.startswith("zoo.cfg opens other addresses to clients")
+    assert message.startswith("the client address in zoo.cfg differs")
     assert what == {"right_line": f"server.1={narrow}"}
 
 
@@ -255,9 +256,9 @@ def test_a_leader_without_followers_gives_up(caplog: pytest.LogCaptureFixture) -
     ("why", "reason"),
     [
         ("heard", "a member has accepted epoch 9"),
-        ("used", "the epoch's zxids are used up"),
-        ("leaves", "it hands over"),
-        ("stood still", "this process stood still"),
+        ("used", "the epoch's zxids are exhausted"),
+        ("leaves", "leadership transfer"),
+        ("stood still", "this process was paused"),
     ],
 )
 def test_why_a_leader_steps_down(why: str, reason: str) -> None:

@@ -151,7 +151,7 @@ def test_a_member_that_waits_says_for_whom() -> None:
     assert answer("srvr", view) == refused
     assert answer("mntr", view).startswith(refused)
     told = read_mntr(answer("mntr", view))
-    assert told["zk_waiting_reason"] == "it looks for a leader; it cannot reach 3 (Connection refused)"
+    assert told["zk_waiting_reason"] == "it is looking for a leader; it cannot reach 3 (Connection refused)"
     assert (told["zk_peer_state"], told["zk_quorum_size"]) == ("looking", "3")
     assert told["zk_ensemble_id"] == member.replica.machine.ensemble
     view.unreachable = lambda: {3: "Connection refused", 2: "it has no secret"}

@@ -55,9 +55,7 @@ def test_a_server_that_refuses_to_start_is_salvaged(
     assert main(["salvage", str(file)]) == 1
     said = capsys.readouterr().out
     assert "as they were at zxid 0x100000003" in said
-    assert re.search(
-        r"lost: .* follows zxid 0x100000006, .* ends at 0x100000003: everything from there on", said
-    )
+    assert re.search(r"lost: .* follows zxid 0x100000006, .* ends at 0x100000003: all later writes", said)
     assert "Nothing was changed" in said
     with pytest.raises(StorageDamaged), recover(config):
         pass
@@ -80,7 +78,7 @@ def test_a_member_becomes_an_ensemble_of_one_with_another_id(
     write_segments(tmp_path, zxids(1, 1, 3))
     config = Config.from_file(file)
     assert main(["salvage", str(file), "--write"]) == 0
-    assert "what other members had acknowledged" in capsys.readouterr().out
+    assert "any acknowledged writes that had not reached" in capsys.readouterr().out
     with recover(config) as recovered:
         assert recovered.peer.quorum.voters == {2}
         assert recovered.peer.may_lead
@@ -101,7 +99,7 @@ def test_the_default_directory_is_not_created(
     """An operator in the wrong directory must not be told that an empty ensemble was salvaged."""
     monkeypatch.chdir(tmp_path)
     assert main(["salvage", "--write"]) == 2
-    assert "name its zoo.cfg" in capsys.readouterr().err
+    assert "pass its zoo.cfg" in capsys.readouterr().err
     assert list(tmp_path.iterdir()) == []
 
 

@@ -115,7 +115,7 @@ async def test_files_that_cannot_be_written(tmp_path: Path, monkeypatch, caplog)
         for _ in range(100):
             write("x", False)
     assert [record.getMessage() for record in caplog.records] == [
-        "cannot write the audit log, which loses lines: [Errno 28] No space left on device"
+        "cannot write the audit log, so lines are being dropped: [Errno 28] No space left on device"
     ]
 
 

@@ -220,7 +220,7 @@ def test_the_client_that_takes_most_memory_is_closed(
         member.replica.beat()
     assert eve.wire.is_closed
     assert [one.connection.phase for one in (ann, ben)] == [ConnectionPhase.OPEN] * 2
-    assert caplog.messages.count("a client takes too much memory") == 1
+    assert caplog.messages.count("a client uses too much memory") == 1
 
 
 def test_nobody_waits_for_a_znode_that_cannot_come() -> None:

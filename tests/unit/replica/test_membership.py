@@ -216,7 +216,7 @@ def test_older_versions_cannot_read_batches_with_newer_rules() -> None:
     assert roster is not None
     assert (roster.quorum.voters, roster.observers) == ({1, 2}, {3})
     assert roster_in(Proposal(5, 5, plain.encode())) is None
-    with pytest.raises(ProtocolError, match="later version of coord: this one knows no rules"):
+    with pytest.raises(ProtocolError, match="later version of coord: this version does not support"):
         Batch.decode(replace(change, rules=RULES_KNOWN + 1).encode())
 
 
@@ -272,7 +272,7 @@ def test_an_ensemble_enforces_quotas_once_all_members_know_these_rules() -> None
     assert not members.all_know(3), "it may come back with an older version"
 
 
-UNENFORCED = "enforceQuota has no effect yet: hard quotas refuse nothing"
+UNENFORCED = "enforceQuota has no effect yet: hard quotas are not enforced"
 
 
 def test_the_log_says_once_what_has_no_effect_yet(caplog: pytest.LogCaptureFixture) -> None:
@@ -284,7 +284,7 @@ def test_the_log_says_once_what_has_no_effect_yet(caplog: pytest.LogCaptureFixtu
     Alone(sasl=SaslSettings(), rules_max=3).beats(4)
     assert caplog.messages.count("ACLs cannot name certificates or SASL users yet") == 1
     Alone(enforce_quota=True, rules_max=6).beats(4)
-    assert caplog.messages.count("anybody can still set and lift hard quotas") == 1
+    assert caplog.messages.count("any client can still set and remove hard quotas") == 1
     caplog.clear()
 
     voter = Voter(enforce_quota=True)
@@ -300,7 +300,7 @@ def test_the_log_says_once_what_has_no_effect_yet(caplog: pytest.LogCaptureFixtu
 def test_the_log_says_once_that_older_versions_cannot_read_the_data(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    closed = "older versions of coord cannot read the data any more"
+    closed = "the feature level was raised: older versions of coord can no longer read the data"
     Alone().beats(40)
     older = Alone(rules_max=2)
     older.beats(40)
@@ -353,9 +353,12 @@ def test_members_of_other_ensembles_or_with_other_rules_are_refused() -> None:
     refuse_strangers(mine, replace(mine, ensemble=""))
     refuse_strangers(replace(mine, rules=1), About())
     for other, complaint in (
-        (replace(mine, ensemble="bb"), "belongs to ensemble bb, this member's to aa"),
-        (About(), "knows rules 1; this ensemble's are 2"),
-        (replace(mine, rules=99, rules_known=99), f"has rules 99; this version of coord knows {RULES_KNOWN}"),
+        (replace(mine, ensemble="bb"), "belongs to ensemble bb, but this member belongs to aa"),
+        (About(), "supports feature level 1; this ensemble requires 2"),
+        (
+            replace(mine, rules=99, rules_known=99),
+            f"level 99; this version of coord supports up to {RULES_KNOWN}",
+        ),
     ):
         with pytest.raises(Stranger, match=complaint):
             refuse_strangers(mine, other)
@@ -396,7 +399,9 @@ async def test_guests_are_accepted_once_the_log_lists_the_members() -> None:
 
     member, about, _ = (await shake(rules=2))[0]
     assert (member, about.place) == (9, "new:1:2")
-    assert (await shake(rules=1))[0] == "it claims to be member 9, which is not one of the others"
+    assert (await shake(rules=1))[
+        0
+    ] == "the peer claims to be member 9, which is not one of the other members"
 
 
 def test_members_send_the_list_from_their_log() -> None:
@@ -457,7 +462,7 @@ def test_a_member_that_differs_from_a_quorum_is_told() -> None:
 def test_members_that_differ_from_a_quorum_end() -> None:
     voter = Voter()
     link = voter.follow(3, epoch=1, history=[FOUNDING])
-    with pytest.raises(StateDiverged, match="a quorum holds another state at zxid 0x7"):
+    with pytest.raises(StateDiverged, match="state at zxid 0x7 differs from the quorum"):
         voter.hear(link, Payload(encode(Differs(7))))
     voter.lead()
     comparing, zxid = voter.replica.comparison, voter.replica.machine.zxid

@@ -24,7 +24,7 @@ def pass_time(member: Member, ms: int) -> None:
 
 
 def lines(caplog: pytest.LogCaptureFixture) -> list[dict[str, object]]:
-    return [vars(record)["fields"] for record in caplog.records if record.message == "a request was slow"]
+    return [vars(record)["fields"] for record in caplog.records if record.message == "slow request"]
 
 
 def test_a_slow_write_is_logged_with_where_its_time_went(caplog: pytest.LogCaptureFixture) -> None:

@@ -115,14 +115,14 @@ def test_accepted(answer: bytes) -> None:
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        (answer_with(digest_uri='"zookeeper/host"'), "another service than zookeeper/zk-sasl-md5"),
-        (answer_with(digest_uri='"ldap/zk-sasl-md5"'), "another service than zookeeper/zk-sasl-md5"),
+        (answer_with(digest_uri='"zookeeper/host"'), "a service other than zookeeper/zk-sasl-md5"),
+        (answer_with(digest_uri='"ldap/zk-sasl-md5"'), "a service other than zookeeper/zk-sasl-md5"),
         (answer_with(digest_uri=None), "no digest-uri"),
-        (answer_with(nc="00000002"), "another nc than '00000001'"),
+        (answer_with(nc="00000002"), "nc is not '00000001'"),
         (answer_with(realm=None), "no realm"),
-        (answer_with(realm='"other"'), "another realm than 'zk-sasl-md5'"),
-        (answer_with(qop="auth-int"), "another qop than 'auth'"),
-        (answer_with(nonce='"other"'), "another nonce than"),
+        (answer_with(realm='"other"'), "realm is not 'zk-sasl-md5'"),
+        (answer_with(qop="auth-int"), "qop is not 'auth'"),
+        (answer_with(nonce='"other"'), "nonce is not"),
         (answer_with(cnonce='"other"'), "wrong password for user 'bob'"),
         (answer_with(response="0" * 32), "wrong password for user 'bob'"),
         (answer_with(response=None), "no response"),
@@ -132,12 +132,12 @@ def test_accepted(answer: bytes) -> None:
         (answer_with(username=None), "no username"),
         (answer_with() + b',authzid="super"', "user 'bob' asks to act as another user"),
         (answer_with() + b',username="zo\xeb"', "two values for 'username'"),
-        (answer_with(username=None) + b',username="zo\xeb"', "its username is not UTF-8"),
+        (answer_with(username=None) + b',username="zo\xeb"', "the username is not UTF-8"),
         (b"", "no username"),
-        (b'username="bob', "not one of DIGEST-MD5"),
-        (b"username", "not one of DIGEST-MD5"),
-        (b'username="bob"x', "not one of DIGEST-MD5"),
-        (b"x" * (TOKEN_BYTES_MAX + 1), "a token of 4097 bytes"),
+        (b'username="bob', "not a DIGEST-MD5 token"),
+        (b"username", "not a DIGEST-MD5 token"),
+        (b'username="bob"x', "not a DIGEST-MD5 token"),
+        (b"x" * (TOKEN_BYTES_MAX + 1), "at most 4096 bytes, got 4097"),
     ],
 )
 def test_refused(answer: bytes, reason: str) -> None:
@@ -176,9 +176,9 @@ def test_an_exchange_with_zookeepers_client() -> None:
 @pytest.mark.parametrize(
     ("challenge", "reason"),
     [
-        (b"", "does not authenticate by DIGEST-MD5"),
-        (b'nonce="1",algorithm=md5', "does not authenticate by DIGEST-MD5"),
-        (b'nonce="1",algorithm=md5-sess,qop="auth-int,auth-conf"', "demands signed or encrypted messages"),
+        (b"", "does not support DIGEST-MD5"),
+        (b'nonce="1",algorithm=md5', "does not support DIGEST-MD5"),
+        (b'nonce="1",algorithm=md5-sess,qop="auth-int,auth-conf"', "requires signed or encrypted messages"),
         (b'realm="\xff",nonce="1",algorithm=md5-sess', "realm is not UTF-8"),
     ],
 )

@@ -217,15 +217,15 @@ def test_faults(issued: Issued, tmp_path: Path) -> None:
     cases = {
         "no private key": (own,),
         "has no certificate": (issued.key_pem(),),
-        "does not belong to the first certificate": (issued.key_pem(), foreign.chain[0]),
+        "does not match the first certificate": (issued.key_pem(), foreign.chain[0]),
         "password of its private key is wrong": (issued.key_pem(password="other"), own),
         "certificate 1 is damaged": (issued.key_pem(), own.replace(own[60:80], b"")),
         "a.pem:[0-9]+: a line break is missing before -----BEGIN": (issued.key_pem().rstrip() + own,),
-        "neither PEM nor PKCS12 nor JKS": (b"hello",),
+        "not a PEM, PKCS12 or JKS file": (b"hello",),
         "this is UTF-16 text; save the file as UTF-8": (own.decode().encode("utf-16"),),
         "the password is wrong, or the file is damaged": (issued.pkcs12("other"),),
         "the password is wrong": (issued.jks("other"),),
-        "its private key has another password": (issued.jks(PASSWORD, key_password="other"),),
+        "the private key's password differs": (issued.jks(PASSWORD, key_password="other"),),
         "or the file is damaged": (issued.jks(PASSWORD)[:50],),
     }
     for fault, parts in cases.items():
@@ -239,7 +239,7 @@ def test_an_encrypted_key_without_a_password_asks_nobody(issued: Issued, tmp_pat
     """OpenSSL would ask on the terminal."""
     for form in (PrivateFormat.PKCS8, PrivateFormat.TraditionalOpenSSL):
         file = write(tmp_path / "a.pem", issued.key_pem(form, PASSWORD), *issued.chain).file
-        with pytest.raises(ConfigError, match="is encrypted, and no password is given"):
+        with pytest.raises(ConfigError, match="is encrypted, but no password was given"):
             served_with(pem(file))
 
 
@@ -249,7 +249,7 @@ def test_without_a_place_for_temporary_files(
     store = write(tmp_path / "a.p12", issued.pkcs12(PASSWORD))
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "none"))
     with pytest.raises(
-        ConfigError, match=r"a\.p12: .* temporary file, which cannot be written: No such file"
+        ConfigError, match=r"a\.p12: .* temporary file that is needed to load it: No such file"
     ):
         served_with(store)
 
@@ -271,7 +271,7 @@ def test_a_damaged_file_is_a_config_error(
 def test_a_missing_file(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"none\.pem: cannot be read: No such file"):
         served_with(pem(tmp_path / "none.pem"))
-    with pytest.raises(ConfigError, match="of no use without its certificate"):
+    with pytest.raises(ConfigError, match="requires its certificate"):
         TlsSettings.from_files(key="a.key")
 
 

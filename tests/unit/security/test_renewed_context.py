@@ -57,7 +57,7 @@ def test_what_cannot_be_read_changes_nothing(authority: Authority, caplog: pytes
     for now in range(1, 10):
         assert server.at(now) is old
     assert [record.levelname for record in caplog.records] == ["ERROR"]
-    assert f"{file}: is neither PEM" in caplog.text
+    assert f"{file}: is not a PEM" in caplog.text
     file.unlink()
     assert server.at(20) is old
     file.write_text(text)

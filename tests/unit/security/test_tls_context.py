@@ -92,7 +92,7 @@ def test_an_authority_that_has_a_new_key(tmp_path: Path) -> None:
 
 
 def test_what_a_server_cannot_do_without(authority: Authority) -> None:
-    with pytest.raises(ConfigError, match="needs a key store"):
+    with pytest.raises(ConfigError, match="requires a key store"):
         accepting(TlsSettings())
     with pytest.raises(ConfigError, match="there is no trust store"):
         accepting(TlsSettings(key_store=pem(authority.issue("localhost"))))
@@ -104,7 +104,7 @@ def test_what_a_server_cannot_do_without(authority: Authority) -> None:
 def test_revoked_clients_are_refused(authority: Authority) -> None:
     good, bad = (authority.issue(common_name=name) for name in ("ann", "eve"))
     server = authority.server_settings(check_revoked=True)
-    with pytest.raises(ConfigError, match="has no list of revoked certificates"):
+    with pytest.raises(ConfigError, match="has no certificate revocation list"):
         accepting(server)
     authority.revoke(bad)
     shake_hands(server, TlsSettings.from_files(ca=authority.file, cert=good))
@@ -116,7 +116,7 @@ def test_a_damaged_list_of_revoked_certificates(authority: Authority) -> None:
     server = authority.server_settings(check_revoked=True)
     with authority.file.open("a") as opened:
         opened.write("-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n")
-    with pytest.raises(ConfigError, match="a list of revoked certificates is damaged"):
+    with pytest.raises(ConfigError, match="a certificate revocation list is damaged"):
         accepting(server)
 
 
@@ -152,7 +152,7 @@ def test_versions(
         (TlsSettings(cipher_suites=("TLS_NO_WITH_SUCH",)), "none of the cipher suites TLS_NO_WITH_SUCH"),
         (TlsSettings(protocols=("TLSv1.2",), cipher_suites=("TLS_AES_128_GCM_SHA256",)), "with TLSv1.2"),
         (TlsSettings(protocols=("TLSv1.3",), cipher_suites=(OLDER,)), "with TLSv1.3"),
-        (TlsSettings(check_revoked=True), "only be recognised with a trust store"),
+        (TlsSettings(check_revoked=True), "revocation checks require a trust store"),
     ],
 )
 def test_settings_that_leave_nothing(settings: TlsSettings, fault: str) -> None:

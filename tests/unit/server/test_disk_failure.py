@@ -101,7 +101,7 @@ async def test_a_member_that_only_needs_a_new_start_begins_again_at_once(
         first._nursery.start_soon(fail)
         await until(lambda: returning._server not in (None, first))
         nursery.cancel_scope.cancel()
-    assert "this member starts again" in caplog.messages
+    assert "this member is restarting" in caplog.messages
     gc.unfreeze()
 
 
@@ -111,7 +111,7 @@ async def test_signals_end_a_member_that_waits_for_its_disk(caplog: pytest.LogCa
     nowhere = member(Path("/proc/nobody/makes/folders/here"))  # on macOS, / is read-only
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve, DiskFailure(nowhere, backoff=Backoff(0.01, 0.02)))
-        await until(lambda: "the disk does not work yet" in caplog.messages)
+        await until(lambda: "the disk is still failing" in caplog.messages)
         os.kill(os.getpid(), signal.SIGTERM)
     gc.unfreeze()
 

@@ -107,7 +107,7 @@ def test_missing_history_is_damage(tmp_path: Path, log: Log) -> None:
     delete_files(log.purge(10))
     with pytest.raises(StorageDamaged, match="it follows zxid 0xa"):
         said(history(tmp_path, 0))
-    with pytest.raises(StorageDamaged, match="there is no snapshot"):
+    with pytest.raises(StorageDamaged, match="there is no intact snapshot"):
         said(history(tmp_path, FROM_A_SNAPSHOT))
     save(tmp_path, 5)
     for after in (0, 5, FROM_A_SNAPSHOT):

@@ -131,10 +131,12 @@ def test_what_a_file_lacks_makes_nobody_alone(home: Home) -> None:
     config = home.config(1, 2, 3)
     home.log_change(config, 1 << 32 | 1, 1, 2, 3)
     without = home.config()
-    with pytest.raises(WrongMembers, match=r"data/coord this is a member(.|\n)*server.3=127.0.0.1:1003"):
+    with pytest.raises(
+        WrongMembers, match=r"data/coord this server is a member(.|\n)*server.3=127.0.0.1:1003"
+    ):
         recover(without).__enter__()
     home.replace_disk()
-    with pytest.raises(WrongMembers, match=r"zoo.cfg.members this is a member of an ensemble"):
+    with pytest.raises(WrongMembers, match=r"zoo.cfg.members this server is a member of an ensemble"):
         recover(without).__enter__()
 
 
@@ -156,7 +158,7 @@ def test_files_that_were_copied_for_another_ensemble_lead_to_none(home: Home) ->
     """The new machines must not join the old ensemble, whose list came with the folder."""
     home.log_change(home.config(1, 2, 3), 1 << 32 | 1, 1, 2, 3)
     home.replace_disk()
-    with pytest.raises(WrongMembers, match=r"delete that file if this is to be another ensemble"):
+    with pytest.raises(WrongMembers, match=r"Delete that file to start a different ensemble"):
         recover(home.config(1, 4, 5)).__enter__()
     home.kept.unlink()
     with recover(home.config(1, 4, 5)) as recovered:
@@ -194,7 +196,7 @@ def test_a_disk_of_a_time_when_nobody_else_voted_does_not_lead(
     with recover(config) as recovered:
         assert recovered.peer.epochs.blank
         assert voters(recovered) == {1, 2, 3}
-    assert "this disk lacks what it has acknowledged" in caplog.text
+    assert "this disk has lost acknowledged writes" in caplog.text
     assert "version=100000002" in home.kept.read_text(), "a start with the old disk changes nothing"
 
 
@@ -202,9 +204,9 @@ def test_a_list_that_cannot_be_kept_stops_nobody(home: Home, caplog: pytest.LogC
     """Root may write everywhere: so a folder is missing here."""
     config = replace(home.config(1), members_file=home.data / "missing" / "list")
     home.log_change(config, 1 << 32 | 1, 1)
-    assert caplog.text.count("cannot be kept") == 0, "zoo.cfg says the same"
+    assert caplog.text.count("cannot be saved") == 0, "zoo.cfg says the same"
     home.log_change(config, 1 << 32 | 2, 1, 2)
-    assert caplog.text.count("the list of members cannot be kept beside it") == 1
+    assert caplog.text.count("the member list cannot be saved next to it") == 1
 
 
 @pytest.mark.parametrize("text", ["", "server.1=x\n", "server.one=a:1:2\n", "\0\0\0"])
@@ -219,7 +221,7 @@ def test_a_list_that_makes_no_sense_matters_only_to_an_empty_disk(
     assert "version=100000001" in home.kept.read_text(), "it is written again"
     home.kept.write_text(text)
     home.replace_disk()
-    with pytest.raises(StorageDamaged, match=r"zoo\.cfg\.members.*correct this list"):
+    with pytest.raises(StorageDamaged, match=r"zoo\.cfg\.members.*correct or delete this member list"):
         recover(config).__enter__()
 
 
@@ -232,7 +234,7 @@ def told(*members: int, version: int = 7, ensemble: str = "abc") -> About:
 
 def test_a_newer_list_of_others_counts(home: Home) -> None:
     config = home.config(1, 2, 3)
-    with pytest.raises(NewerList, match="member 4 has a newer list of the members: 1,4,5") as raised:
+    with pytest.raises(NewerList, match="member 4 has a newer member list: 1,4,5") as raised:
         heed(config, 4, told(1, 4, 5))
     assert raised.value.members.version == 7
     again = replace(config, kept_members=raised.value.members)

@@ -68,7 +68,7 @@ async def test_a_name_that_leads_only_here_is_named(caplog: pytest.LogCaptureFix
     async with trio.open_nursery() as nursery:
         await nursery.start(member.run)
         member.stop()
-    (record,) = [one for one in caplog.records if one.getMessage().startswith("only this machine")]
+    (record,) = [one for one in caplog.records if one.getMessage().startswith("this host name resolves")]
     assert record.levelno == logging.WARNING
     assert vars(record)["fields"] == {"name": "zk-1", "address": "127.0.1.1"}
 

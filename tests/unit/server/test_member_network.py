@@ -266,7 +266,7 @@ async def test_a_member_with_another_secret_is_refused(caplog: pytest.LogCapture
             assert all(not ensemble.members[one].network._receiving.get(3) for one in (1, 2))
     assert SECRET.decode() not in caplog.text
     reasons = {str(getattr(record, "fields", {}).get("reason", "")) for record in caplog.records}
-    assert "its secret is not this member's: compare the files (memberSecretFile)" in reasons
+    assert "the peer's secret differs from this member's: compare the files (memberSecretFile)" in reasons
 
 
 GARBAGE = [
@@ -310,7 +310,7 @@ async def test_of_two_servers_with_one_number_the_second_waits() -> None:
         old = await greet("old")
         again = await greet("old")  # it has taken a new number for its start
         await ensemble.until(lambda: 3 in ensemble.members[1].network._receiving)
-        with pytest.raises(Stranger, match=r"two servers are member 3: .* is at 127.0.0.1"):
+        with pytest.raises(Stranger, match=r"two servers claim to be member 3: .* is at 127.0.0.1"):
             await greet("new")
         await old.aclose()
         await again.aclose()
@@ -337,7 +337,7 @@ async def test_a_clone_is_refused_while_the_original_is_connected() -> None:
             await handshake("1", "127.0.0.3")
             await handshake("2", "127.0.0.3")  # it has restarted, and its old connection is still open
             await handshake("2", "127.0.0.4")  # its address has changed while it runs
-            with pytest.raises(Stranger, match="two servers are member 3"):
+            with pytest.raises(Stranger, match="two servers claim to be member 3"):
                 await handshake("3", "127.0.0.5")
 
 
@@ -447,11 +447,11 @@ async def test_a_name_that_no_host_can_have_is_like_a_member_that_is_away() -> N
 async def test_an_even_number_of_voters_causes_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     alike = replace(configs_of(4)[1], groups={1: frozenset({1, 2}), 2: frozenset({3, 4})})
     for config, warning in (
-        (configs_of(2)[1], "2 voters survive the loss of none, as 1 would"),
+        (configs_of(2)[1], "2 voters tolerate the loss of none, the same as 1"),
         (configs_of(3)[1], None),
-        (configs_of(4)[1], "4 voters survive the loss of 1, as 3 would"),
+        (configs_of(4)[1], "4 voters tolerate the loss of 1, the same as 3"),
         (configs_of(4, observers=1)[1], None),
-        (configs_of(7, observers=1)[1], "6 voters survive the loss of 2, as 5 would"),
+        (configs_of(7, observers=1)[1], "6 voters tolerate the loss of 2, the same as 5"),
         (alike, None),
     ):
         caplog.clear()
@@ -526,7 +526,7 @@ async def test_a_secret_is_changed_while_members_serve() -> None:
     for known in (b"-----BEGIN PRIVATE KEY-----", b"# the secret of all members", b"short"):
         assert Identity(1, known + b"\n" + old).secrets == (known + b"\n" + old,)
     outcome = await shake(Identity(1, new), Identity(2, old))
-    assert outcome[1] == "its secret is not this member's: compare the files (memberSecretFile)"
+    assert outcome[1] == "the peer's secret differs from this member's: compare the files (memberSecretFile)"
 
 
 @pytest.mark.trio
@@ -556,22 +556,24 @@ async def test_strangers_are_refused() -> None:
 
     def both(refusing: int, reason: str) -> Outcome:
         """The reason is known at both ends; `refusing` is the one that has found it."""
-        told: Outcome = [f"it says of this member: {reason}"] * 2
+        told: Outcome = [f"rejected by the other side, which reports: {reason}"] * 2
         told[refusing] = reason
         return told
 
     other = await shake(Identity(1, SECRET + b"!"), me)
-    assert other == both(1, "its secret is not this member's: compare the files (memberSecretFile)")
+    assert other == both(
+        1, "the peer's secret differs from this member's: compare the files (memberSecretFile)"
+    )
     none = await shake(Identity(1, None), me)
-    assert none == both(1, "it has a secret (memberSecretFile), this member has none")
+    assert none == both(1, "the peer has a secret (memberSecretFile), but this member has none")
     mine = await shake(Identity(1, SECRET), Identity(2, None))
-    assert mine == both(1, "it has no secret (memberSecretFile), this member has one")
+    assert mine == both(1, "the peer has no secret (memberSecretFile), but this member has one")
     wrong = await shake(Identity(1, SECRET), me, wanted=3)
-    assert wrong == both(0, "it wants member 3; this is member 2")
+    assert wrong == both(0, "the peer expected member 3, but this is member 2")
     port = await shake(Identity(1, SECRET), me, purposes=(Purpose.PEER, Purpose.ELECTION))
-    assert port == both(0, "it wants the peer port; this is the election port")
+    assert port == both(0, "the peer expected the peer port, but this is the election port")
     nobody = await shake(Identity(4, SECRET), me)
-    assert nobody == both(0, "it claims to be member 4, which is not one of the others")
+    assert nobody == both(0, "the peer claims to be member 4, which is not one of the other members")
     assert "sixteen" not in repr(me)
 
 
@@ -580,7 +582,7 @@ async def test_a_zookeeper_is_recognised() -> None:
     """As its `QuorumCnxManager` begins: a version, its id, and its address."""
     ours, theirs = trio.testing.memory_stream_pair()
     await theirs.send_all((-65536).to_bytes(8, signed=True) + (2).to_bytes(8) + b"\0\0\0\x0b10.0.0.2:38")
-    with pytest.raises(Stranger, match="a ZooKeeper runs there"):
+    with pytest.raises(Stranger, match="the peer is a ZooKeeper server"):
         await meet(ours, Identity(1, None), Purpose.ELECTION, {2})
 
 
@@ -595,7 +597,7 @@ async def test_older_versions_that_refuse_a_secret_do_not_say_so() -> None:
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(older_version)
-        with pytest.raises(Stranger, match="perhaps it has another secret") as refusal:
+        with pytest.raises(Stranger, match="its secret may differ") as refusal:
             await meet(theirs, Identity(2, SECRET), Purpose.PEER, {1})
     assert refusal.value.member == 1
 
@@ -622,7 +624,7 @@ async def test_why_members_turn_each_other_away_is_logged_once_a_minute(
         'cannot reach a member member=3 port=election reason="it has no secret" more_attempts=59'
     )
     assert turned_away == (
-        "turned away member=3 host=10.0.0.3 port=election "
+        "rejected a connection on a member port member=3 host=10.0.0.3 port=election "
         'reason="it does not know the secret" more_attempts=59'
     )
     assert Counter(lines) == {
@@ -652,12 +654,12 @@ async def test_a_proof_cannot_be_sent_back_or_used_again() -> None:
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(mirror)
-        with pytest.raises(Stranger, match="is not this member"):
+        with pytest.raises(Stranger, match="differs from this member"):
             await meet(theirs, Identity(2, SECRET), Purpose.PEER, {1})
     ours, theirs = trio.testing.memory_stream_pair()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(mirror)
-        with pytest.raises(Stranger, match="is not this member"):
+        with pytest.raises(Stranger, match="differs from this member"):
             await meet(theirs, Identity(2, SECRET), Purpose.PEER, {1})
     assert recorded[0] != recorded[1], "the same nonce from the opener, and yet another proof"
 
@@ -669,7 +671,7 @@ async def test_a_silent_stranger_is_disconnected(autojump_clock: trio.testing.Mo
         lambda end: introduce(end, Identity(2, SECRET), Purpose.PEER, 1),
     ):
         _, theirs = trio.testing.memory_stream_pair()
-        with pytest.raises(Stranger, match="has not identified itself"):
+        with pytest.raises(Stranger, match="the handshake timed out"):
             await side(theirs)
 
 

@@ -83,8 +83,8 @@ async def test_certificates_for_one_purpose_each(tmp_path):
 @pytest.mark.parametrize(
     ("wrong", "reason"),
     [
-        ("plain", "it does not speak TLS, which sslQuorum demands"),
-        ("foreign", "its certificate is not accepted"),
+        ("plain", "the peer does not use TLS, which sslQuorum requires"),
+        ("foreign", "the peer's certificate was rejected"),
         ("host", "certificate"),
     ],
 )
@@ -101,7 +101,7 @@ async def test_who_has_no_right_certificate_is_no_member(certificates, caplog, w
         await ensemble.until(lambda: any(one.peer.leading and one.peer.in_touch for one in ensemble.running))
         await ensemble.until(lambda: reason in str([getattr(one, "fields", "") for one in caplog.records]))
         if wrong == "plain":  # both ends say so
-            told = "it says of this member: it does not speak TLS"
+            told = "the other side, which reports: the peer does not use TLS"
             await ensemble.until(lambda: told in str([getattr(one, "fields", "") for one in caplog.records]))
         assert ensemble.members[3].peer.leader is None
 
@@ -117,10 +117,12 @@ async def test_a_clients_certificate_makes_no_member(certificates, caplog):
     async with an_ensemble(configs) as ensemble:
         stream = await trio.open_tcp_stream("127.0.0.1", configs[1].members[1].election_port)
         async with await client.connect(stream, "127.0.0.1") as secured:
-            with pytest.raises(Stranger, match="it says of this member: its certificate is not for 127"):
+            with pytest.raises(Stranger, match="which reports: the peer's certificate is not valid for 127"):
                 await introduce(secured, Identity(3, None), Purpose.ELECTION, 1, lambda: claim)
         reasons = [str(getattr(one, "fields", {}).get("reason")) for one in caplog.records]
-        assert any(reason.startswith("its certificate is not for 127.0.0.1 (") for reason in reasons)
+        assert any(
+            reason.startswith("the peer's certificate is not valid for 127.0.0.1 (") for reason in reasons
+        )
         assert 3 not in ensemble.members[1].network.abouts, "nothing that it has told counts"
 
 
@@ -128,11 +130,11 @@ async def test_a_clients_certificate_makes_no_member(certificates, caplog):
     ("names", "hosts", "claimed", "why"),
     [
         (["zk1.example.org"], {"zk1.example.org"}, "", None),
-        (["ann"], {"zk1.example.org"}, "ann", "certificate is not for zk1.example.org"),
+        (["ann"], {"zk1.example.org"}, "ann", "certificate is not valid for zk1.example.org"),
         (["127.0.0.1"], {"localhost"}, "", None),  # the address of its host
-        (["127.0.0.1"], {"127.0.0.2"}, "", "it connects from 127.0.0.1, which by DNS is no address of"),
+        (["127.0.0.1"], {"127.0.0.2"}, "", "connects from 127.0.0.1, but 127.0.0.2 does not resolve"),
         (["localhost"], set(), "localhost", None),  # a member that is in no list yet
-        (["ann"], set(), "ann", "which by DNS is no address of ann"),
+        (["ann"], set(), "ann", "but ann does not resolve to that address"),
         (["127.0.0.1"], set(), "", None),
     ],
 )
@@ -184,7 +186,7 @@ async def test_who_is_refused_is_told_why(certificates):
     async with an_ensemble(configs):
         stream = await trio.open_tcp_stream("127.0.0.1", configs[1].members[1].election_port)
         async with await MemberTls(stranger, trio.current_time).connect(stream, "127.0.0.1") as secured:
-            with pytest.raises(Stranger, match="it does not trust this server's certificate"):
+            with pytest.raises(Stranger, match="the peer does not trust this server's certificate"):
                 await introduce(secured, Identity(2, None), Purpose.ELECTION, 1)
 
 
@@ -204,7 +206,7 @@ async def test_the_operator_is_warned_if_anybody_can_be_a_member(caplog, setting
     members = {one: Member(f"zk{one}", 2888, 3888) for one in (1, 2, 3)}
     tls = TlsSettings(client_auth=client_auth, client_hostname_verification=True)
     warn_of_settings(Config(members=members, my_id=1, **{"quorum_tls": tls, **settings}), 3)
-    assert ("can pass for a member" in caplog.text) == anybody
+    assert ("can impersonate a member" in caplog.text) == anybody
 
 
 async def test_members_on_one_machine_need_a_secret_if_clients_need_a_proof(caplog):
@@ -212,7 +214,7 @@ async def test_members_on_one_machine_need_a_secret_if_clients_need_a_proof(capl
     warn_of_settings(Config(members=members, my_id=1), 3)
     assert caplog.text == ""
     warn_of_settings(Config(members=members, my_id=1, enforced_schemes=frozenset({"sasl"})), 3)
-    assert "can pass for a member" in caplog.text
+    assert "can impersonate a member" in caplog.text
 
 
 class Overheard(socket.socket):

@@ -64,7 +64,7 @@ def test_a_voter_with_an_empty_disk_is_blank_until_it_is_admitted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert is_blank(config(tmp_path))
-    assert "has no vote until" in caplog.text
+    assert "does not vote until" in caplog.text
     assert is_blank(config(tmp_path)), "it was not admitted by starting once more"
     become(tmp_path / "coord", SavedEpochs(3, 3))
     caplog.clear()
@@ -121,7 +121,7 @@ def test_a_server_alone_that_has_lost_its_log_does_not_start(tmp_path: Path) -> 
             become(tmp_path / "data" / "coord", SavedEpochs(1, 1))
         shutil.rmtree(tmp_path / "log")
         for _ in ("now", "and when it is started again"):
-            with pytest.raises(StorageDamaged, match="the folder is gone"), recover(only_voter):
+            with pytest.raises(StorageDamaged, match="the log directory is missing"), recover(only_voter):
                 pass
         shutil.rmtree(tmp_path / "data")
 
@@ -180,7 +180,10 @@ def test_a_log_that_has_lost_its_newest_files_is_noticed(tmp_path: Path, lost: s
             assert is_blank(member)
             assert is_blank(member), "it was not admitted by starting once more"
         else:
-            with pytest.raises(StorageDamaged, match="missing: snapshots and log end at"), recover(member):
+            with (
+                pytest.raises(StorageDamaged, match="missing: the snapshots and the log end at"),
+                recover(member),
+            ):
                 pass
 
 
@@ -374,7 +377,7 @@ def test_two_servers_do_not_share_the_folder_of_their_logs(tmp_path: Path) -> No
         pass
     with recover(replace(second, data_log_dir=None)):
         pass
-    with pytest.raises(WrongDisk, match="are not of one server"), recover(second):
+    with pytest.raises(WrongDisk, match="belong to different servers"), recover(second):
         pass
     with recover(first):
         pass
@@ -404,7 +407,7 @@ def test_the_disk_of_another_member_is_refused(tmp_path: Path, whose: int, mine:
     with recover(Config(members=members, my_id=whose, data_dir=tmp_path)):
         pass
     this = Config(members=members, my_id=mine, data_dir=tmp_path)
-    with pytest.raises(WrongDisk, match=f"of member {whose}, this is member {mine}"), recover(this):
+    with pytest.raises(WrongDisk, match=f"to member {whose}, but this is member {mine}"), recover(this):
         pass
     for _ in ("a member may go on alone", "and once more"):
         with recover(Config(data_dir=tmp_path)):

@@ -100,7 +100,7 @@ def test_a_restored_disk_is_blank_once(home: Path) -> None:
     put_back(home, 2)
     with started(home, 1) as one, started(home, 2) as two:
         assert not two.blank, "nobody has told it yet"
-        with pytest.raises(PutBack, match="member 1 has met a later state"):
+        with pytest.raises(PutBack, match="member 1 has seen a later state"):
             greet(two, one)
     with started(home, 1) as one, started(home, 3) as three, started(home, 2) as two:
         assert two.blank
@@ -244,7 +244,7 @@ def test_a_single_restored_folder_is_detected_without_other_members(tmp_path: Pa
             with pytest.raises(StorageDamaged, match="one of them was restored"), start():
                 pass
             found = salvage.look(server)
-            assert "not of the same time" in found.lost[0]
+            assert "different points in time" in found.lost[0]
             if which == "data":
                 salvage.write(server, found)
             else:

@@ -64,7 +64,7 @@ async def test_writes_are_taken_and_snapshots_fail(tmp_path: Path, caplog: pytes
             with no_threads():
                 for number in range(12):
                     await zk.create(f"/{number}")
-                await until(lambda: "the snapshot failed: its process cannot be started" in caplog.text)
+                await until(lambda: "the snapshot failed: the child process cannot be started" in caplog.text)
                 assert await zk.exists("/11")
 
 

@@ -102,5 +102,5 @@ def test_both_sides_report_a_peer_that_answers_in_plain_text(tmp_path: Path) -> 
     tls.begin()
     with pytest.raises(ssl.SSLError) as raised:
         tls.receive(b"HTTP/1.1 400 Bad Request\r\n\r\n")
-    assert "it does not speak TLS on this port" in tls.explain(raised.value)
-    assert "it does not speak TLS on this port" in tls_fault(raised.value, established=False)
+    assert "the peer does not use TLS on this port" in tls.explain(raised.value)
+    assert "the peer does not use TLS on this port" in tls_fault(raised.value, established=False)

@@ -143,17 +143,17 @@ async def test_who_fails_is_told_and_the_reason_logged(authority, nursery, caplo
     for context in connecting(authority.client()), stranger:
         with pytest.raises(trio.BrokenResourceError):  # TLS 1.3 tells the client after its handshake
             await talk(server.secure_port, context=context)
-    assert told(caplog, "no certificate, which this server demands")
-    assert told(caplog, "its certificate is not accepted: unable to get local issuer certificate")
+    assert told(caplog, "no certificate, but this server requires one")
+    assert told(caplog, "the peer's certificate was rejected: unable to get local issuer certificate")
     totals = server.replica.totals
     assert (totals.unsuccessful_handshake, totals.auth_failed_count) == (2, 2)
     totals.reset()
     assert (totals.unsuccessful_handshake, totals.auth_failed_count) == (0, 2), "as in ZooKeeper"
     assert await talk(server.secure_port) == b""
-    assert told(caplog, "it does not speak TLS, which this port demands")
+    assert told(caplog, "does not use TLS, which this port requires")
     with pytest.raises(trio.BrokenResourceError):
         await talk(server.port, context=stranger)
-    assert told(caplog, "it speaks TLS, and this port does not")
+    assert told(caplog, "uses TLS, but this port does not")
 
 
 async def test_handshakes_that_never_end_are_bounded(authority, nursery, monkeypatch):

@@ -38,7 +38,7 @@ def test_every_cut_is_found() -> None:
     for end in range(len(WHOLE)):
         with pytest.raises(StorageDamaged, match="state is damaged at byte"):
             decode(WHOLE[:end], 64)
-    with pytest.raises(StorageDamaged, match="goes on behind its end"):
+    with pytest.raises(StorageDamaged, match="has trailing data"):
         decode(WHOLE + b"x", 64)
 
 
@@ -54,5 +54,5 @@ def test_a_file(tmp_path: Path) -> None:
     about, chunks = load(path)
     assert (about, list(chunks)) == (ABOUT, CHUNKS)
     path.write_bytes(WHOLE[:-1])
-    with pytest.raises(StorageDamaged, match="ends early"):
+    with pytest.raises(StorageDamaged, match="is truncated"):
         list(load(path)[1])

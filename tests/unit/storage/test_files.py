@@ -30,7 +30,7 @@ from coord.storage.files import (
     ("number", "text"),
     [
         (errno.ENOSPC, "the disk is full"),
-        (errno.EDQUOT, "the disk quota is used up"),
+        (errno.EDQUOT, "the disk quota is exceeded"),
         (errno.EROFS, "the file system is read-only"),
         (errno.EIO, os.strerror(errno.EIO)),
     ],
@@ -128,7 +128,7 @@ def test_two_processes_cannot_share_a_directory(tmp_path: Path) -> None:
     ) as holder:
         assert holder.stdout is not None
         assert holder.stdout.readline() == b"held\n"
-        message = f"in use by process {holder.pid}; a data directory serves one server"
+        message = f"in use by process {holder.pid}; each server needs its own data directory"
         with pytest.raises(DirectoryInUse, match=message), lock_directory(home):
             pass
         holder.kill()

@@ -250,7 +250,7 @@ def test_every_synced_record_is_there_after_a_file_could_not_grow(tmp_path: Path
     )
     synced, file, reason, poisoned = done.stdout.splitlines()
     assert Path(file) == tmp_path / "log.0000000000000001"
-    assert reason.startswith("the file reached the largest size allowed")
+    assert reason.startswith("the file has reached the maximum size")
     assert poisoned == "poisoned"
     assert int(synced) > 10
     log = Log.open(tmp_path)

@@ -100,8 +100,8 @@ def test_the_newest_segment_cut_anywhere_keeps_every_whole_record(tmp_path: Path
         assert (dropped is None) == at_an_end, size
         if whole and not at_an_end:
             assert dropped == (
-                f"{tmp_path / name}: dropped {size - ends[whole - 1]} bytes from byte {ends[whole - 1]} on, "
-                "the torn end of a write"
+                f"{tmp_path / name}: dropped {size - ends[whole - 1]} bytes of a torn write, "
+                f"starting at byte {ends[whole - 1]}"
             )
 
 
@@ -240,7 +240,7 @@ def test_a_missing_segment_is_a_gap(tmp_path: Path) -> None:
     log.close()
     middle.unlink()
     log = Log.open(tmp_path)
-    with pytest.raises(StorageDamaged, match="it must have held 0x4") as caught:
+    with pytest.raises(StorageDamaged, match="should end at 0x4") as caught:
         list(log.records(0))
     assert caught.value.file == segment_path(tmp_path, 1)
     assert [first for first, _, _ in log.records(4)] == [5, 6]
@@ -292,7 +292,7 @@ def test_a_newer_format_is_refused_not_dropped(tmp_path: Path) -> None:
     ((name, data),) = write_log(tmp_path, close=False).items()
     head = struct.pack(">8sHQQ", b"coordlog", 2, 1, 0)
     restore(tmp_path, {name: head + struct.pack(">I", crc32(head)) + data[HEADER_BYTES:]})
-    with pytest.raises(StorageDamaged, match="version 2; this is version 1"):
+    with pytest.raises(StorageDamaged, match="version 2, but this coord reads version 1"):
         Log.open(tmp_path)
 
 
@@ -308,7 +308,7 @@ def test_evidence_is_found_wherever_it_begins(tmp_path: Path) -> None:
         data = bytearray(path.read_bytes())
         data[HEADER_BYTES] ^= 1
         path.write_bytes(data)
-        with pytest.raises(StorageDamaged, match=f"one at byte {HEADER_BYTES + distance} proves"):
+        with pytest.raises(StorageDamaged, match=f"the record at byte {HEADER_BYTES + distance} proves"):
             Log.open(tmp_path)
         path.unlink()
 

@@ -56,7 +56,7 @@ def test_the_error_says_whose_it_is_and_what_to_do(tmp_path: Path, monkeypatch: 
     monkeypatch.setattr(os, "geteuid", lambda: me + SERVICE)
     with pytest.raises(StorageFailed) as failed, naming(tmp_path):
         raise PermissionError(13, "Permission denied", str(tmp_path / "lock"))
-    assert f"and this process runs as {me + SERVICE}, which must own it" in str(failed.value)
+    assert f"but must belong to {me + SERVICE}, the user that runs" in str(failed.value)
     assert f"chown -R {me + SERVICE}: {tmp_path} (Permission denied)" in str(failed.value)
     assert "chown" not in whose(tmp_path / "missing" / "too"), "the folder around it may be for others, too"
     assert whose(tmp_path / "missing" / "too").startswith(f"{tmp_path} belongs to ")
@@ -111,6 +111,6 @@ def test_a_file_that_cannot_be_closed_is_a_warning(tmp_path: Path, caplog: pytes
     (tmp_path / "elsewhere").chmod(0o755)
     with recover(Config(data_dir=tmp_path / "data")):
         pass
-    [record] = [one for one in caplog.records if "closed to other users" in one.getMessage()]
+    [record] = [one for one in caplog.records if "other users' access" in one.getMessage()]
     assert str(home / "log") in str(vars(record))
     assert (tmp_path / "elsewhere").stat().st_mode & 0o777 == 0o755

@@ -309,7 +309,7 @@ def test_s19_a_damaged_snapshot_without_a_substitute_is_not_an_empty_database(
     write_segments(home, zxids(1, 1, 4))
     assert caplog.text == ""
     assert held(home) == zxids(1, 1, 4), "a log that reaches as far is one"
-    assert f"replace it: {snapshot} is damaged" in caplog.text
+    assert f"and the log: {snapshot} is damaged" in caplog.text
 
 
 def test_s20_a_purge_leaves_what_the_snapshots_that_verify_need(tmp_path: Path) -> None:
@@ -335,7 +335,7 @@ def test_s21_a_gap_in_the_log_stops_the_start_and_is_named(tmp_path: Path) -> No
     middle.unlink()
     found = refusal(home)
     assert (found.file, found.offset) == (first, first.stat().st_size)
-    assert "must have held 0x100000006" in found.why
+    assert "should end at 0x100000006" in found.why
     snapshot = save_snapshot(home, zxids(1, 1, 4))
     found = refusal(home)
     assert (found.file, found.offset) == (first, first.stat().st_size)

@@ -196,5 +196,5 @@ def test_a_trailer_that_counts_wrongly_is_refused(tmp_path: Path) -> None:
     of_chunks = int.from_bytes(data[data.index(b"one") - 4 : data.index(b"one")], "big")
     trailer = struct.pack(">IQ16s", 0, 2, bytes(16))
     path.write_bytes(data[:-32] + trailer + struct.pack(">I", crc32(trailer, of_chunks)))
-    with pytest.raises(StorageDamaged, match="the snapshot's end"):
+    with pytest.raises(StorageDamaged, match="the snapshot's trailer"):
         read(path)

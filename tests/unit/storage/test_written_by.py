@@ -19,7 +19,7 @@ def test_a_snapshot_of_a_later_version(tmp_path: Path) -> None:
     """Such a file may have a format of its own, or only its contents."""
     home = tmp_path / "coord"
     snapshots.save(home / "snapshots", 1, 1, [cbor2.dumps([99, 1])])
-    for version, expected in ("", "reads 5$"), ("9.1.0", "reads 5; coord 9.1.0 has written here: start that"):
+    for version, expected in ("", "reads 5$"), ("9.1.0", "reads 5; coord 9.1.0 wrote this data: run that"):
         written_by.save(home, version)
         with pytest.raises(ProtocolError, match=expected), recover(Config(data_dir=tmp_path)):
             pass
@@ -33,5 +33,5 @@ def test_a_later_version_may_say_more_of_itself(tmp_path: Path) -> None:
     (tmp_path / "version").write_text("not a version")
     assert written_by.load(tmp_path) == "", "nothing depends on it"
     written_by.save(tmp_path, "1.0")
-    with pytest.raises(UnknownFormat, match=r"/x: odd; coord 1\.0 has"), naming_version(tmp_path):
+    with pytest.raises(UnknownFormat, match=r"/x: odd; coord 1\.0 wrote"), naming_version(tmp_path):
         raise UnknownFormat(tmp_path / "x", 0, "odd")

@@ -106,7 +106,7 @@ def test_a_missing_log_is_noticed(tmp_path: Path) -> None:
         read(tmp_path)
     for path in logs_of(tmp_path):
         path.unlink()
-    with pytest.raises(Incomplete, match="Name that with --log-dir"):
+    with pytest.raises(Incomplete, match="pass that with --log-dir"):
         read(tmp_path)
 
 

@@ -88,7 +88,7 @@ def test_the_conversation_with_a_leader() -> None:
     assert sent(learner.receive(Packet(Kind.PING, EPOCH + 6))) == [(Kind.PING, EPOCH + 6)]
     assert learner.take_committed() == [transaction_in(proposal(EPOCH + 4))]
     assert [entry.zxid for entry in learner.proposed] == [EPOCH + 5, EPOCH + 6]
-    with pytest.raises(ProtocolError, match="was not the next one proposed"):
+    with pytest.raises(ProtocolError, match="was committed out of order"):
         learner.receive(Packet(Kind.COMMIT, EPOCH + 6))
 
 

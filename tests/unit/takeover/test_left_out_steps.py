@@ -154,7 +154,7 @@ def test_data_that_did_not_begin_with_zookeepers_are_no_take_over(tmp_path: Path
     (tmp_path / "coord" / "log").mkdir(exist_ok=True)
     (tmp_path / "coord" / "log" / "something").write_text("a client's")
     unpacked(SAMPLE, tmp_path)
-    with pytest.raises(CannotTakeOver, match="did not begin with ZooKeeper's"):
+    with pytest.raises(CannotTakeOver, match="was not migrated from ZooKeeper"):
         was_done(config)
 
 
@@ -174,7 +174,7 @@ def test_a_disk_does_not_begin_if_zookeeper_has_gone_on(tmp_path: Path) -> None:
     config = Config(data_dir=tmp_path, client_port=0)
     take_over(config)
     taken_over.save(tmp_path / "coord", TakenOver(last_zxid([config.data_dir]) - 1, 65536))
-    with pytest.raises(NotTakenOver, match="has gone on to zxid"), recover(config):
+    with pytest.raises(NotTakenOver, match="has advanced to zxid"), recover(config):
         pass
 
 
@@ -197,7 +197,7 @@ def test_coord_does_not_go_on_after_the_way_back(tmp_path: Path) -> None:
     (home / "zookeeper").unlink()  # members that were prepared have none
     [snapshot] = theirs.glob("snapshot.*")
     (theirs / f"log.{int(snapshot.name[9:], 16) + 1:x}").touch()
-    with pytest.raises(NotTakenOver, match="has gone on to zxid"), recover(config):
+    with pytest.raises(NotTakenOver, match="has advanced to zxid"), recover(config):
         pass
 
 
@@ -213,7 +213,7 @@ def test_a_member_may_be_prepared_twice_but_not_where_the_leader_is(
     assert prepare(tmp_path, 2, leader) == prepare(tmp_path, 2, leader) == 0
     capsys.readouterr()
     assert prepare(tmp_path, 1, leader) == 1
-    assert "run this on the other members" in capsys.readouterr().err
+    assert "run this command on the other members" in capsys.readouterr().err
     assert not (tmp_path / "1" / "coord").exists()
     leader.finish()
     assert was_done(config)
@@ -239,7 +239,7 @@ def test_a_failed_migration_leaves_nothing(tmp_path: Path, capsys: pytest.Captur
     """The leader's machine, without --until: the disk turns out to be promised when most is written."""
     leader = earlier(member(tmp_path, 1))
     assert main(["migrate", str(tmp_path / "1"), zoo_cfg(tmp_path, 1)]) == 1
-    assert "was not taken over to the end" in capsys.readouterr().err
+    assert "take-over from ZooKeeper is incomplete" in capsys.readouterr().err
     assert all_files(tmp_path / "1" / "coord") == {"lock"}
     leader.finish()
 
@@ -252,4 +252,4 @@ def test_a_token_that_lacks_a_character_is_refused(
     member(tmp_path, 2)
     leader.token = leader.token[:place] + leader.token[place + 1 :]
     assert prepare(tmp_path, 2, leader) == 1
-    assert re.search("token .* is not complete", capsys.readouterr().err)
+    assert re.search("token .* is incomplete", capsys.readouterr().err)

@@ -57,7 +57,7 @@ async def test_the_members_of_an_ensemble_need_the_same_files(
     unpacked(SAMPLE, older)
     max((older / "version-2").glob("log.*"), key=lambda path: int(path.name[4:], 16)).unlink()
     assert main(["migrate", str(older), zoo_cfg(tmp_path, 2), "--token", token]) == 1
-    assert "copy the files from there" in capsys.readouterr().err
+    assert "copy the files from the machine that printed" in capsys.readouterr().err
     assert main(["migrate", str(tmp_path), zoo_cfg(tmp_path, 2), "--token", token]) == 0
     handle = coord.SessionHandle(contents["session"], zookeepers_password(contents["session"]))
     async with (
@@ -109,7 +109,7 @@ def test_the_way_back(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Non
     assert after.machine.sessions.timeouts == before.machine.sessions.timeouts
     capsys.readouterr()
     assert main(["migrate", cfg, "--to-zookeeper", str(back)]) == 1
-    assert "version-2 has data: move it away" in capsys.readouterr().err
+    assert "version-2 already contains data; move it away" in capsys.readouterr().err
 
 
 @pytest.mark.java

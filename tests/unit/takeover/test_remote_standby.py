@@ -73,13 +73,13 @@ async def test_writes_that_were_answered_at_the_very_end_arrive(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config, theirs.places[2:])
-        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
+        await until(lambda: "following ZooKeeper until it stops" in caplog.text)
         theirs.propose(created("/a", EPOCH + 2))
         theirs.commit(EPOCH + 2)
         theirs.end(1)
         theirs.propose(created("/b", EPOCH + 3))
         theirs.end(2)  # it has acknowledged the write, and the client was answered
-        await until(lambda: "coord has everything" in caplog.text)
+        await until(lambda: "coord has all its data" in caplog.text)
         theirs.end(3)  # and has not sent the commit any more
     logged = caplog.records[-1]
     machine = state_in(config)
@@ -100,7 +100,7 @@ async def test_it_waits_if_something_may_be_missing(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config, theirs.places)
-        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
+        await until(lambda: "following ZooKeeper until it stops" in caplog.text)
         for one in (3, 2, 1):
             theirs.end(one)
         await until(lambda: "coord may lack its last writes" in caplog.text)
@@ -111,7 +111,7 @@ async def test_it_waits_if_something_may_be_missing(
         await until(lambda: theirs.greetings >= 3, "coord knows that all members run")
         theirs.end(1)
         theirs.end(2)
-        await until(lambda: "coord has everything" in caplog.text)
+        await until(lambda: "coord has all its data" in caplog.text)
         theirs.end(3)
     assert state_in(config).tree.ephemerals == {SESSION: {"/a": None}}
 
@@ -126,7 +126,7 @@ async def test_it_waits_for_the_answer(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
-        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
+        await until(lambda: "following ZooKeeper until it stops" in caplog.text)
         theirs.end(1)
         theirs.end(2)
         zxid = EPOCH + 1
@@ -139,7 +139,7 @@ async def test_it_waits_for_the_answer(
         theirs.end(3)
         await until(lambda: "coord may lack its last writes" in caplog.text)
         nursery.cancel_scope.cancel()
-    assert "coord has everything" not in caplog.text
+    assert "coord has all its data" not in caplog.text
 
 
 @pytest.mark.trio
@@ -151,7 +151,7 @@ async def test_a_leader_that_is_found_too_late_proves_nothing(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
-        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
+        await until(lambda: "following ZooKeeper until it stops" in caplog.text)
         for one in (3, 2, 1):
             theirs.end(one)
         await until(lambda: "coord may lack its last writes" in caplog.text)
@@ -161,7 +161,7 @@ async def test_a_leader_that_is_found_too_late_proves_nothing(
         theirs.ping()
         await until(lambda: theirs.pongs)
         nursery.cancel_scope.cancel()
-    assert "coord has everything" not in caplog.text
+    assert "coord has all its data" not in caplog.text
 
 
 @pytest.mark.trio
@@ -174,7 +174,7 @@ async def test_a_leader_without_a_majority_is_forgotten(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
-        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
+        await until(lambda: "following ZooKeeper until it stops" in caplog.text)
         nursery.cancel_scope.cancel()
     assert [zxid for _, zxid in theirs.followers] == [0, 0]
 
@@ -192,10 +192,10 @@ async def test_a_port_that_only_accepts_connections_is_left_out(
         others.start_soon(trio.serve_listeners, trio.SocketStream.aclose, listeners)
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config, [place, *theirs.places])
-        await until(lambda: "following ZooKeeper until it ends" in caplog.text)
+        await until(lambda: "following ZooKeeper until it stops" in caplog.text)
         theirs.end(1)
         theirs.end(2)
-        await until(lambda: "coord has everything" in caplog.text)
+        await until(lambda: "coord has all its data" in caplog.text)
         theirs.end(3)
         await until(lambda: "took over from ZooKeeper" in caplog.text)
         others.cancel_scope.cancel()
@@ -211,9 +211,9 @@ async def test_a_silent_leader_is_left(
     place = listeners[0].socket.getsockname()
     async with listeners[0], trio.open_nursery() as nursery:
         nursery.start_soon(take_over, Config(data_dir=tmp_path), [place])
-        await until(lambda: "no leader of ZooKeeper was found" in caplog.text)
+        await until(lambda: "no ZooKeeper leader was found" in caplog.text)
         nursery.cancel_scope.cancel()
-    assert "it was silent" in str(caplog.records[0].__dict__)
+    assert "no data received" in str(caplog.records[0].__dict__)
 
 
 @pytest.mark.trio
@@ -225,9 +225,9 @@ async def test_a_leader_that_hangs_is_left(
     async with trio.open_nursery() as nursery:
         await nursery.start(theirs.run)
         nursery.start_soon(take_over, config_in(tmp_path, tick_time_ms=10), theirs.places)
-        await until(lambda: "the connection to ZooKeeper's leader broke" in caplog.text)
+        await until(lambda: "lost the connection to ZooKeeper's leader" in caplog.text)
         nursery.cancel_scope.cancel()
-    assert "it was silent for 0.015 s" in str([record.__dict__ for record in caplog.records])
+    assert "no data received for 0.015 s" in str([record.__dict__ for record in caplog.records])
 
 
 @pytest.mark.trio
@@ -263,10 +263,10 @@ async def test_a_port_that_closes_connections_is_named(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(trio.serve_listeners, trio.SocketStream.aclose, [listener])
         nursery.start_soon(take_over, Config(data_dir=tmp_path), [place])
-        await until(lambda: "no leader of ZooKeeper was found" in caplog.text)
+        await until(lambda: "no ZooKeeper leader was found" in caplog.text)
         nursery.cancel_scope.cancel()
     [record] = caplog.records
-    assert f"127.0.0.1:{place[1]}: it closes the connection" in str(record.__dict__)
+    assert f"127.0.0.1:{place[1]}: the peer closed the connection" in str(record.__dict__)
 
 
 def test_the_quorum_ports_on_the_command_line() -> None:
@@ -299,9 +299,9 @@ async def test_a_blocked_election_port_is_noticed(
         async with trio.open_nursery() as nursery:
             await nursery.start(theirs.run)
             nursery.start_soon(take_over, config_in(tmp_path), theirs.places)
-            await until(lambda: "following ZooKeeper until it ends" in caplog.text)
+            await until(lambda: "following ZooKeeper until it stops" in caplog.text)
             theirs.end(1)
             theirs.end(2)
-            await until(lambda: "coord has everything" in caplog.text)
+            await until(lambda: "coord has all its data" in caplog.text)
             for _ in range(PINGS_MAX + 1):
                 theirs.ping()

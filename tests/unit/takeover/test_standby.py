@@ -69,7 +69,7 @@ def test_what_is_written_while_it_waits_arrives(
     assert read(tmp_path).machine.zxid < complete.zxid
     waiting = Thread(target=take_over, args=(config,), daemon=True)
     waiting.start()
-    wait_until(lambda: "following ZooKeeper until it ends" in caplog.messages)
+    wait_until(lambda: "following ZooKeeper until it stops" in caplog.messages)
     log.write_bytes(content)
     theirs.kill()
     wait_until(lambda: not waiting.is_alive(), "the take-over has finished")
@@ -80,7 +80,7 @@ def test_what_is_written_while_it_waits_arrives(
     assert machine.sessions.public == set(complete.sessions.timeouts)
     assert "coord-prepared" not in [path.name for path in tmp_path.iterdir()]
     assert take_over(config) is None
-    assert "the data were taken over before" in caplog.messages
+    assert "the data has already been taken over" in caplog.messages
 
 
 def test_a_port_that_is_switched_off_is_not_in_use() -> None:
@@ -104,7 +104,7 @@ def test_data_that_zookeeper_has_changed_since_are_not_used(tmp_path: Path, conf
     os.utime(log, (later, later))
     assert take_over(config) is None, "nothing new is in it"
     taken_over.save(tmp_path / "coord", TakenOver(last_zxid([config.data_dir]) - 1, 65536))
-    with pytest.raises(CannotTakeOver, match="since its data were taken over"):
+    with pytest.raises(CannotTakeOver, match="since the take-over"):
         take_over(config)
 
 

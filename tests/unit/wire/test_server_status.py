@@ -67,7 +67,10 @@ def test_silence_and_waiting() -> None:
     silent = read_status("", silence="Connection refused")
     assert (silent.mode, silent.reason) == ("silent", "Connection refused")
     waiting = read_status(NOT_SERVING, NOT_SERVING)  # as Apache ZooKeeper answers
-    assert (waiting.mode, waiting.reason) == ("waiting", "it has no leader, or is joining it")
+    assert (waiting.mode, waiting.reason) == (
+        "waiting",
+        "it has no leader, or is still synchronizing with it",
+    )
     more = "zk_quorum_size\t3\nzk_ensemble_id\t5f0c\nzk_waiting_reason\tno quorum; …\n"
     told = read_status(NOT_SERVING, NOT_SERVING + more)
     assert told == ServerStatus("waiting", reason="no quorum; …", ensemble="5f0c", voters=3)

@@ -271,6 +271,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.site
+@pytest.mark.timeout(600)  # the build takes minutes on a busy machine
 def test_the_site_is_whole(site: Path) -> None:
     """Every link leads somewhere, and the reference has every public name."""
     problems, _ = check(site)
@@ -282,6 +283,7 @@ def test_the_site_is_whole(site: Path) -> None:
 
 
 @pytest.mark.site
+@pytest.mark.timeout(600)  # the build takes minutes on a busy machine
 def test_the_search_finds_the_right_pages(site: Path) -> None:
     """Runs the site's JavaScript in the Node.js that Playwright ships."""
     node = Path(require_module("playwright").__file__).parent / "driver" / "node"

@@ -23,6 +23,8 @@ from typing import Any, Final
 
 from sphinx.application import Sphinx
 
+import recipes
+
 FOLDER: Final = Path("reference", "api")
 CONTRIB: Final = "coord.contrib"
 WITHOUT: Final = "object, tuple, int, str, Enum, IntEnum, IntFlag, Exception, AsyncResource, ReceiveChannel"
@@ -215,6 +217,18 @@ def without_constructor(
     return ("", None) if any(len(one) > 1 and one not in public for one in ours) else None
 
 
+def with_named_layouts(
+    app: Sphinx, kind: str, name: str, value: Any, options: Any, signature: str | None, returns: str | None
+) -> tuple[str | None, str | None] | None:
+    """Show a default such as ``layout=KAZOO`` by its name instead of its repr."""
+    if signature is None or "Layout(" not in signature:
+        return None
+    for constant, layout in vars(recipes).items():
+        if isinstance(layout, recipes.Layout):
+            signature = signature.replace(repr(layout), constant)
+    return signature, returns
+
+
 def mend(app: Sphinx, kind: str, name: str, value: Any, options: Any, lines: list[str]) -> None:
     """Drops what Python says of named tuples' fields by itself; lets plurals of names be."""
     if lines and lines[0].startswith("Alias for field number"):
@@ -238,5 +252,6 @@ def setup(app: Sphinx) -> dict[str, Any]:
     app.add_config_value("api_contrib", {}, "env")
     app.connect("builder-inited", write_pages)
     app.connect("autodoc-process-signature", without_constructor)
+    app.connect("autodoc-process-signature", with_named_layouts)
     app.connect("autodoc-process-docstring", mend)
     return {"parallel_read_safe": True}

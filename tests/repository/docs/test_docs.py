@@ -280,6 +280,7 @@ def test_the_site_is_whole(site: Path) -> None:
     anchors = {anchor for page in pages for anchor in re.findall(r'id="([\w.]+)"', page)}
     names = {anchor.rpartition(".")[2] for anchor in anchors}
     assert {*coord.__all__, *recipes.__all__, "OnceExecutor", "lifespan"} - names == set()
+    assert not any("Layout(name=" in re.sub(r"<[^>]*>", "", page) for page in pages), "a raw repr is shown"
 
 
 @pytest.mark.site

@@ -112,7 +112,7 @@ def parse_connect_string(text: str) -> tuple[list[Host], str]:
     _refuse_other_chroots(text, names, chroot)
     hosts = [_parse_host(part.strip(), text) for part in names.split(",") if part.strip()]
     if not hosts:
-        raise BadArguments(f"the connect string {text!r} has no host")
+        raise BadArguments(f"the connection string {text!r} has no host")
     return hosts, (slash + chroot).rstrip("/")
 
 
@@ -146,7 +146,7 @@ def _parse_srv(text: str) -> tuple[list[Host], str]:
         raise BadArguments(f"{text!r} needs dnspython: {how_to_install('dns')}")
     if not re.fullmatch(r"[\w-]+(\.[\w-]+)+\.?", name):
         example = f"{srv_records.PREFIX}_zookeeper._tcp.example.com"
-        raise BadArguments(f"the connect string must name an SRV record, as in {example}, got {text!r}")
+        raise BadArguments(f"the connection string must name an SRV record, as in {example}, got {text!r}")
     return [Host(name, IN_SRV_RECORDS)], (slash + chroot).rstrip("/")
 
 
@@ -161,7 +161,8 @@ def _refuse_other_chroots(text: str, names: str, chroot: str) -> None:
     for name, _, path in (other.partition("/") for other in others):
         if _WITH_PORT.search(name) or (name and path == first):
             raise BadArguments(
-                f"the connect string {text!r} has a chroot before its last host; write it once, at the end: "
+                f"the connection string {text!r} has a chroot before its last host; write it once, "
+                "at the end: "
                 f"{names.strip()},{name}/{first}"
             )
 
@@ -173,11 +174,11 @@ def _parse_host(part: str, text: str) -> Host:
         why = "must be host:port or [IPv6 address]:port"
         if part.startswith(local_server.PREFIX):
             why += "; for an embedded server, use local:/directory with an absolute path"
-        raise BadArguments(f"{part!r} in the connect string {text!r} {why}")
+        raise BadArguments(f"{part!r} in the connection string {text!r} {why}")
     name = match["v6"] or match["name"]
     if "" in name.removesuffix(".").split("."):
         raise BadArguments(
-            f"{part!r} in the connect string {text!r} is not a valid host name: it has an empty label"
+            f"{part!r} in the connection string {text!r} is not a valid host name: it has an empty label"
         )
     return Host(name, port)
 

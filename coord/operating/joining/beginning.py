@@ -78,9 +78,9 @@ class Beginning:
         if self._disk.lost_vote:
             # A bootstrap would make it member 1, with the log of its former ensemble.
             raise CannotFound(
-                f"member {self._disk.owner.member} has lost its vote, but has the data of an ensemble: start "
-                f"the other members. If all have lost their votes, create the file {INITIALIZE} in each "
-                "dataDir and restart them, or use `coord salvage`"
+                f"member {self._disk.owner.member} has lost its vote, but still has the data of an ensemble. "
+                "Start the other members. If every member has lost its vote, either create the file "
+                f"{INITIALIZE} in each dataDir and restart the members, or use `coord salvage`"
             )
         await self._place.look()
 
@@ -118,9 +118,9 @@ class Beginning:
         rival = next((answer for answer in answers.members if answer.about.followed_by), None)
         if rival is not None and not related:
             raise CannotJoin(
-                f"{self._disk.home} contains data from a different ensemble than the one that "
-                f"{rival.address} leads. To keep this data, stop that ensemble, or give --join another name. "
-                "To join that ensemble, move this directory away"
+                f"{self._disk.home} contains data from a different ensemble than the one led by "
+                f"{rival.address}. To keep this data, stop the other ensemble, or pass a different DNS name "
+                "to --join. To join the other ensemble, move this directory away"
             )
         # This disk may be a copy from a time before others joined. They know.
         newest = max((answer.about for answer in related), key=lambda about: about.listed, default=None)

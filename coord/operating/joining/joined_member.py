@@ -293,7 +293,10 @@ class JoinedMember:
         if member not in present.members:
             return
         if present.voters <= {member}:
-            raise CannotLeave(f"member {member} is the only voter: to end the ensemble, stop its server")
+            raise CannotLeave(
+                f"member {member} is the only voter and cannot be removed: to shut down the ensemble, "
+                "stop that member"
+            )
         if member == self.config.my_id:
             assert self._staying is not None
             self._staying.expect_removal()

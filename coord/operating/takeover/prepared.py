@@ -62,7 +62,7 @@ def was_done(config: Config) -> bool:
     home, _ = folders_of(config)
     if is_prepared(config):
         log.info(
-            "this member is prepared and is waiting for the take-over to complete", extra=fields(data=home)
+            "this member is prepared and is waiting for the takeover to complete", extra=fields(data=home)
         )
         return True
     try:
@@ -94,8 +94,8 @@ def _need_unchanged(config: Config) -> None:
         for path in sorted((folder / FOLDER).glob("*")) if folder else ():
             if path.stat().st_mtime > taken and _has_more(config):
                 raise CannotTakeOver(
-                    f"ZooKeeper has written {path} since the take-over; move {home} away to repeat the "
-                    "take-over, or start without --take-over"
+                    f"ZooKeeper has written {path} since the takeover; move {home} away to repeat the "
+                    "takeover, or start without --take-over"
                 )
 
 

@@ -58,7 +58,7 @@ def judge(config: Config, home: Path, snapshot: int, last_zxid: int, saved: Epoc
     """
     if saved.blank and snapshot and prepared_copy.is_noted(home / "snapshots", snapshot):
         log.info(
-            "this member is prepared and will serve when the take-over completes",
+            "this member is prepared and will serve when the takeover completes",
             extra=fields(
                 next_step="stop the ZooKeeper that `coord serve --take-over` is following, if it is still "
                 "running"
@@ -91,7 +91,7 @@ def _need_newest(config: Config, home: Path, taken: TakenOver | None, last_zxid:
     if reached > known:
         raise NotTakenOver(
             f"ZooKeeper has advanced to zxid 0x{reached:x}, but coord migrated its data only up to "
-            f"0x{known:x}; move {home} away to repeat the take-over, or move the directory version-2 away "
+            f"0x{known:x}; move {home} away to repeat the takeover, or move the directory version-2 away "
             "to keep coord's data"
         )
 

@@ -118,7 +118,7 @@ def obey_marker(config: Config, home: Path, saved: Epochs, *, waits: bool) -> Ep
                 ways["to_found_another_ensemble"] = f"delete {config.members_file} and start again"
             log.warning(
                 "the disk was empty or has lost data: this member does not vote until it has caught up with "
-                "a leader, unless all voters start with empty disks",
+                "a leader. If all voters start with empty disks, they form a new ensemble instead",
                 extra=fields(voters=",".join(map(str, sorted(config.membership.voters))), **ways),
             )
     with naming(marker):

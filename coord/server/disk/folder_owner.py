@@ -77,7 +77,7 @@ def own(home: Path, log_home: Path, member: int | None) -> Owner:
     prepared = home.parent / PREPARED
     if not known and prepared.exists():
         raise WrongDisk(
-            f"the take-over from ZooKeeper is incomplete; start with --take-over again, or delete {prepared}"
+            f"the takeover from ZooKeeper is incomplete; start with --take-over again, or delete {prepared}"
         )
     data = home.parent.resolve()
     owner = known[0][1] if known else Owner(secrets.token_hex(8), member, data)

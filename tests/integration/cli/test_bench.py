@@ -121,7 +121,7 @@ def test_below_a_chroot_and_with_credentials(server: str, ok: Coord, run: Callab
         ("-t 1e400", "Invalid value for '-t' / '--seconds'"),
         ("--warm-up nan", "Invalid value for '--warm-up'"),
         ("-n 10 -t 5", "--requests cannot be combined with --seconds"),
-        ("--server host:port", "'host:port' in the connect string 'host:port' must be host:port"),
+        ("--server host:port", "'host:port' in the connection string 'host:port' must be host:port"),
     ],
 )
 def test_a_wrong_command_line(words: str, complaint: str, refused: Refused) -> None:

@@ -41,7 +41,7 @@ def test_hosts_as_settings_have_them(hosts: Any) -> None:
 
 @pytest.mark.parametrize("hosts", [None, 2181, [None], [b"a:1"], [], b"\xff:1"])
 def test_what_is_no_host_is_said_to_be_none(hosts: Any) -> None:
-    with pytest.raises(BadArguments, match=r"hosts must be a string|connect string"):
+    with pytest.raises(BadArguments, match=r"hosts must be a string|connection string"):
         connect(hosts)
 
 
@@ -69,7 +69,7 @@ def test_what_is_no_host_is_said_to_be_none(hosts: Any) -> None:
     ],
 )
 def test_connect_strings_refused(text: str) -> None:
-    with pytest.raises(BadArguments, match="connect string"):
+    with pytest.raises(BadArguments, match="connection string"):
         parse_connect_string(text)
 
 

@@ -239,7 +239,7 @@ def test_a_failed_migration_leaves_nothing(tmp_path: Path, capsys: pytest.Captur
     """The leader's machine, without --until: the disk turns out to be promised when most is written."""
     leader = earlier(member(tmp_path, 1))
     assert main(["migrate", str(tmp_path / "1"), zoo_cfg(tmp_path, 1)]) == 1
-    assert "take-over from ZooKeeper is incomplete" in capsys.readouterr().err
+    assert "takeover from ZooKeeper is incomplete" in capsys.readouterr().err
     assert all_files(tmp_path / "1" / "coord") == {"lock"}
     leader.finish()
 

@@ -104,7 +104,7 @@ def test_data_that_zookeeper_has_changed_since_are_not_used(tmp_path: Path, conf
     os.utime(log, (later, later))
     assert take_over(config) is None, "nothing new is in it"
     taken_over.save(tmp_path / "coord", TakenOver(last_zxid([config.data_dir]) - 1, 65536))
-    with pytest.raises(CannotTakeOver, match="since the take-over"):
+    with pytest.raises(CannotTakeOver, match="since the takeover"):
         take_over(config)
 
 

@@ -40,7 +40,8 @@ class Syncs:
         """Return True if a client's sync is confirmed already; else `Connection.synced` is called when it
         is."""
         peer = self._peer
-        if peer.leading and peer.quorum.reached([peer.my_id]):
+        has_applied_all = self._service.machine.zxid >= peer.committed  # else an observer may be ahead
+        if peer.leading and peer.quorum.reached([peer.my_id]) and has_applied_all:
             return True
         self._gathered.append(connection)
         return False

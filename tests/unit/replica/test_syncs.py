@@ -18,7 +18,7 @@ from coord.wire.records import (
 )
 from coord.zab.quorum import Majority
 from coord.zab.roster import Roster, Rosters
-from tests.unit.replica.member import Talker
+from tests.unit.replica.member import Member, Talker
 from tests.unit.replica.voter import FOUNDING, Voter
 
 
@@ -160,3 +160,19 @@ def test_waiting_requests_keep_the_identities_of_their_time() -> None:
         [one.scheme for one in WhoAmIReply.from_bytes(told[xid][1]).identities] for xid in (nobody, somebody)
     ]
     assert schemes == [["ip"], ["ip", "digest"]]
+
+
+def test_the_only_voter_answers_a_sync_after_what_it_has_committed() -> None:
+    """An observer may have applied that write already, and shown it to a client."""
+    member = Member()
+    writer, reader = member.talker(), member.talker()
+    writer.say(Op.SET_DATA, SetDataRequest("/", b"new", -1))
+    member.propose()
+    work, member.writing = member.writing, None
+    member.replica.persisted(work.ticket)
+    sync(reader)
+    member.flush()
+    assert not reader.hear()
+    member.replica.apply_committed()
+    member.settle()
+    assert [header.zxid for header, _ in reader.hear()] == [member.replica.peer.committed]

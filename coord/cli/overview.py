@@ -88,7 +88,7 @@ Znodes:
   set                   Replace a znode's data.
   ls                    List a znode's children.
   stat                  Print a znode's Stat.
-  delete                Delete a znode without children.
+  delete                Delete a znode that has no children.
   deleteall             Delete a znode and everything below it.
   getAcl                Print a znode's ACL.
   setAcl                Set a znode's ACL.
@@ -114,7 +114,7 @@ Locks, jobs and monitoring:
   jobs                  List scheduled jobs, or the runs of one job.
   locks                 List the holders and waiters of a lock.
   leader                List the leader and candidates of an election.
-  brokers               List Kafka brokers and their partition leaderships.
+  brokers               List Kafka brokers and the partitions they lead.
   watch                 Print changes to a subtree as they happen.
   top                   Show live server statistics.
 

@@ -219,7 +219,9 @@ def _add_one(
 def _refuse_mistakes(option: JavaOption, name: str, where: str, lines: Mapping[str, Property]) -> None:
     """Raise `ConfigError` if an option without effect was to protect something."""
     if "=" in option.value and (lost := swallowed(option.value)):
-        raise ConfigError(f"{where}: has {lost} in its value; separate options with spaces")
+        raise ConfigError(
+            f"{where}: its value contains another setting, {lost}; separate options with spaces"
+        )
     first, _, rest = option.name.partition(".")
     if f"{first}." != _PREFIX and nearest(first, [_PREFIX]) and _is_meant(rest, option.value):
         raise ConfigError(f"{where}: has no effect; the option must start with {_PREFIX}")

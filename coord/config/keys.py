@@ -219,7 +219,9 @@ def read_settings(
         if is_foreign(setting.key + setting.value):
             raise ConfigError(f"{file}:{setting.line}: not UTF-8 text; save the file as UTF-8")
         if re.search(r"[=:\s]", setting.value) and (lost := swallowed(setting.value)):
-            raise ConfigError(f"{where}: has {lost} in its value; move that to its own line")
+            raise ConfigError(
+                f"{where}: its value contains another setting, {lost}; move that to its own line"
+            )
         earlier = seen.get(setting.key)
         protects = has_tls or setting.key != "clientPort"
         if earlier and protects and is_stricter(setting.key, earlier.value, setting.value):

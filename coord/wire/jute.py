@@ -140,7 +140,7 @@ class Reader:
             raise ProtocolError(f"{len(self.data) - self.position} bytes too many at byte {self.position}")
 
     def _short(self, what: str) -> ProtocolError:
-        return ProtocolError(f"the frame of {len(self.data)} bytes has no {what} at byte {self.position}")
+        return ProtocolError(f"expected {what} at byte {self.position} of a frame of {len(self.data)} bytes")
 
 
 def pack_bool(value: bool) -> bytes:

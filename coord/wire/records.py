@@ -687,7 +687,7 @@ def _read_multi_header(reader: Reader) -> tuple[int, bool, int]:
     try:
         header: tuple[int, bool, int] = MULTI_HEADER.unpack_from(reader.data, reader.position)
     except struct_error:
-        raise ProtocolError(f"the frame ends inside a multi's header at byte {reader.position}") from None
+        raise ProtocolError(f"the frame ends inside a multi header at byte {reader.position}") from None
     reader.position += MULTI_HEADER.size
     return header
 

@@ -51,7 +51,7 @@ def leader(path: str, watch: bool) -> Job:
 @cli.command()
 @click.option("--chroot", default="", metavar="PATH", help="Path that contains Kafka's znodes, e.g. /kafka.")
 def brokers(chroot: str) -> Job:
-    """List Kafka brokers and their partition leaderships.
+    """List Kafka brokers and the partitions they lead.
 
     The exit code is 1 if there is no controller, or if a partition has no leader.
     """

@@ -138,7 +138,7 @@ def stat(**options: Any) -> Job:
 @version_option
 @path_argument
 def delete(**options: Any) -> Job:
-    """Delete a znode without children."""
+    """Delete a znode that has no children."""
     return with_client(commands.delete, **options)
 
 

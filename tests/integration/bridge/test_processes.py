@@ -566,7 +566,7 @@ with connect(HOSTS, timeout=60) as zk:
                 try:
                     use("/")
                 except blocking.ForkedClient as error:
-                    assert "connect anew" in str(error)
+                    assert "create a new client after a fork" in str(error)
                 else:
                     raise AssertionError
             mine = connect(HOSTS, timeout=60).start()

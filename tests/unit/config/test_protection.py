@@ -384,7 +384,7 @@ def test_a_line_that_another_one_has_swallowed_is_missed(home: Home, first: str,
     file = home.folder / "zoo.cfg"
     text = f"dataDir=FOLDER\n{first}sessionRequireClientSASLAuth{equals}true\n"
     file.write_text(text.replace("FOLDER", str(home.folder)))
-    with pytest.raises(ConfigError, match=r":2: .* has sessionRequireClientSASLAuth=true in its value"):
+    with pytest.raises(ConfigError, match=r":2: .* another setting, sessionRequireClientSASLAuth=true"):
         Config.from_file(file, print)
 
 

@@ -120,8 +120,8 @@ def test_garbage_raises_protocol_error_and_nothing_else(data: bytes, position: i
 @pytest.mark.parametrize(
     ("data", "read", "message"),
     [
-        (b"", Reader.read_byte, "has no a byte at byte 0"),
-        (b"\0\0\0", Reader.read_int, "has no an int at byte 0"),
+        (b"", Reader.read_byte, "expected a byte at byte 0"),
+        (b"\0\0\0", Reader.read_int, "expected an int at byte 0"),
         (b"\0\0\0\5abcd", Reader.read_buffer, "buffer of 5 bytes"),
         (b"\xff\xff\xff\xfe", Reader.read_buffer, "buffer of -2 bytes"),
         (b"\0\0\0\1\xff", Reader.read_ustring, "not UTF-8"),

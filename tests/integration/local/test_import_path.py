@@ -95,6 +95,7 @@ def test_a_replaced_zipapp_is_other_code(tmp_path) -> None:
             app.writestr("coord/__init__.py", "")
             app.writestr("coord/limits.py", version)
             app.write(ROOT / "coord/child_python.py", "coord/child_python.py")
+            app.write(ROOT / "coord/version.py", "coord/version.py")
             app.write(ROOT / "coord/server/disk/code_version.py", "coord/code_version.py")
         hashes.add(output(sys.executable, "app.pyz", cwd=tmp_path))
     assert len(hashes) == 2

@@ -66,9 +66,7 @@ class FencedTransaction:
             results = await self._transaction.commit()
         except (NoNode, BadVersion) as error:
             if _fence_failed(error):
-                raise self._lost(
-                    "the server rejected a fenced write because the grant is no longer valid"
-                ) from error
+                raise self._lost("the server rejected a fenced write because the grant is gone") from error
             raise
         self.results = results[1:]
         return self.results

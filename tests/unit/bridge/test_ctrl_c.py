@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import gc
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -34,11 +35,14 @@ class Interruption:
         self._spared = getattr(spared, "__code__", None)
 
     def __enter__(self) -> None:
-        self._before = sys.getprofile()
+        self._before, self._collects = sys.getprofile(), gc.isenabled()
+        gc.disable()  # Python drops an interruption in a callback of the collector, and hypothesis has one
         sys.setprofile(self._look)
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> bool:
         sys.setprofile(self._before)
+        if self._collects:
+            gc.enable()
         return kind is self._kind and self.has_come
 
     def _look(self, frame: FrameType, event: str, _: object) -> None:

@@ -49,7 +49,7 @@ class Resolver(trio.abc.HostnameResolver):
         return await trio.socket.getaddrinfo(HOST, port, *options)
 
     async def getnameinfo(self, sockaddr, flags):
-        raise NotImplementedError
+        raise NotImplementedError  # trio requires this method; these tests do not call it
 
 
 def behind_dns(machine: Machine) -> Resolver:

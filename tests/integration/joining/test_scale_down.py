@@ -120,7 +120,7 @@ class PodNames(trio.abc.HostnameResolver):
         return socket.getaddrinfo(HOST, *arguments)
 
     async def getnameinfo(self, sockaddr, flags):
-        raise NotImplementedError
+        raise NotImplementedError  # trio requires this method; these tests do not call it
 
 
 @asynccontextmanager

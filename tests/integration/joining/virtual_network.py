@@ -90,7 +90,7 @@ class Network(trio.abc.HostnameResolver, trio.abc.SocketFactory):
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (ip, port or 0)) for ip in found]
 
     async def getnameinfo(self, sockaddr, flags):
-        raise NotImplementedError
+        raise NotImplementedError  # trio requires this method; these tests do not call it
 
     def route(self, node: Node, ip: str, port: int) -> int:
         """Return the real port behind an address. Any node's port stands for that port of the target."""

@@ -24,6 +24,7 @@ from coord.version import __version__ as __version__
 if TYPE_CHECKING:
     from coord.public_names import *  # noqa: F403  it has `__all__`
     from coord.public_names import Acquisition as Acquisition  # for recipes
+    from coord.public_names import ChildSelector as ChildSelector  # for recipes
     from coord.public_names import DeletionWatch as DeletionWatch  # for recipes
     from coord.public_names import check_path as check_path  # for recipes
     from coord.public_names import create_and_list as create_and_list  # for recipes
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
     from coord.public_names import in_hex as in_hex  # for recipes and commands
     from coord.public_names import read_many as read_many  # for recipes and commands
     from coord.public_names import read_or_watch as read_or_watch  # for recipes and commands
+    from coord.public_names import select_children as select_children  # for recipes
+    from coord.public_names import siblings_at_deletion as siblings_at_deletion  # for recipes
 
 
 def __getattr__(name: str) -> Any:

@@ -8,6 +8,8 @@ from coord.client.compound_operations import (
 from coord.client.compound_operations import get_many as get_many  # for recipes and commands
 from coord.client.compound_operations import read_many as read_many  # for recipes and commands
 from coord.client.compound_operations import read_or_watch as read_or_watch  # for recipes and commands
+from coord.client.compound_operations import select_children as select_children  # for recipes
+from coord.client.compound_operations import siblings_at_deletion as siblings_at_deletion  # for recipes
 from coord.client.connection.session_guard import Guard, LiveSession, Loss
 from coord.client.deletion_watch import DeletionWatch as DeletionWatch  # for recipes
 from coord.client.janitor import Janitor
@@ -64,6 +66,7 @@ from coord.errors import (
 )
 from coord.security.tls_settings import TlsSettings
 from coord.wire.records import ACL, CreateMode, EventType, Id, Perms, Stat
+from coord.wire.records import ChildSelector as ChildSelector  # for recipes
 from coord.wire.records import in_hex as in_hex  # for recipes and commands
 
 __all__ = [

@@ -13,9 +13,11 @@ from typing import Any, Final, TypeVar
 
 import trio
 
+from coord.client.connection.connector import reply_of
 from coord.client.operations import GetChildren, GetData, Operations, ReadResult, SingleRequest
 from coord.client.protocol.calls import Call
 from coord.client.protocol.requests import CreateOptions, create_request
+from coord.client.protocol.watch_table import WatchKind
 from coord.client.watching import Node, Watch
 from coord.errors import (
     BadArguments,
@@ -27,9 +29,10 @@ from coord.errors import (
     RequestTooLarge,
     Unimplemented,
 )
-from coord.wire.fast_client import pack_path_watch
+from coord.wire.fast_client import pack_selection, read_stat
+from coord.wire.jute import Reader
 from coord.wire.paths import parent_of
-from coord.wire.records import ACL, REPLY_HEADER_BYTES, Children2Reply, Op, PathStatReply, Stat
+from coord.wire.records import ACL, REPLY_HEADER_BYTES, ChildSelector, Op, PathStatReply, Stat
 
 T = TypeVar("T")
 
@@ -144,13 +147,50 @@ async def _read_large(zk: Operations, read: GetData | GetChildren) -> ReadResult
         return error
 
 
+async def select_children(
+    zk: Operations,
+    path: str,
+    *,
+    selector: ChildSelector,
+    count: int = 0,
+    name: str = "",
+    watch: Watch | None = None,
+    linearizable: bool = False,
+) -> tuple[list[str], Stat]:
+    """Like `Client.children_with_stat`, but the server may return only the children that `selector` names.
+    The list is complete if it has `Stat.num_children` names, as it always does on Apache ZooKeeper."""
+    call = _selection_call(zk, path, selector, count, name, watch)
+    return _decode_selection(await zk._send_read(call, linearizable=linearizable))
+
+
+def _selection_call(
+    zk: Operations, path: str, selector: ChildSelector, count: int, name: str, watch: Watch | None
+) -> Call:
+    suffix = pack_selection(selector, count, name)
+    return zk._watchable_read_call("children", Op.GET_CHILDREN2, path, WatchKind.CHILDREN, watch, suffix)
+
+
+def _decode_selection(frame: bytes) -> tuple[list[str], Stat]:
+    reader = Reader(frame, REPLY_HEADER_BYTES)
+    return reader.read_strings(), read_stat(frame, reader.position)
+
+
+def siblings_at_deletion(watch: Watch) -> list[str] | None:
+    """Return the selection `ENDS` of the parent of a watched znode, as of the moment after its deletion.
+
+    Return None if the server has not sent it with the event, or if the session may have expired since.
+    """
+    siblings = watch._receiver.siblings
+    return Reader(siblings).read_strings() if siblings and watch._connector.session.is_confirmed() else None
+
+
 async def create_and_list(
     client: Operations, prefix: str, data: bytes, *, acl: Sequence[ACL] | None
 ) -> tuple[str, Stat, list[str] | None]:
-    """Create an ephemeral sequential znode, and list its siblings in the same round trip, as a lock needs.
+    """Create an ephemeral sequential znode, and list its neighbors in the same round trip, as a lock needs.
 
-    Return the znode's path, its Stat, and the names of the parent's children right after the create. The
-    names are None if the children have changed since, or may not be read. Raises like `Client.create`.
+    Return the znode's path, its Stat, and its selection `NEIGHBORS` right after the create. The names are
+    None if the children have changed since, or may not be read. Raises like `Client.create`.
 
     The server answers the two requests in order. If the parent's pzxid equals the new znode's czxid, no child
     was created or deleted in between, so the list is the state at that zxid.
@@ -158,21 +198,21 @@ async def create_and_list(
     connector, chroot = client._connector, client._chroot
     options = CreateOptions(acl, ephemeral=True, sequential=True)
     op, request = create_request(chroot, prefix, data, options, with_stat=True)
-    list_body = pack_path_watch(parent_of(chroot.to_server_path(prefix)), False)
+    create = Call(op, request.encode(), path=prefix, operation="create")
+    list_call = _selection_call(client, parent_of(prefix), ChildSelector.NEWEST, 0, "", None)
     await trio.lowlevel.checkpoint_if_cancelled()
-    create = connector.submit(Call(op, request.encode(), path=prefix, operation="create"))
-    list_call = connector.submit(
-        Call(Op.GET_CHILDREN2, list_body, path=parent_of(prefix), operation="children", repeatable=True)
-    )
+    connector.submit(create, more_follow=True)
+    connector.submit(list_call)
     try:
         created = PathStatReply.from_bytes(await connector.wait(create), REPLY_HEADER_BYTES)
     except BaseException:
         connector.abandon(list_call)
         raise
     path = chroot.to_client_path(created.path)
-    try:
-        listed = Children2Reply.from_bytes(await connector.wait(list_call), REPLY_HEADER_BYTES)
+    try:  # both replies usually arrive together
+        names, stat = _decode_selection(
+            reply_of(list_call) if list_call.finished else await connector.wait(list_call)
+        )
     except RequestFailed:
         return path, created.stat, None
-    is_unchanged = listed.stat.pzxid == created.stat.czxid
-    return path, created.stat, listed.children if is_unchanged else None
+    return path, created.stat, names if names and stat.pzxid == created.stat.czxid else None

@@ -99,7 +99,7 @@ class DeletionWatch:
 
     # -- as a WatchReceiver ---------------------------------------------------------------------------------
 
-    def fired(self, event: WatchEvent) -> None:
+    def fired(self, event: WatchEvent, _siblings: bytes, /) -> None:
         if event.type is EventType.DELETED:
             self._mark_deleted()
         elif not self._closed:

@@ -190,8 +190,8 @@ class ObservedConnector(Connector):
 
     # -- requests -------------------------------------------------------------------------------------
 
-    def submit(self, call: Call) -> Call:
-        return self._submit_tracked(call, super().submit, call)
+    def submit(self, call: Call, more_follow: bool = False) -> Call:
+        return self._submit_tracked(call, super().submit, call, more_follow)
 
     def submit_from_thread(self, call: Call, reader: DirectReader | None = None) -> bool:
         """Refuse to send from the caller's thread, because observers must be called in the trio thread."""

@@ -386,14 +386,14 @@ class Operations:
             return await self._connector.request(call)
         await trio.lowlevel.checkpoint_if_cancelled()
         server_path = self._chroot.to_server_path(call.path or "/")
-        sync = self._connector.submit(self._sync_call(server_path, call.path))
+        sync = self._connector.submit(self._sync_call(server_path, call.path), more_follow=True)
         self._connector.submit(call)
         try:
             await self._connector.wait(sync)
         except BaseException:
             self._connector.abandon(call)
             raise
-        return await self._connector.wait(call)
+        return reply_of(call) if call.finished else await self._connector.wait(call)
 
     def _sync_call(self, server_path: str, path: str) -> Call:
         return Call(Op.SYNC, PathRequest(server_path).encode(), path=path, operation="sync", repeatable=True)

@@ -160,13 +160,15 @@ class _WatchEvents:
     """The events of a `Watch`. The client references this object and not the `Watch`, so that an unused
     `Watch` can be garbage-collected."""
 
-    __slots__ = ("chroot", "events")
+    __slots__ = ("chroot", "events", "siblings")
 
     def __init__(self, chroot: Chroot) -> None:
         self.chroot = chroot
+        self.siblings = b""  # what the server has appended to the latest event
         self.events: EventQueue[WatchEvent | _EndOfSession] = EventQueue()
 
-    def fired(self, event: WatchEvent) -> None:
+    def fired(self, event: WatchEvent, siblings: bytes, /) -> None:
+        self.siblings = siblings
         self.events.put(_with_client_path(self.chroot, event))
 
     def session_ended(self) -> None:
@@ -432,7 +434,7 @@ class Events(trio.abc.ReceiveChannel[WatchEvent | Resynced]):
 
     # -- as a WatchReceiver ---------------------------------------------------------------------------------
 
-    def fired(self, event: WatchEvent) -> None:
+    def fired(self, event: WatchEvent, _siblings: bytes, /) -> None:
         if len(self._events) >= EVENTS_MAX:
             self._events.clear()
             self._events.put(Resynced())

@@ -41,9 +41,9 @@ import trio
 from coord import ACL, Client, CoordError, Loss, SessionExpired, States, Watch
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks, returns_grant
-from coord.recipes.base.contender_names import KAZOO, ContenderName, Layout, ahead_of
+from coord.recipes.base.contender_names import KAZOO, ContenderName, Layout
 from coord.recipes.base.contender_queue import Contender, ContenderQueue
-from coord.recipes.base.grant import REVOKE, Grant, OwnZnode
+from coord.recipes.base.grant import REVOKE, Grant
 from coord.recipes.errors import GrantLost, LeadershipLost
 from coord.recipes.lock import Lock, OnLoss
 from coord.retry import is_transient
@@ -65,17 +65,12 @@ class _YieldingQueue(ContenderQueue):
     """The preferred candidates that we have yielded to. We yield to each only once, because a znode that is
     never deleted would otherwise block the election forever."""
 
-    async def _read_queue(
-        self, own_znode: OwnZnode, names: list[str] | None = None
-    ) -> tuple[list[ContenderName], int]:
-        queue, owner = await super()._read_queue(own_znode, names)  # `owner` is our znode's session id
+    def _gives_way(self, queue: list[ContenderName]) -> bool:
         preferred = frozenset(other.name for other in queue if _PREFERRED in other.name)
-        if preferred - self._passed:
-            mine = next((contender for contender in queue if contender.name == own_znode.name), None)
-            if mine is not None and not ahead_of(mine, queue):
-                self._passed = preferred
-                return [], owner  # looks like a lost znode, so this candidate queues again
-        return queue, owner
+        if preferred <= self._passed:
+            return False
+        self._passed = preferred
+        return True
 
 
 class _Candidacy(Lock):

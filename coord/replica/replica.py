@@ -54,7 +54,7 @@ from coord.replica.clients.request_router import RequestRouter
 from coord.replica.clients.session_tracker import assign_session_ids
 from coord.replica.clients.syncs import Syncs
 from coord.replica.clients.unreplicated_sessions import LocalSessions, ReadOnlyMode
-from coord.replica.clients.watch_events import WATCH_COUNT_METRICS, pack_event
+from coord.replica.clients.watch_events import fire_watches
 from coord.replica.clients.write_queues import SubmittedRequests, member_of
 from coord.replica.interfaces import ConnectionPhase
 from coord.replica.leader_change import LeaderChange, MovedSessions, RoleTimes
@@ -449,7 +449,7 @@ class Replica:
                 if audit is not None:
                     audit.applied(origin, request, err, reply, changes)
                 if watches.watchers:
-                    self._fire_watches(changes, zxid)
+                    fire_watches(watches, machine.tree, self.totals, changes, zxid)
             if op == _CREATE_SESSION:
                 self._session_created(session_id, number, origin)
             else:
@@ -483,22 +483,13 @@ class Replica:
             chunk = changes[begin : begin + chunk_size]
             if audit is not None and op == _CLOSE_SESSION:
                 audit.applied(None, request, err, reply, chunk)
-            self._fire_watches(chunk, zxid)
+            fire_watches(self.watches, machine.tree, self.totals, chunk, zxid)
             yield "in an entry"
         if audit is not None:
             audit.applied(origin, request, err, reply, ())
         machine.zxid = zxid
         self.scheduler.bytes_to_apply -= APPLIED_BYTES_PER_ITERATION  # queued reads run before the next entry
         return err, reply, changes
-
-    def _fire_watches(self, changes: Sequence[Change], zxid: int) -> None:
-        for change in changes:
-            watchers = self.watches.fire(change)
-            if watchers:
-                WATCH_COUNT_METRICS[change[0]](self.totals).add(len(watchers))
-                frame = pack_event(*change[:2], zxid)
-                for watcher in watchers:
-                    watcher.event(frame)
 
     def _session_created(self, session_id: int, number: int, origin: Connection | None) -> None:
         timeout_ms = self.machine.sessions.timeouts[session_id]

@@ -34,18 +34,21 @@ from coord.state.machine import Machine
 from coord.state.node import Node
 from coord.state.quotas import usage_data
 from coord.state.refused import Refused, ReplyTooLarge
+from coord.state.selection import SELECTED_MAX
 from coord.state.steps import READ_STEP, STEP, ReadSteps, run_to_completion
 from coord.state.tree import Tree, pack_names
 from coord.state.watches import Watcher, Watches
 from coord.wire.fast_server import unpack_path_watch
 from coord.wire.jute import pack_buffer, pack_int, pack_ustring, pack_vector
-from coord.wire.paths import ROOT
+from coord.wire.paths import ROOT, join, parent_of
 from coord.wire.records import (
     MULTI_READ_OPS,
     AddWatchMode,
     AddWatchRequest,
     CheckWatchesRequest,
     ChildrenPageRequest,
+    ChildrenSelectionRequest,
+    ChildSelector,
     ErrorReply,
     EventType,
     GetACLReply,
@@ -62,7 +65,7 @@ from coord.wire.records import (
     operations_of,
 )
 
-__all__ = ["READS", "Caller", "Refused", "set_watches"]
+__all__ = ["READS", "Caller", "Refused", "ends_of_siblings", "set_watches"]
 
 _READ = int(Perms.READ)
 
@@ -72,6 +75,15 @@ _PART_HEADER_BYTES: Final = 9
 """The header of an operation in a multiRead: opcode, end flag and error."""
 _PART_BYTES: Final = 32
 """The size of an operation in a multiRead with a short path."""
+_PAGE_BYTES: Final = 13
+"""The size of a request for a first page, without the bytes of its path."""
+_SORTED_PER_COST: Final = 2
+"""The number of children that one cost unit sorts into an index."""
+_SELECTORS: Final = frozenset(map(int, ChildSelector))
+_ENDS: Final = int(ChildSelector.ENDS)
+_ENDS_LENGTH_MAX: Final = 4096
+"""The limit for the total length of the paths that an event lists."""
+_LAST_PAGE: Final = pack_buffer(b"")
 
 
 class Caller(Watcher, Protocol):
@@ -148,6 +160,41 @@ def _get_children_page(machine: Machine, watches: Watches[Any], caller: Caller, 
     return pack_names(path, children) + node.pack_stat() + pack_buffer(position)
 
 
+def _select_children(
+    machine: Machine, watches: Watches[Any], caller: Caller, body: bytes
+) -> ReadSteps[bytes]:
+    """Return the few children that a lock or a queue needs (a coord extension)."""
+    request, tree = ChildrenSelectionRequest.from_bytes(body), machine.tree
+    path, selector = request.path or ROOT, request.selector
+    if selector not in _SELECTORS:
+        return _get_children2(machine, watches, caller, path, request.watch) + _LAST_PAGE
+    if request.count < 0:
+        raise Refused(ErrorCode.BAD_ARGUMENTS)
+    while not tree.child_indexes.prepare(node := _readable(tree, caller, path), selector):
+        yield STEP // _SORTED_PER_COST
+    children = tree.child_indexes.select(node, selector, request.count, join(path, request.name))
+    if request.watch:
+        watches.add_child(path, caller)
+    if selector >= ChildSelector.NEIGHBORS:
+        watches.contenders.add(caller)
+    return pack_names(path, children) + node.pack_stat() + _LAST_PAGE
+
+
+def ends_of_siblings(tree: Tree, deleted: str) -> bytes:
+    """Encode the selection `ENDS` of a deleted znode's parent, for the event of the deletion. Return b"" if
+    the znode had no sequence number, if some client may not read the parent, or if the list is not cheap."""
+    path, indexes = parent_of(deleted), tree.child_indexes
+    node = tree.nodes.get(path)
+    if node is None or not node.acl.anyone & _READ or not deleted[-1].isdigit():
+        return b""
+    if indexes.backlog(node, _ENDS) > CHEAP_COST_MAX:
+        return b""
+    indexes.prepare(node, _ENDS)  # the backlog fits into one step
+    children = indexes.select(node, _ENDS)
+    is_short = len(children) <= SELECTED_MAX and sum(map(len, children)) <= _ENDS_LENGTH_MAX
+    return pack_names(path, children) if is_short else b""
+
+
 def _cached_read(
     op: Op,
     answer: Callable[[Machine, Watches[Any], Caller, str, bool], bytes],
@@ -176,9 +223,16 @@ def _asks_for_all(body: bytes) -> bool:
     return len(body) <= 5 or len(body) <= 5 + int.from_bytes(body[:4])
 
 
-def _all_or_page(all_children: Read, page: Read) -> Read:
+def _asks_for_selection(body: bytes) -> bool:
+    """Whether a getChildren2 has more fields after those of a first page, whose position is empty."""
+    end = int.from_bytes(body[:4]) + _PAGE_BYTES
+    return len(body) > end and body[end - 4 : end] == _LAST_PAGE
+
+
+def _all_or_some(all_children: Read, page: Read, selection: Read) -> Read:
     def read(machine: Machine, watches: Watches[Any], caller: Caller, body: bytes) -> bytes:
-        return (all_children if _asks_for_all(body) else page)(machine, watches, caller, body)
+        answer = all_children if _asks_for_all(body) else selection if _asks_for_selection(body) else page
+        return answer(machine, watches, caller, body)
 
     return read
 
@@ -314,8 +368,10 @@ READS: Final[dict[int, Read]] = {
     Op.EXISTS: _cached_read(Op.EXISTS, _exists),
     Op.GET_DATA: _cached_read(Op.GET_DATA, _get_data),
     Op.GET_CHILDREN: _cached_read(Op.GET_CHILDREN, _get_children),
-    Op.GET_CHILDREN2: _all_or_page(
-        _cached_read(Op.GET_CHILDREN2, _get_children2), _rejecting_malformed(_get_children_page)
+    Op.GET_CHILDREN2: _all_or_some(
+        _cached_read(Op.GET_CHILDREN2, _get_children2),
+        _rejecting_malformed(_get_children_page),
+        _without_pauses(_select_children),
     ),
     Op.GET_ACL: _rejecting_malformed(_get_acl),
     Op.GET_ALL_CHILDREN_NUMBER: _without_pauses(_count_descendants),
@@ -354,9 +410,21 @@ def _estimate_children(machine: Machine, _caller: Caller, body: bytes) -> int:
     return _children_cost(node_in(machine.tree, body), len(body))
 
 
-def _estimate_page_or_children(machine: Machine, caller: Caller, body: bytes) -> int:
+def _estimate_selection(machine: Machine, body: bytes) -> int:
+    node, at = node_in(machine.tree, body), int.from_bytes(body[:4]) + _PAGE_BYTES
+    if node is None or node.children is None:
+        return 0
+    selector, count = int.from_bytes(body[at : at + 4]), int.from_bytes(body[at + 4 : at + 8])
+    listed = min(count, len(node.children)) if selector in _SELECTORS else len(node.children)
+    backlog = machine.tree.child_indexes.backlog(node, selector)
+    return backlog // _SORTED_PER_COST + listed * (_CHILD_BYTES + len(body)) // CHILD_BYTES_PER_COST
+
+
+def _estimate_children2(machine: Machine, caller: Caller, body: bytes) -> int:
     """The cost of a page is proportional to its size. A page of a long list is never cheap, though: the list
     may have to be copied first, and the page may exceed the requested size."""
+    if _asks_for_selection(body):
+        return _estimate_selection(machine, body)
     cost = _estimate_children(machine, caller, body)
     if _asks_for_all(body):
         return cost
@@ -405,9 +473,16 @@ def _in_one_step(op: Op) -> Callable[[Machine, Watches[Any], Caller, bytes], Rea
     return answer
 
 
+def _children2_in_steps(
+    machine: Machine, watches: Watches[Any], caller: Caller, body: bytes
+) -> ReadSteps[bytes]:
+    answer = _select_children if _asks_for_selection(body) else _in_one_step(Op.GET_CHILDREN2)
+    return answer(machine, watches, caller, body)
+
+
 LONG_READS: Final[dict[int, LongRead]] = {
     Op.GET_CHILDREN: LongRead(_estimate_children, _in_one_step(Op.GET_CHILDREN)),
-    Op.GET_CHILDREN2: LongRead(_estimate_page_or_children, _in_one_step(Op.GET_CHILDREN2)),
+    Op.GET_CHILDREN2: LongRead(_estimate_children2, _children2_in_steps),
     Op.GET_ACL: LongRead(_estimate_acl, _in_one_step(Op.GET_ACL)),
     Op.GET_ALL_CHILDREN_NUMBER: LongRead(_estimate_descendants, _count_descendants),
     Op.GET_EPHEMERALS: LongRead(_estimate_ephemerals, _get_ephemerals),

@@ -22,6 +22,7 @@ from coord.state.acl import OPEN_UNSAFE, READ_UNSAFE, AccessList, AccessLists
 from coord.state.node import Node, hash_of, new_siblings, next_version, sum_of_hashes, sum_of_sibling_hashes
 from coord.state.pagination import Paginator
 from coord.state.quotas import QUOTA, Quota, Quotas, quota_target, update_usage
+from coord.state.selection import ChildIndexes
 from coord.state.steps import READ_STEP, STEP, ReadSteps
 from coord.wire.jute import pack_int
 from coord.wire.paths import ROOT, parent_of
@@ -105,6 +106,8 @@ class Tree:
         self.response_cache = ResponseCache()
         self.nodes: dict[str, Node] = {}  # by full path
         self.paginator = Paginator(self.nodes)
+        self.child_indexes = ChildIndexes(self.nodes)
+        self._indexed = self.child_indexes.indexed
         self.ephemerals: dict[int, dict[str, None]] = {}
         """Maps each session id to the paths of its ephemeral znodes."""
         self.lifetimes: dict[str, int] = {}
@@ -217,6 +220,9 @@ class Tree:
         self._undo += zip(repeat(self._undo_add), contents, added, repeat(parent), repeat(pzxid))
         self.nodes.update(zip(contents, added, strict=True))
         parent.children.update(dict.fromkeys(contents))
+        if parent in self._indexed:
+            for path in contents:
+                self.child_indexes.added(parent, path)
         parent.creates += len(contents)
         self.data_bytes += sum(map(len, contents)) + sum(map(len, filter(None, contents.values())))
         # Hash them now, because they share most of the computation.
@@ -272,6 +278,8 @@ class Tree:
             del parent.children[path]
             if not parent.children:
                 parent.children = None
+            if parent in self._indexed:
+                self.child_indexes.removed(parent, path)
             if node in cached:
                 self.response_cache.invalidate(node)
             self.data_bytes -= len(path) + len(node.data or b"")
@@ -319,6 +327,7 @@ class Tree:
             self._subtract_hash(path, old)
             self._unlink(path, old, parent)
             node.children = old.children
+            self._indexed.pop(old, None)
         self._link(path, node, parent, lifetime)
         self._hash_later(path)
         if path == QUOTA:
@@ -385,6 +394,8 @@ class Tree:
                 parent.children = {path: None}
             else:
                 children[path] = None
+                if parent in self._indexed:
+                    self.child_indexes.added(parent, path)
         if node.owner:
             self.ephemerals.setdefault(node.owner, {})[path] = None
         if lifetime is not None:
@@ -399,6 +410,8 @@ class Tree:
             del parent.children[path]
             if not parent.children:
                 parent.children = None
+            if parent in self._indexed:
+                self.child_indexes.removed(parent, path)
         if node.owner:
             owned = self.ephemerals[node.owner]
             del owned[path]

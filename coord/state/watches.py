@@ -77,6 +77,9 @@ class Watches(Generic[W]):
         self._tables: dict[int, dict[str, W | dict[W, None]]] = {kind: {} for kind in _KINDS}
         # Most paths have one watcher, which is stored without a dict: one client may watch a million paths.
         self.watchers: dict[W, _Paths] = {}
+        self.contenders: set[W] = set()
+        """The watchers that have asked for their neighbors in a queue. Their events for deleted sequential
+        znodes also list the ends of the queue."""
         self._count = 0
         self._recursive_paths = PathIndex()
         self._dropped: dict[W, _Paths] = {}  # their watches are still in the tables
@@ -120,6 +123,7 @@ class Watches(Generic[W]):
     def drop(self, watcher: W) -> bool:
         """Cancel all watches of `watcher`. Return False if there are too many to remove at once. The caller
         must then call `run_step` until it is done, and the watcher must not add new watches."""
+        self.contenders.discard(watcher)
         paths = self.watchers.pop(watcher, _NO_PATHS)
         if len(paths) <= CHEAP_COST_MAX:
             self._remove_dropped(watcher, paths, len(paths))

@@ -15,12 +15,20 @@ from coord.wire.records import STAT_BYTES, Stat, unpack_stat
 _pack_int = INT.pack
 _unpack_int = INT.unpack_from
 _EVENT = struct.Struct(">iii")
+_pack_selection = struct.Struct(">iiiii").pack
+_INT_MAX = 2**31 - 1
 
 
 def pack_path_watch(path: str, watch: bool) -> bytes:
     """Encode a `PathWatchRequest`."""
     raw = path.encode()
     return _pack_int(len(raw)) + raw + (b"\x01" if watch else b"\x00")
+
+
+def pack_selection(selector: int, count: int, name: str) -> bytes:
+    """Encode the fields of a `ChildrenSelectionRequest` that follow the path and the watch flag."""
+    raw = name.encode()
+    return _pack_selection(_INT_MAX, 0, selector, min(count, _INT_MAX), len(raw)) + raw
 
 
 def pack_set_data(path: str, data: bytes | None, version: int) -> bytes:
@@ -64,3 +72,8 @@ def read_event(frame: bytes, position: int) -> tuple[int, str]:
         return kind, frame[start : start + length].decode()
     except (struct.error, UnicodeDecodeError) as error:
         raise ProtocolError(f"not an event: {error}") from None
+
+
+def suffix_of_event(frame: bytes, position: int) -> bytes:
+    """Return the bytes after the `WatcherEvent` at `position`, which `read_event` must have accepted."""
+    return frame[position + _EVENT.size + _EVENT.unpack_from(frame, position)[2] :]

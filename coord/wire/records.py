@@ -423,6 +423,35 @@ class ChildrenPageRequest(Record):
     """The position from the previous page's reply; empty for the first page."""
 
 
+class ChildSelector(IntEnum):
+    """Which children a `ChildrenSelectionRequest` asks for. A *series* is a group of children whose names
+    differ only in hexadecimal ids and in the sequence number."""
+
+    FIRST = 1
+    """The first `count` children in the order of their names."""
+    ENDS = 2
+    """The first two children and the last child of each series."""
+    NEIGHBORS = 3
+    """`ENDS` and, in each series, the children with the number of `name` and the nearest one before them."""
+    NEWEST = 4
+    """`NEIGHBORS` of the child that the parent's last change created, or nothing if there is none."""
+
+
+class ChildrenSelectionRequest(Record):
+    """coord's extension of getChildren2, which requests a few of the children. The reply is that of a last
+    page. Other servers ignore the last fields, and send all children."""
+
+    path: String
+    watch: Bool
+    limit: Int
+    """The largest 32-bit number, so that an older coord server sends all children in one page."""
+    position: Buffer
+    """Empty."""
+    selector: Int
+    count: Int
+    name: String
+
+
 class SetDataRequest(Record):
     path: String
     data: Buffer

@@ -132,13 +132,16 @@ class Connector:
         self.closed = True
         self._owner_process = None
 
-    def submit(self, call: Call) -> Call:
-        """Send `call`, after those that were submitted earlier. Use `wait` to get its outcome."""
+    def submit(self, call: Call, more_follow: bool = False) -> Call:
+        """Send `call`, after those that were submitted earlier. Use `wait` to get its outcome. With
+        `more_follow`, the caller must submit another call at once, and both are sent together."""
         if self._owner_process is not this_process():
             self._reject_call(call)
         self._core.submit(call)
         if call.finished:
             self.dispatch()
+        elif more_follow:
+            pass
         elif self._transport is not None and self._last_outcome_count <= 1 and self._core.all_answered:
             self._send_now(self._transport)
         else:
@@ -536,7 +539,7 @@ class Connector:
     def _dispatch_event(self, outcome: WatchFired | ConnectionOpened | SessionEnded) -> None:
         if isinstance(outcome, WatchFired):
             for watcher in outcome.watchers:
-                watcher.fired(outcome.event)
+                watcher.fired(outcome.event, outcome.siblings)
         elif isinstance(outcome, ConnectionOpened):
             self._handoff.connected(self._core.id, self._core.password)
             for watcher in outcome.persistent_watchers:

@@ -208,7 +208,7 @@ class _SuspensionInstrument(trio.abc.Instrument):
             trio.lowlevel.current_trio_token().run_sync_soon(self._wake_up, idempotent=True)
 
 
-@internal_members("refresh", "end")
+@internal_members("refresh", "end", "is_confirmed")
 class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
     expires, `id` changes and `generation` is incremented."""
@@ -278,10 +278,17 @@ class LiveSession:
             self._request_checks()
         return self._core.lease.valid_until
 
+    def is_confirmed(self) -> bool:
+        """Whether a recent reply shows that the session is alive, so that `confirm` need not wait."""
+        self.wake_up()  # accounts for a system suspend
+        return self._core.lease.is_verified(trio.current_time())
+
     async def confirm(self) -> bool:
         """Check that the session is alive now. Return True as soon as a server has confirmed it, or False if
         the session has ended or no confirmation arrives within the session timeout. Call this before entering
         a `guard` whose block must not start in a session that has already expired."""
+        if self.is_confirmed():
+            return True
         session_id, core, lease = self.id, self._core, self._core.lease
         self._dependents += 1
         try:

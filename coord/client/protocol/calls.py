@@ -109,6 +109,7 @@ class Call:
 class WatchFired(NamedTuple):
     event: WatchEvent
     watchers: set[WatchReceiver]
+    siblings: bytes = b""  # the encoded names that a coord server may append to the event of a deletion
 
 
 class ConnectionOpened(NamedTuple):

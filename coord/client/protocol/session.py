@@ -58,7 +58,7 @@ from coord.errors import (
     SessionExpired,
 )
 from coord.limits import FRAME_BYTES_MAX, PENDING_REQUESTS_MAX, REPLY_FRAME_BYTES_MAX
-from coord.wire.fast_client import read_event
+from coord.wire.fast_client import read_event, suffix_of_event
 from coord.wire.frames import FrameBuffer, FrameTooLarge, pack_frame
 from coord.wire.records import (
     REPLY_HEADER_BYTES,
@@ -83,6 +83,7 @@ _REQUEST_HEADER = Struct(">ii")
 _pack_framed_header = Struct(">iii").pack  # frame length, xid, opcode
 _REPLY_HEADER = Struct(">iqi")
 _NOTIFICATION: Final = int(Xid.NOTIFICATION)
+_DELETED: Final = int(EventType.DELETED)
 _EVENT_TYPES: Final = {int(event_type): event_type for event_type in EventType}
 _CLOSED_REQUIRE_AUTH: Final = int(ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
 
@@ -436,7 +437,8 @@ class Session:
         event = WatchEvent(_EVENT_TYPES[type_code], path, zxid)
         watchers = self.watches.fire(event)
         if watchers:
-            self._outcomes.append(WatchFired(event, watchers))
+            siblings = suffix_of_event(frame, REPLY_HEADER_BYTES) if type_code == _DELETED else b""
+            self._outcomes.append(WatchFired(event, watchers, siblings))
 
     def _receive_auth(self, error: int) -> None:
         if not self._auths:

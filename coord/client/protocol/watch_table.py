@@ -57,7 +57,8 @@ class WatchEvent(NamedTuple):
 class WatchReceiver(Protocol):
     """Receives the events of its watches. The methods must not block, nor call back into the session."""
 
-    def fired(self, event: WatchEvent) -> None: ...
+    def fired(self, event: WatchEvent, siblings: bytes, /) -> None:
+        """Called for each event. `siblings` is described in `WatchFired`."""
 
     def session_ended(self) -> None:
         """Called when the receiver's one-shot watches end, because the session or the client has ended."""

@@ -143,6 +143,13 @@ def parse_contenders(names: Iterable[str]) -> list[ContenderName]:
     return [contender for contender in map(parse_contender, names) if contender is not None]
 
 
+def named(name: str, queue: Iterable[ContenderName]) -> ContenderName | None:
+    for contender in queue:
+        if contender.name == name:
+            return contender
+    return None
+
+
 def ambiguous_names(queue: Iterable[ContenderName]) -> list[str]:
     """Return the names that might be an application's own. They are contenders only if they are ephemeral."""
     return [contender.name for contender in queue if _UNAMBIGUOUS_NAME.search(contender.name) is None]

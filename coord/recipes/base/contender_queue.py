@@ -9,8 +9,11 @@ deletes in the background.
 - Only ephemeral znodes are contenders, because an application may have its own numbered children in the path.
 - Every znode has a GUID in its name. If the reply to a create is lost, the contender finds its znode by that
   GUID, and uses it if the *current* session owns it, or else has it deleted.
-- A contender is first only if one consistent, up-to-date view shows both that nobody is ahead and that the
-  current session owns its znode. The view is the listing right after the create, or a linearizable read.
+- A contender is first only if one consistent view shows its znode with nobody ahead, and the current session
+  created that znode. The view is the listing right after the create, the listing in the event for the
+  predecessor's deletion, or a linearizable read.
+- A listing from a coord server has only the children that matter (`ChildSelector`), so no step depends on the
+  length of the queue. The same code works on the complete listings of other servers.
 - A waiting contender also watches its own znode. If that is deleted or the session expires, the contender
   joins the end of the queue again.
 - If a wait fails or is cancelled, the call returns at once, and the janitor deletes the znode.
@@ -30,11 +33,9 @@ import trio
 
 from coord import (
     ACL,
+    ChildSelector,
     Client,
-    CoordError,
     DeletionWatch,
-    GetChildren,
-    GetData,
     NodeExists,
     NoNode,
     SessionExpired,
@@ -44,6 +45,8 @@ from coord import (
     filter_persistent,
     get_many,
     read_or_watch,
+    select_children,
+    siblings_at_deletion,
 )
 from coord.recipes.base.contender_names import (
     ContenderName,
@@ -54,6 +57,7 @@ from coord.recipes.base.contender_names import (
     at_front,
     blocks,
     in_order,
+    named,
     of_other_families,
     parse_contenders,
 )
@@ -147,7 +151,7 @@ class ContenderQueue:
 
     async def _raise_if_blocked(self) -> None:
         """Raise `trio.WouldBlock` before creating a znode, so that polling a busy lock needs no writes."""
-        queue = await self._list_queue(linearizable=True)
+        queue = await self._select(ChildSelector.ENDS, linearizable=True)
         self._refuse_other_layouts(queue)
         if any(blocks(contender.kind, self._kind) for contender in queue):
             raise trio.WouldBlock(f"{self._parent} is not free")
@@ -162,9 +166,9 @@ class ContenderQueue:
         If there is a single holder, only its znode is watched, so new contenders do not trigger the watch.
         """
         while True:
-            front = at_front(await self._list_queue())
-            if watch is not None and (not front or front[0].kind is Kind.READ):
-                front = at_front(await self._list_queue(watch))  # another reader may join the readers
+            front = at_front(await self._select(ChildSelector.ENDS))
+            if front[0].kind is Kind.READ if front else watch is not None:
+                front = at_front(await self._list_queue(watch))  # all readers, and any that join them
             kinds = {contender.name: contender.kind for contender in front}
             holders = await read_contenders(self._client, self.path, kinds, watch)
             if len(holders) == len(front):
@@ -187,17 +191,27 @@ class ContenderQueue:
                     break
         return len(holders)
 
-    async def _list_queue(
-        self, watch: Watch | None = None, *, linearizable: bool = False
-    ) -> list[ContenderName]:
+    async def _list_queue(self, watch: Watch | None = None) -> list[ContenderName]:
         zk = self._client
-        names = await read_or_watch(zk, zk.children, self._parent, watch, linearizable=linearizable)
-        return await self._contenders_among(names or [])
+        return await self._contenders_among(await read_or_watch(zk, zk.children, self._parent, watch) or [])
+
+    async def _select(
+        self, selector: ChildSelector, name: str = "", *, linearizable: bool = False
+    ) -> list[ContenderName]:
+        try:
+            names, _ = await select_children(
+                self._client, self._parent, selector=selector, name=name, linearizable=linearizable
+            )
+        except NoNode:
+            return []
+        return await self._contenders_among(names)
 
     async def _contenders_among(self, names: Sequence[str]) -> list[ContenderName]:
         """Return the children that have a sequence number and are not persistent."""
         queue = parse_contenders(names)
-        persistent = await filter_persistent(self._client, self._parent, ambiguous_names(queue))
+        if not (ambiguous := ambiguous_names(queue)):
+            return queue
+        persistent = await filter_persistent(self._client, self._parent, ambiguous)
         return [contender for contender in queue if contender.name not in persistent]
 
     def _refuse_other_layouts(self, queue: list[ContenderName]) -> None:
@@ -212,7 +226,7 @@ class ContenderQueue:
 
     async def _enqueue(self, guid: UUID, data: bytes) -> tuple[OwnZnode | None, list[str] | None]:
         """Create our znode. Returns it (None if the reply was lost and the znode was not found), and the
-        names of all children at that moment (None if they are unknown)."""
+        names of its neighbors at that moment (None if they are unknown)."""
         prefix = f"{self.path}/{self._layout.prefix(guid, self._kind)}"
         while True:
             try:
@@ -236,14 +250,17 @@ class ContenderQueue:
     ) -> OwnZnode | None:
         """Wait until no blocking contender is ahead. Returns None if our znode is gone or belongs to an
         earlier session. `names` is the listing from `_enqueue`, if there is one."""
+        name = own_znode.name
+        queue = None if names is None else await self._contenders_among(names)
         while True:
-            queue, owner = await self._read_queue(own_znode, names)
-            names = None
+            if queue is None:
+                queue = await self._select(ChildSelector.NEIGHBORS, name, linearizable=True)
             self._refuse_other_layouts(queue)
-            mine = next((contender for contender in queue if contender.name == own_znode.name), None)
-            if mine is None:
+            mine = named(name, queue)
+            if mine is None or own_znode.is_deleted:
                 return None
-            for other in ahead_of(mine, queue):
+            seen, queue = queue, None
+            for other in ahead_of(mine, seen):
                 with self._client.watch() as watch:
                     try:
                         _, stat = await self._client.get(f"{self.path}/{other.name}", watch=watch)
@@ -254,25 +271,22 @@ class ContenderQueue:
                     if not wait:
                         raise trio.WouldBlock(f"{self._parent} is not free")
                     own_znode = await wait_while_queued(own_znode, watch, self._client, long_wait)
+                    queue = await self._ends_if_first(name, watch)
                     break
             else:
-                return own_znode if owner == own_znode.session_id == self._client.session.id else None
+                is_ours = own_znode.session_id == self._client.session.id
+                return own_znode if is_ours and not self._gives_way(seen) else None
 
-    async def _read_queue(
-        self, own_znode: OwnZnode, names: list[str] | None = None
-    ) -> tuple[list[ContenderName], int]:
-        """Return the contenders and the session that owns our znode (0 if it is gone), from one linearizable
-        read. If the listing from `_enqueue` is passed as `names`, it replaces that read."""
-        if names is not None:
-            return await self._contenders_among(names), own_znode.session_id
-        children, mine = await self._client.multi_read(
-            [GetChildren(self.path or "/"), GetData(own_znode.path)], linearizable=True
-        )
-        for result in (children, mine):
-            if isinstance(result, CoordError) and not isinstance(result, NoNode):
-                raise result
-        owner = mine[1].ephemeral_owner if isinstance(mine, tuple) else 0
-        return await self._contenders_among(children) if isinstance(children, list) else [], owner
+    async def _ends_if_first(self, name: str, watch: Watch) -> list[ContenderName] | None:
+        """Return the listing that came with the event of `watch`, if it shows that `name` is first. It has
+        only the ends of the queue, so it cannot show whom to wait for."""
+        ends = await self._contenders_among(siblings_at_deletion(watch) or ())
+        mine = named(name, ends)
+        return ends if mine is not None and not ahead_of(mine, ends) else None
+
+    def _gives_way(self, _queue: list[ContenderName]) -> bool:
+        """Whether a contender that has reached the front goes to the end of the queue again."""
+        return False
 
     def _withdraw(self, guid: UUID, own_znode: OwnZnode | None) -> None:
         """Have the janitor delete our znode, whether or not its name is known. Does not wait."""

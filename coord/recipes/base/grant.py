@@ -105,6 +105,11 @@ class OwnZnode:
     def name(self) -> str:
         return self.path.rpartition("/")[2]
 
+    @property
+    def is_deleted(self) -> bool:
+        """Whether its watch, if it has one, has reported its deletion."""
+        return self.deletion_watch is not None and self.deletion_watch.deleted
+
 
 @internal_members("unbound", "given_up", "give_up", "end")
 class Grant:

@@ -1,13 +1,17 @@
-"""Encodes watch events for clients. Each event is encoded once for all its watchers."""
+"""Sends watch events to clients. Each event is encoded once for all its watchers."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from struct import Struct
-from typing import Final
+from typing import Any, Final
 
 from coord.replica.stats import Distribution, ServerStats
+from coord.state.reads import ends_of_siblings
+from coord.state.tree import Tree
+from coord.state.watches import Watches
+from coord.state.writes import Change
 from coord.wire.records import EventType, KeeperState, Xid
 
 _HEAD: Final = Struct(">iiqiiii")
@@ -25,8 +29,31 @@ WATCH_COUNT_METRICS: Final[Mapping[EventType, Callable[[ServerStats], Distributi
 """For each event type, the metric that records how many watchers an event had."""
 
 
-def pack_event(type_: EventType, path: str, zxid: int) -> bytes:
+def pack_event(type_: EventType, path: str, zxid: int, suffix: bytes = b"") -> bytes:
     """Return a watch event's frame. It has the change's zxid, as since ZooKeeper 3.9 (ZOOKEEPER-4655)."""
     name = path.encode()
-    size = _HEAD.size - 4 + len(name)
-    return _HEAD.pack(size, Xid.NOTIFICATION, zxid, 0, type_, _CONNECTED, len(name)) + name
+    size = _HEAD.size - 4 + len(name) + len(suffix)
+    return _HEAD.pack(size, Xid.NOTIFICATION, zxid, 0, type_, _CONNECTED, len(name)) + name + suffix
+
+
+def fire_watches(
+    watches: Watches[Any], tree: Tree, totals: ServerStats, changes: Sequence[Change], zxid: int
+) -> None:
+    """Send the events for the `changes` of a log entry, which must be completely applied to `tree`.
+
+    A client that waits in a queue also learns from a deletion who is first now, which saves it a read.
+    """
+    contenders = watches.contenders
+    for change in changes:
+        if not (watchers := watches.fire(change)):
+            continue
+        type_, path, _ = change
+        WATCH_COUNT_METRICS[type_](totals).add(len(watchers))
+        frame = pack_event(type_, path, zxid)
+        if contenders and type_ is EventType.DELETED and not contenders.isdisjoint(watchers):
+            with_ends = pack_event(type_, path, zxid, ends_of_siblings(tree, path))
+            for watcher in watchers:
+                watcher.event(with_ends if watcher in contenders else frame)
+        else:
+            for watcher in watchers:
+                watcher.event(frame)

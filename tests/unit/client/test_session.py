@@ -54,7 +54,7 @@ class RecordingReceiver:
 
     events: list[WatchEvent] = field(default_factory=list)
 
-    def fired(self, event: WatchEvent) -> None:
+    def fired(self, event: WatchEvent, siblings: bytes = b"") -> None:
         self.events.append(event)
 
     def session_ended(self) -> None: ...

@@ -83,7 +83,7 @@ class Block(Generic[T]):
 
     def enter(self, deadline: float = inf) -> EnterFuture[T]:
         """Start entering the manager. The future's result is the value for the `as` clause."""
-        self.task.scope.deadline = deadline
+        self.task.set_deadline(deadline)
         self.task.add_done_callback(self.enter_future.on_task_done)
         self._portal.start_call(self.task)
         return self.enter_future
@@ -109,7 +109,7 @@ class Block(Generic[T]):
     def _end_body(self, error: BaseException | None, deadline: float) -> None:
         if not self._body_ended.is_set():
             self._error = error
-            self.task.scope.deadline = deadline
+            self.task.set_deadline(deadline)
             self._body_ended.set()
 
     async def _run(self) -> bool:
@@ -121,7 +121,7 @@ class Block(Generic[T]):
                 value = manager.__enter__()
         if self.task.scope.cancel_called:
             self.enter_future.body_skipped = True  # the cancellation came too late to prevent entering
-        self.task.scope.deadline = inf
+        self.task.set_deadline(inf)
         self._portal.blocks[self], self._value = None, value  # adds it to the ordered set `blocks`
         try:
             error = await self._wait_for_body(value)

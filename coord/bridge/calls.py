@@ -228,6 +228,10 @@ class TaskCall(CancellableCall[T], Generic[T]):
         self._fn = fn
         self._timeout = timeout
 
+    def set_deadline(self, deadline: float) -> None:
+        if deadline != self.scope.deadline:  # an assignment is slow, and most calls have no deadline
+            self.scope.deadline = deadline
+
     def cancel_in_trio(self) -> None:
         self._portal.cancel_call(self)
 
@@ -241,7 +245,8 @@ class TaskCall(CancellableCall[T], Generic[T]):
         try:
             deadline = trio.current_time() + self._timeout
             timeout_is_first = deadline < self.scope.deadline
-            self.scope.deadline = min(deadline, self.scope.deadline)
+            if timeout_is_first:
+                self.scope.deadline = deadline
             with self.scope:
                 result = await self._fn()
         except BaseException as error:

@@ -54,6 +54,7 @@ class DeletionWatch:
         self._closed = True
         self._callback = None
         self._connector.abandon(self._call)
+        self._connector.watches.drop(self)
 
     async def initial_stat(self) -> Stat | None:
         """Wait for the first reply. Return the znode's Stat, or None if the znode or session was gone."""
@@ -73,7 +74,9 @@ class DeletionWatch:
         if self._connector.closed:
             self._first_reply.set()
         else:
-            self._connector.submit(self._call)
+            # Nobody waits for the reply, so the request is batched, and dropped if `close` comes first.
+            self._connector.submit(self._call, more_follow=True)
+            self._connector.send_soon()
 
     def _on_reply(self) -> None:
         try:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, Final, ParamSpec
 
@@ -99,6 +99,7 @@ class ObserverNotifier:
 
 _current_acquisition: ContextVar[Acquisition | None] = ContextVar("acquisition", default=None)
 """The acquisition of the outermost recipe that the current task is using."""
+_UNOBSERVED: Final = nullcontext()
 
 
 class Acquisition:
@@ -113,14 +114,17 @@ class Acquisition:
         notifier.notify(notifier.observer.wait_began, recipe, path)
 
     @staticmethod
-    @contextmanager
-    def track(client: Operations, recipe: str, path: str) -> Iterator[None]:
+    def track(client: Operations, recipe: str, path: str) -> AbstractContextManager[None]:
         """Report the start of a wait, and attribute a grant within the block to `recipe`."""
         connector = client._connector
         if not isinstance(connector, ObservedConnector) or _current_acquisition.get() is not None:
-            yield
-            return
-        acquisition = Acquisition(connector.notifier, recipe, path)
+            return _UNOBSERVED
+        return Acquisition._tracking(connector.notifier, recipe, path)
+
+    @staticmethod
+    @contextmanager
+    def _tracking(notifier: ObserverNotifier, recipe: str, path: str) -> Iterator[None]:
+        acquisition = Acquisition(notifier, recipe, path)
         token = _current_acquisition.set(acquisition)
         try:
             yield

@@ -141,13 +141,13 @@ def read_acls(reader: Reader) -> list[ACL]:
 
 
 def _pack_acls(acls: list[ACL]) -> bytes:
-    return pack_vector(acl.encode() for acl in acls)
+    return OPEN_ACL if acls == [_OPEN_ENTRY] else pack_vector(acl.encode() for acl in acls)
 
 
 ANYONE: Final = Id("world", "anyone")
 _OPEN_ENTRY = ACL(31, ANYONE)
-OPEN_ACL: Final = _pack_acls([_OPEN_ENTRY])
-"""The encoded ACL that most clients send with every create. Decoders compare it as a shortcut."""
+OPEN_ACL: Final = pack_vector([_OPEN_ENTRY.encode()])
+"""The encoded ACL that most clients send with every create. It is a shortcut in both directions."""
 
 Int = Annotated[int, Codec(Reader.read_int, pack_int)]
 Long = Annotated[int, Codec(Reader.read_long, pack_long)]
@@ -191,7 +191,7 @@ class Record(QuickDataclass):
 
     def encode(self) -> bytes:
         return b"".join(
-            codec.pack(getattr(self, name)) for codec, name in zip(self.CODECS, self.FIELDS, strict=True)
+            [codec.pack(getattr(self, name)) for codec, name in zip(self.CODECS, self.FIELDS, strict=True)]
         )
 
     @classmethod

@@ -54,6 +54,8 @@ class Proxy:
         """`requests` and `hold_after` ignore the requests that do not contain these bytes."""
         self.events = 0
         """The number of forwarded watch events."""
+        self.bytes_to_client = 0
+        """The total size of the replies and events."""
 
     def swallow_reply(self, op: int, *, then_closed: bool = False) -> None:
         """Lose the reply to the next request `op`, and its connection. With `then_closed`, refuse new
@@ -180,6 +182,7 @@ class Proxy:
     def _answered(self, connection: _Connection, frame: bytes) -> bool:
         (xid,) = struct.unpack_from(">i", frame)
         self.events += xid == Xid.NOTIFICATION
+        self.bytes_to_client += len(frame)
         if xid != connection.drop_xid:
             return True
         if self._block_after_drop:

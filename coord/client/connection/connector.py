@@ -87,7 +87,7 @@ class Connector:
         self._hosts_changed = False
         # Disconnects while another client in this process has resumed the session.
         self._handoff = SessionHandoff(lambda: self._wake.set())
-        self._last_outcome_count = 0  # how many outcomes the last received data produced
+        self._last_woken = 0  # how many callers and watches the last received data woke
         self.stopped = trio.Event()
         self.closed = False
         self._crash: BaseException | None = None  # the exception of a crashed background task
@@ -134,7 +134,8 @@ class Connector:
 
     def submit(self, call: Call, more_follow: bool = False) -> Call:
         """Send `call`, after those that were submitted earlier. Use `wait` to get its outcome. With
-        `more_follow`, the caller must submit another call at once, and both are sent together."""
+        `more_follow`, it is sent together with the next call, which the caller must submit at once, or with
+        the next batch after `send_soon`."""
         if self._owner_process is not this_process():
             self._reject_call(call)
         self._core.submit(call)
@@ -142,11 +143,15 @@ class Connector:
             self.dispatch()
         elif more_follow:
             pass
-        elif self._transport is not None and self._last_outcome_count <= 1 and self._core.all_answered:
+        elif self._transport is not None and self._last_woken <= 1 and self._core.all_answered:
             self._send_now(self._transport)
         else:
             self._wake.set()
         return call
+
+    def send_soon(self) -> None:
+        """Have the send loop send all submitted calls, in the next event loop iteration."""
+        self._wake.set()
 
     def submit_from_thread(self, call: Call, reader: DirectReader | None = None) -> bool:
         """Send `call` directly from a thread other than the trio thread. Return False if it must be submitted
@@ -157,7 +162,7 @@ class Connector:
         transport, direct_calls = self._transport, self._core.direct_calls
         if transport is None or call.watch is not None or len(call.body) > DIRECT_SEND_BYTES_MAX:
             return False
-        if self._last_outcome_count > 1 or not self._core.idle or self._owner_process is not this_process():
+        if self._last_woken > 1 or not self._core.idle or self._owner_process is not this_process():
             return False
         ownership = transport.read_ownership
         reads_directly = (
@@ -478,7 +483,7 @@ class Connector:
         try:
             self._core.receive(data, trio.current_time())
         finally:
-            self._last_outcome_count = self.dispatch()
+            self._last_woken = self.dispatch()
 
     async def _send_loop(self, transport: Transport, *, host: Host) -> None:
         """Send new requests once per event loop iteration, and send pings when they are due."""
@@ -490,15 +495,28 @@ class Connector:
                 self._hosts_changed = False
                 if not self._addresses.may_include(host):
                     raise ConnectionLost("the current server is not in the new list of hosts")
-            with trio.move_on_at(core.next_tick):
-                await self._wake.wait()
-            self._wake = trio.Event()
+            await self._send_until_tick(transport)
             core.tick(trio.current_time())
             while transport.has_unsent or core.has_outgoing:
                 if not transport.has_unsent:
                     transport.send(core.outgoing(trio.current_time()))
                 if transport.has_unsent:
                     await self._drain(transport)
+
+    async def _send_until_tick(self, transport: Transport) -> None:
+        """Send each new batch that needs no waiting, until the send loop has something else to do. One timer
+        serves all these batches, because a cancel scope costs more than a send."""
+        core = self._core
+        with trio.move_on_at(due := core.next_tick):
+            while True:
+                await self._wake.wait()
+                self._wake = trio.Event()
+                core.tick(now := trio.current_time())
+                if core.has_outgoing and not transport.has_unsent:
+                    transport.send(core.outgoing(now))
+                must_wait = transport.has_unsent or core.has_outgoing
+                if must_wait or core.next_tick < due or self._hosts_changed or self._handoff.is_taken_over:
+                    return
 
     async def _drain(self, transport: Transport) -> None:
         timeout = self._core.lease.timeout
@@ -513,12 +531,14 @@ class Connector:
     # -- dispatching the session's outcomes -----------------------------------------------------------
 
     def dispatch(self) -> int:
-        """Deliver the session's outcomes to callers and watches, and return how many there were."""
+        """Deliver the session's outcomes to callers and watches. Return how many may have woken a task."""
         core = self._core
         outcomes = core.take_outcomes()
+        woken = len(outcomes)
         try:
             for outcome in outcomes:
                 if isinstance(outcome, Call):
+                    woken -= outcome.waiter is None  # its caller waits for an earlier reply
                     self._wake_caller(outcome)
                 else:
                     self._dispatch_event(outcome)
@@ -528,7 +548,7 @@ class Connector:
         self.session.refresh()
         if core.has_outgoing:
             self._wake.set()
-        return len(outcomes)
+        return woken
 
     def _wake_caller(self, call: Call) -> None:
         call.finished = True

@@ -106,11 +106,13 @@ class Loss(Enum):
 class Guard:
     """Cancels a block of code when its session is lost. `scope` is the cancel scope around that code."""
 
-    def __init__(self, session: LiveSession, policy: Loss, suspension: SuspensionDetector) -> None:
+    def __init__(
+        self, session: LiveSession, policy: Loss, suspension: SuspensionDetector, deadline: float = inf
+    ) -> None:
         self.policy = policy
         self._suspension = suspension
         self.generation = session.generation  # the number of the session that the guard is bound to
-        self.scope = trio.CancelScope()
+        self.scope = trio.CancelScope(deadline=deadline)
         self.reason = ""
         """Why the guard was lost, or "" if it is not lost."""
         self.over = False
@@ -197,15 +199,26 @@ class Guard:
 
 
 class _SuspensionInstrument(trio.abc.Instrument):
-    """Calls `wake_up` in the first event loop iteration after a system suspend."""
+    """Wakes up the sessions that have guards in the first event loop iteration after a system suspend. A trio
+    run has one instrument for all sessions, because adding and removing one is slow."""
 
-    def __init__(self, suspension: SuspensionDetector, wake_up: Callable[[], object]) -> None:
-        self._suspension = suspension
-        self._wake_up = wake_up
+    def __init__(self) -> None:
+        self.sessions: set[LiveSession] = set()
+
+    @staticmethod
+    def of_this_run() -> _SuspensionInstrument:
+        if (instrument := _instrument.get()) is None:
+            _instrument.set(instrument := _SuspensionInstrument())
+            trio.lowlevel.add_instrument(instrument)
+        return instrument
 
     def after_io_wait(self, timeout: float) -> None:
-        if self._suspension.peek():
-            trio.lowlevel.current_trio_token().run_sync_soon(self._wake_up, idempotent=True)
+        for session in self.sessions:
+            if session._suspension.peek():
+                trio.lowlevel.current_trio_token().run_sync_soon(session.wake_up, idempotent=True)
+
+
+_instrument: Final = trio.lowlevel.RunVar[_SuspensionInstrument | None]("suspension instrument", None)
 
 
 @internal_members("refresh", "end", "is_confirmed")
@@ -219,7 +232,6 @@ class LiveSession:
         self._wake = wake
         self._guards: set[Guard] = set()
         self._suspension = SuspensionDetector()
-        self._instrument = _SuspensionInstrument(self._suspension, self.wake_up)
         self._dependents = 0  # the guards and `confirm` calls that need liveness checks
         self._queried_until = -inf  # reading `valid_until` keeps liveness checks running until then
         self._updated: trio.Event | None = None  # set by `refresh`, to wake `confirm`
@@ -322,18 +334,16 @@ class LiveSession:
             lease.trust_provisionally(trio.current_time())
             self._core.liveness.check_now(trio.current_time())
         self._update_deadlines()
-        guard = Guard(self, policy, self._suspension)
         needs_lease = policy is not Loss.EXPIRED
-        if needs_lease:
-            guard.scope.deadline = self._guard_deadline
+        guard = Guard(self, policy, self._suspension, self._guard_deadline if needs_lease else inf)
         if self.id == 0:
             guard.lose("there is no session")
         elif not lease.has_quorum:
             guard.lose("the server has no quorum, so it cannot guarantee that the session is alive")
         elif policy is Loss.IMMEDIATE and not self._core.connected:
             guard.lose("there is no connection")
-        if not self._guards:
-            trio.lowlevel.add_instrument(self._instrument)
+        guarded_sessions = _SuspensionInstrument.of_this_run().sessions
+        guarded_sessions.add(self)
         self._guards.add(guard)
         self._dependents += needs_lease
         self._request_checks()
@@ -343,7 +353,7 @@ class LiveSession:
         finally:
             self._guards.discard(guard)
             if not self._guards:
-                trio.lowlevel.remove_instrument(self._instrument)
+                guarded_sessions.discard(self)
             guard.close()
             self._dependents -= needs_lease
             self._request_checks()

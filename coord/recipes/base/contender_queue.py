@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TypeVar
 from uuid import UUID, uuid4
 
@@ -35,7 +35,6 @@ from coord import (
     ACL,
     ChildSelector,
     Client,
-    DeletionWatch,
     NodeExists,
     NoNode,
     SessionExpired,
@@ -254,6 +253,8 @@ class ContenderQueue:
         queue = None if names is None else await self._contenders_among(names)
         while True:
             if queue is None:
+                # The watch reports before the listing if our znode was replaced by one with the same name.
+                own_znode = own_znode.watched(self._client)
                 queue = await self._select(ChildSelector.NEIGHBORS, name, linearizable=True)
             self._refuse_other_layouts(queue)
             mine = named(name, queue)
@@ -334,9 +335,11 @@ async def wait_while_queued(
     own_znode: OwnZnode, watch: Watch, client: Client, long_wait: LongWait | None
 ) -> OwnZnode:
     """Wait until `watch` fires or `own_znode` is deleted. Returns `own_znode` with its deletion watch set."""
-    deletion_watch = own_znode.deletion_watch or DeletionWatch(client, own_znode.path, own_znode.czxid)
+    own_znode = own_znode.watched(client)
+    deletion_watch = own_znode.deletion_watch
+    assert deletion_watch is not None
     with trio.CancelScope() as waiting:
         deletion_watch.set_callback(waiting.cancel)
         await (watch.wait() if long_wait is None else long_wait.wait(watch.wait))
     deletion_watch.set_callback(None)
-    return replace(own_znode, deletion_watch=deletion_watch)
+    return own_znode

@@ -24,7 +24,7 @@ import logging
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 from typing import Final
 from uuid import uuid4
@@ -84,6 +84,8 @@ RELEASE_SECONDS: Final = 1.0
 REVOKE: Final = b"__REVOKE__"
 """What Curator's Revoker writes into a holder's znode to request its release."""
 
+UNCONFIRMED: Final = "no server confirmed in time that the session is alive"
+
 SHUTDOWN: Final = "coord is shutting down"
 """The reason for losses at interpreter exit. They are not logged: a program may hold a lock until then."""
 
@@ -104,6 +106,12 @@ class OwnZnode:
     @property
     def name(self) -> str:
         return self.path.rpartition("/")[2]
+
+    def watched(self, client: Client) -> OwnZnode:
+        """Return this znode with a `deletion_watch`."""
+        if self.deletion_watch is not None:
+            return self
+        return replace(self, deletion_watch=DeletionWatch(client, self.path, self.czxid))
 
     @property
     def is_deleted(self) -> bool:
@@ -260,7 +268,7 @@ async def confirmed_guard(client: Client, policy: Loss) -> AsyncIterator[Guard]:
     is_confirmed = policy is Loss.EXPIRED or await client.session.confirm()
     with client.session.guard(policy) as guard:
         if not is_confirmed:
-            guard.lose("no server confirmed in time that the session is alive")
+            guard.lose(UNCONFIRMED)
         yield guard
 
 
@@ -291,14 +299,19 @@ async def hold_grant(
     if at_most < inf:
         timer = background_task(lambda: _release_overdue(client, deadline, own_release))
     try:
-        async with timer, confirmed_guard(client, policy) as guard:
-            grant = Grant(client, own_znode, guard, error, what)
-            guard.end_at(deadline, f"it reached its maximum hold time of {at_most:g} seconds")
-            grant.watch_over(backing_znodes)
-            if grant.lost:
-                raise_loss = True  # a context manager can skip its block only by raising
-            else:
-                yield grant
+        async with timer:
+            is_confirmed = policy is Loss.EXPIRED or await client.session.confirm()
+            with client.session.guard(policy) as guard:
+                if not is_confirmed:
+                    guard.lose(UNCONFIRMED)
+                grant = Grant(client, own_znode, guard, error, what)
+                if at_most < inf:
+                    guard.end_at(deadline, f"it reached its maximum hold time of {at_most:g} seconds")
+                grant.watch_over(backing_znodes)
+                if grant.lost:
+                    raise_loss = True  # a context manager can skip its block only by raising
+                else:
+                    yield grant
     except BaseException as failure:
         must_propagate = raise_loss and isinstance(failure, GrantLost)
         if grant is None or _is_more_than_loss(failure, grant) or must_propagate:

@@ -138,7 +138,7 @@ class Claim:
         """Raise RuntimeError if the task would wait for itself forever. If a deadline or another thread may
         end the wait, only log a warning. `limit` is the total number of permits."""
         owner, is_unbounded = self._owner, timeout in (None, inf)
-        if blocking := self._blocking(self.enclosing, limit):
+        if self.enclosing and (blocking := self._blocking(self.enclosing, limit)):
             # An asyncio task may have a deadline that is not visible here.
             is_asyncio = isinstance(owner, Caller) and not isinstance(owner.runner, threading.Thread)
             if is_unbounded and not is_asyncio and all(map(_is_endless_wait, blocking)):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
 from typing import Final, TypeVar
 
 import trio
@@ -77,8 +77,7 @@ def bounded_wait(zk: Client, path: str, *, timeout: float | None, wait: bool) ->
             raise ConnectionLost("no server has answered in time", path=path, operation="acquire")
 
 
-@asynccontextmanager
-async def timeout_with_reason(
+def timeout_with_reason(
     zk: Client,
     path: str,
     failure: str,
@@ -87,12 +86,27 @@ async def timeout_with_reason(
     wait: bool,
     reason: Describe | None = None,
     grace: float = 0.0,
-) -> AsyncIterator[None]:
+) -> AbstractAsyncContextManager[None]:
     """Like `bounded_wait`, with the error message "`path` `failure` within `timeout` s: `reason`".
 
     If the client is not connected, the message says so instead of calling `reason`. A block that applies the
     timeout to its own waits can get `grace` additional seconds.
     """
+    if wait and timeout in (None, math.inf):
+        return nullcontext()
+    return _explained_timeout(zk, path, failure, timeout, wait, reason, grace)
+
+
+@asynccontextmanager
+async def _explained_timeout(
+    zk: Client,
+    path: str,
+    failure: str,
+    timeout: float | None,
+    wait: bool,
+    reason: Describe | None,
+    grace: float,
+) -> AsyncIterator[None]:
     try:
         with bounded_wait(zk, path, timeout=None if timeout is None else timeout + grace, wait=wait):
             yield

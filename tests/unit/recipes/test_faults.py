@@ -82,7 +82,7 @@ async def test_a_cancelled_acquire_leaves_nothing(autojump_clock: MockClock) -> 
             await zk.janitor.idle()
             assert await zk.children(PATH) == []
 
-        assert await cancel_everywhere(attempt, nothing_stays) > 8
+        assert await cancel_everywhere(attempt, nothing_stays) > 5
 
 
 @stateful("enter", "leave", *FAULTS, members=3)

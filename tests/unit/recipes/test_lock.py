@@ -83,7 +83,7 @@ async def test_first_come_first_served(zk: Client, layout: Layout) -> None:
 
 
 @pytest.mark.trio
-async def test_pitfall_9_one_release_wakes_one(hosts: str, zk: Client) -> None:
+async def test_pitfall_9_one_release_wakes_one(hosts: str, zk: Client, zookeeper: str | None) -> None:
     """Fifty contenders wait, each for the one before it. When the holder leaves, a single one is woken."""
     holding = trio.Event()
 
@@ -104,12 +104,9 @@ async def test_pitfall_9_one_release_wakes_one(hosts: str, zk: Client) -> None:
                 before = len(proxy.requests)
             await holding.wait()
             await waiters.sync()
-            # The woken one reads the line from the leader. The other 49 send nothing.
-            assert [Op(op) for op in proxy.requests[before:] if op != Op.PING] == [
-                Op.SYNC,
-                Op.MULTI_READ,
-                Op.SYNC,
-            ]
+            # The next holder reads at most once. The other 49 send nothing.
+            sent = [Op(op) for op in proxy.requests[before:] if op not in (Op.PING, Op.SYNC)]
+            assert sent == ([Op.GET_CHILDREN2] if zookeeper else [])
             assert grant.lost is False
             nursery.cancel_scope.cancel()
 
@@ -184,7 +181,7 @@ async def test_pitfall_3_an_attempt_that_does_not_wait_reads_from_the_leader(hos
                 async with Lock(client, PATH).acquire(wait=False):
                     pytest.fail("held twice")
         await client.janitor.idle()
-        assert proxy.requests == [Op.SYNC, Op.GET_CHILDREN]
+        assert proxy.requests == [Op.SYNC, Op.GET_CHILDREN2]
 
 
 @pytest.mark.trio

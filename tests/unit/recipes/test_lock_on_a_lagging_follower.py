@@ -105,6 +105,7 @@ async def test_a_waiter_does_not_trust_a_follower_that_missed_the_deletion_of_it
                 assert await settled_holders() == [HOLDER]
 
             delayed.add(WAITER)
+            ensemble.members[FOLLOWER].replica.watches.contenders.clear()  # as after a reconnect
             release[HOLDER].set()
             assert await settled_holders() == []
             assert network.waiting == [WAITER], "the waiter is about to read the line"

@@ -112,11 +112,8 @@ async def test_a_worker_that_does_not_wait_does_the_turn_if_the_others_have_just
 
         async with trio.open_nursery() as nursery:
             async with Once(zk, PATH).turn("monday"):
-                asks = proxy.hold(Op.GET_CHILDREN)
+                asks_who_is_there = proxy.hold(Op.GET_CHILDREN)  # after it has found the lock busy
                 nursery.start_soon(work)
-                await asks.wait()
-                proxy.let_pass()
-                asks_who_is_there = proxy.hold(Op.GET_CHILDREN)
                 await asks_who_is_there.wait()
             proxy.let_pass()
         assert done.is_set()

@@ -143,7 +143,7 @@ async def test_pitfall_9_each_contender_watches_one_other(hosts: str, zk: Client
             assert proxy.events == 1  # for the writer that both wait for
             await line.go("r1")
             await line.until_inside("r2")
-            assert proxy.events == 2  # each also gets an event for its own znode
+            await until(lambda: proxy.events == 2, "each also gets an event for its own znode")
             await line.go("r2")
             await line.until_inside("w2")
             assert proxy.events == 3  # one event for both that watch it
@@ -390,7 +390,7 @@ async def test_cancelled_at_any_step_it_leaves_no_znode(autojump_clock: MockCloc
             await zk.janitor.idle()
             assert await zk.children(PATH) == []
 
-        assert await cancel_everywhere(lambda: attempt(zk), nothing_stays) > 12
+        assert await cancel_everywhere(lambda: attempt(zk), nothing_stays) > 8
 
 
 @pytest.mark.trio

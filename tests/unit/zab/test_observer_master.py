@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from coord.wire.peer_messages import Payload, RegisterObserver
+from coord.wire.peer_messages import NewEpoch, Payload, RegisterObserver, Truncate
 from coord.zab.following import Following
 from coord.zab.interfaces import Link, LinkKind
 from tests.unit.zab.cluster import Cluster
@@ -78,8 +78,12 @@ def test_an_observer_joins_once_its_observer_master_has_caught_up() -> None:
     cluster.run(ticks=1)
     assert cluster.peer(11).committed == cluster.peer(3).committed > cluster.peer(1).committed
     cluster.masters[11] = 1
+    sent = []
+    cluster.held = lambda sender, to, message: (sender, to) == (1, 11) and bool(sent.append(type(message)))
     cluster.break_links(11, 2)
     cluster.run(ticks=3)
+    assert NewEpoch in sent
+    assert Truncate not in sent  # it would remove committed entries
     assert not cluster.peer(11).has_live_leader
     cluster.hosts[1].disk_hangs = False
     cluster.run_until(cluster.serves)

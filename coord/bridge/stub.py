@@ -276,8 +276,19 @@ def _function(node: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[str]:
         returns = re.sub(r"^Iterator\[", "AbstractContextManager[", returns)
     if "returns_grant" in decorators:  # the method acquires at once, and returns the held lock
         returns = "_Grants" if "tuple[" in returns else "Grant"
+        if node.name == "acquire":
+            _add_blocking(args)
         _add_keyword(args, "on_lost", "Callable[[Grant], object] | None")
     yield f"def {node.name}({ast.unparse(args)}) -> {returns}: ..."
+
+
+def _add_blocking(args: ast.arguments) -> None:
+    """Add the parameter of `threading.Lock.acquire`. It and `timeout` are positional if no others are."""
+    _add_keyword(args, "blocking", "bool")
+    for name in ("blocking", "timeout") if len(args.args) == 1 else ():
+        index = [arg.arg for arg in args.kwonlyargs].index(name)
+        args.args.append(args.kwonlyargs.pop(index))
+        args.defaults.append(args.kw_defaults.pop(index) or ast.Constant(...))
 
 
 def _add_keyword(args: ast.arguments, name: str, annotation: str) -> None:

@@ -46,7 +46,7 @@ ACQUIRE_DOCSTRING_SUFFIX: Final = """
         This method acquires immediately and returns the grant, which is truthy. Call its `release`, or use it
         in a `with` block. If the grant is not acquired in time, or would have to wait, the result is falsy,
         and entering it raises the error named above. If the grant is lost, `on_lost(grant)` is called once,
-        in its own thread.
+        in its own thread. As in `threading`, `acquire` also takes ``blocking=False`` and ``timeout=-1``.
 """
 
 
@@ -63,8 +63,8 @@ class ThreadSideWithGrants(ThreadSide):
 
         def acquire(self: ReleasableRecipe, *args: Any, on_lost: OnLost | None = None, **kwargs: Any) -> Any:
             self._check_usable()
-            if "blocking" in kwargs:
-                raise TypeError(f"{original.__qualname__}() takes `wait=`, not `blocking=`")
+            if name == "acquire":
+                args, kwargs = _from_threading_style(args, kwargs)
             real_args, real_kwargs = self._factory.unwrap_arguments(self._portal, original, args, kwargs)
             is_nonblocking = "wait" in signature.parameters and kwargs.get("timeout") == 0
             if is_nonblocking:  # do not wait for other holders, but do wait for the server's reply
@@ -84,11 +84,39 @@ class ThreadSideWithGrants(ThreadSide):
             default=None,
             annotation="Callable[[Grant], object] | None",
         )
+        parameters = _with_blocking(signature) if name == "acquire" else signature.parameters.values()
         acquire.__signature__ = signature.replace(  # type: ignore[attr-defined]  # for help()
-            parameters=[*signature.parameters.values(), on_lost], return_annotation="Grant"
+            parameters=[*parameters, on_lost], return_annotation="Grant"
         )
         acquire.__doc__ = (original.__doc__ or "").rstrip() + ACQUIRE_DOCSTRING_SUFFIX
         return acquire
+
+
+def _from_threading_style(
+    args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    """Translate the arguments of `threading.Lock.acquire`: ``(blocking, timeout)``, where -1 is no limit."""
+    if args and isinstance(args[0], bool):
+        args, kwargs = args[2:], dict(**dict(zip(("blocking", "timeout"), args, strict=False)), **kwargs)
+    if "blocking" in kwargs:
+        if "wait" in kwargs:
+            raise TypeError("got both `blocking` and `wait`, which mean the same: pass only one")
+        kwargs["wait"] = kwargs.pop("blocking")
+    if kwargs.get("timeout") == -1:
+        kwargs["timeout"] = None
+    return args, kwargs
+
+
+def _with_blocking(signature: inspect.Signature) -> list[inspect.Parameter]:
+    """Return the parameters, with `blocking` and `timeout` in front if the method has no positional ones."""
+    this, *others = parameters = list(signature.parameters.values())
+    blocking = inspect.Parameter("blocking", this.KEYWORD_ONLY, default=True, annotation="bool")
+    if others[0].kind is not this.KEYWORD_ONLY:
+        return [*parameters, blocking]
+    positional = [
+        parameter.replace(kind=this.kind) for parameter in (blocking, signature.parameters["timeout"])
+    ]
+    return [this, *positional, *(parameter for parameter in others if parameter.name != "timeout")]
 
 
 class ReleasableRecipe(Proxy):

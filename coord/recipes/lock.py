@@ -29,7 +29,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from functools import partial
 from math import inf
-from typing import Literal
+from typing import Final, Literal
 
 import trio
 
@@ -44,6 +44,15 @@ from coord.recipes.base.timeouts import LongWait, timeout_with_reason
 from coord.recipes.errors import GrantLost, LockLost
 
 OnLoss = Literal["raise", "move_on"]
+
+
+class _DefaultTimeout(float):
+    def __repr__(self) -> str:
+        return "DEFAULT_TIMEOUT"
+
+
+DEFAULT_TIMEOUT: Final[float] = _DefaultTimeout(inf)
+"""Stands for the `timeout` that was given to the recipe's constructor."""
 
 
 def check_options(
@@ -69,8 +78,18 @@ class QueuedRecipe(Acquirable[Grant]):
     _what = "lock"
     _expects_long_waits = False
 
-    def __init__(self, zk: Client, path: str, data: bytes, policy: Loss, queue: ContenderQueue) -> None:
+    def __init__(
+        self,
+        zk: Client,
+        path: str,
+        data: bytes,
+        policy: Loss,
+        queue: ContenderQueue,
+        timeout: float | None = None,
+    ) -> None:
         super().__init__()
+        self._default_timeout = None if timeout == -1 else timeout
+        check_options(self._default_timeout)
         self._zk = zk
         self.path = path
         self.data = data
@@ -95,6 +114,12 @@ class QueuedRecipe(Acquirable[Grant]):
 
     async def _holders(self, watch: Watch | None = None) -> tuple[Contender, ...]:
         return await self._queue.holders(watch)
+
+    def _with_default(self, wait: bool, timeout: float | None) -> tuple[bool, float | None]:
+        """Apply the default timeout to `wait` and `timeout`. A default of 0 means one attempt."""
+        if timeout is not DEFAULT_TIMEOUT:
+            return wait, timeout
+        return (False, None) if self._default_timeout == 0 else (wait, self._default_timeout)
 
     @asynccontextmanager
     async def _hold(
@@ -161,6 +186,10 @@ class Lock(QueuedRecipe):
 
     Contenders of another known layout cause `LayoutConflict`. The lock waits for contenders of an unknown
     layout, but they may not wait for it. With `strict`, they cause `LayoutConflict` as well.
+
+    `timeout` is the default of `acquire`, and so also limits the wait of ``async with lock:``. As in
+    filelock, -1 means no limit, and 0 means ``wait=False``. Unlike in redis-py, it does not limit how long
+    the lock is held; `hold_at_most` does that.
     """
 
     _kind = Kind.EXCLUSIVE
@@ -176,9 +205,10 @@ class Lock(QueuedRecipe):
         strict: bool = False,
         acl: Sequence[ACL] | None = None,
         reentrant: bool = False,
+        timeout: float | None = None,
     ) -> None:
         queue = ContenderQueue(zk, path, layout, self._kind, strict=strict, acl=acl)
-        super().__init__(zk, path, data, policy, queue)
+        super().__init__(zk, path, data, policy, queue, timeout)
         self._reentrant = reentrant
         self._siblings: tuple[Lock, ...] = (self,)
         """This lock, or both sides of a read/write lock. A task can be inside only one of them."""
@@ -189,7 +219,7 @@ class Lock(QueuedRecipe):
         self,
         *,
         wait: bool = True,
-        timeout: float | None = math.inf,
+        timeout: float | None = DEFAULT_TIMEOUT,
         data: bytes | None = None,
         on_loss: OnLoss = "raise",
         hold_at_most: float = math.inf,
@@ -207,6 +237,7 @@ class Lock(QueuedRecipe):
         end of the block if the server does not let us delete our znode.
         """
         data = self.data if data is None else data
+        wait, timeout = self._with_default(wait, timeout)
         check_options(timeout, data, on_loss, hold_at_most)
         claim = Claim(self, self._zk, self.path, self._kind)
         if self._reentrant and (held := self._enclosing_grant(claim)) is not None:
@@ -229,6 +260,11 @@ class Lock(QueuedRecipe):
         # through another client.
         held = [other for other in held if other.zk is self._zk] or held
         return held[-1].grant if held else None
+
+    async def locked(self) -> bool:
+        """Ask the server whether `acquire` would have to wait now, because any client holds the lock. For a
+        read lock, only writers count. The answer can be out of date at once, so it protects nothing."""
+        return await self._queue.is_blocked()
 
     async def request_release(self) -> int:
         """Ask the holders to release the lock (see `Grant.wait_revoked`); returns how many were asked.
@@ -276,6 +312,7 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
 
         `timeout` (in seconds) bounds the whole acquisition and raises `trio.TooSlowError`. With `wait` False
         it raises `trio.WouldBlock` if one of the locks is not free. Locks acquired so far are then released.
+        Without `timeout`, each lock's own default applies.
         """
         for lock in self._locks:
             check_options(timeout, lock.data)
@@ -283,7 +320,7 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
         grants: dict[Lock, Grant] = {}
         async with AsyncExitStack() as stack:
             for lock in self._in_order:
-                remaining = max(0.0, deadline - trio.current_time())
+                remaining = DEFAULT_TIMEOUT if timeout is None else max(0.0, deadline - trio.current_time())
                 grants[lock] = await stack.enter_async_context(lock.acquire(wait=wait, timeout=remaining))
             for grant in grants.values():
                 grant.ensure()  # a lost lock cancels this task only at its next await

@@ -70,14 +70,19 @@ class ReadWriteLock:
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
         strict: bool = False,
         acl: Sequence[ACL] | None = None,
+        timeout: float | None = None,
     ) -> None:
-        """Raises ValueError for a layout that has no read locks."""
+        """`timeout` is as for `Lock`. Raises ValueError for a layout that has no read locks."""
         self._zk = zk
         self.path: Final = path
         self._layout = layout
         self._acl = acl = acl and tuple(acl)
-        self.read: Final = ReadLock(zk, path, data, layout=layout, policy=policy, strict=strict, acl=acl)
-        self.write: Final = WriteLock(zk, path, data, layout=layout, policy=policy, strict=strict, acl=acl)
+        self.read: Final = ReadLock(
+            zk, path, data, layout=layout, policy=policy, strict=strict, acl=acl, timeout=timeout
+        )
+        self.write: Final = WriteLock(
+            zk, path, data, layout=layout, policy=policy, strict=strict, acl=acl, timeout=timeout
+        )
         self.read._siblings = self.write._siblings = self.read, self.write
 
     def __repr__(self) -> str:

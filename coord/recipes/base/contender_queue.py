@@ -133,8 +133,8 @@ class ContenderQueue:
         while True:
             guid, own_znode, names, may_exist = uuid4(), None, None, False
             try:
-                if not wait:
-                    await self._raise_if_blocked()
+                if not wait and await self.is_blocked():  # polling a busy lock needs no writes
+                    raise trio.WouldBlock(f"{self._parent} is not free")
                 may_exist = True
                 own_znode, names = await self._enqueue(guid, data)
                 first = own_znode and await self._wait_for_front(own_znode, names, wait, long_wait)
@@ -148,12 +148,11 @@ class ContenderQueue:
                 raise
             self._withdraw(guid, own_znode)
 
-    async def _raise_if_blocked(self) -> None:
-        """Raise `trio.WouldBlock` before creating a znode, so that polling a busy lock needs no writes."""
+    async def is_blocked(self) -> bool:
+        """Whether a new contender would have to wait. Raises `LayoutConflict`."""
         queue = await self._select(ChildSelector.ENDS, linearizable=True)
         self._refuse_other_layouts(queue)
-        if any(blocks(contender.kind, self._kind) for contender in queue):
-            raise trio.WouldBlock(f"{self._parent} is not free")
+        return any(blocks(contender.kind, self._kind) for contender in queue)
 
     async def contenders(self) -> list[Contender]:
         kinds = {contender.name: contender.kind for contender in in_order(await self._list_queue())}

@@ -128,14 +128,22 @@ def test_a_result_that_is_never_tested_causes_a_warning(world: World, zk: Client
 
 
 @pytest.mark.parametrize("name", ["lock", "semaphore"])
-def test_arguments_of_threadings_acquire_are_refused(world: World, zk: Client, name: str) -> None:
+def test_acquire_takes_the_arguments_of_threading(world: World, zk: Client, name: str) -> None:
     recipe = HELD[name][0](zk)
-    with pytest.raises(TypeError, match="`wait=`, not `blocking=`"):
-        recipe.acquire(blocking=False)
-    with pytest.raises((TypeError, ValueError)):
-        recipe.acquire(False)
+    with pytest.raises(TypeError, match="both `blocking` and `wait`"):
+        recipe.acquire(False, wait=False)
     with pytest.raises(ValueError, match="non-negative"):
-        recipe.acquire(timeout=-1)
+        recipe.acquire(timeout=-2)
+    for arguments in ((False,), (True, -1), (True, 5)):
+        assert recipe.acquire(*arguments)
+        other = HELD[name][0](zk)
+        assert not other.acquire(False)
+        assert not other.acquire(blocking=False)
+        with pytest.raises(trio.WouldBlock), other.acquire(False):
+            pytest.fail("the block ran without the lock")
+        recipe.release()
+    assert recipe.acquire(timeout=-1)
+    recipe.release()
     assert recipe.contenders() == []
 
 

@@ -18,7 +18,7 @@ import coord
 from coord import Client, EventType, NoNode
 from coord.testing import embedded_server
 from coord.wire.records import Op
-from recipes import (
+from recipes import MultiLock, ReadWriteLock, (
     CURATOR,
     KAZOO,
     DoubleBarrier,
@@ -182,6 +182,43 @@ async def test_pitfall_3_an_attempt_that_does_not_wait_reads_from_the_leader(hos
                     pytest.fail("held twice")
         await client.janitor.idle()
         assert proxy.requests == [Op.SYNC, Op.GET_CHILDREN2]
+
+
+@pytest.mark.trio
+async def test_locked_says_whether_acquire_would_wait(zk: Client) -> None:
+    lock, both = Lock(zk, PATH), ReadWriteLock(zk, PATH)
+
+    async def answers() -> list[bool]:
+        return [await each.locked() for each in (lock, both.write, both.read)]
+
+    assert await answers() == [False, False, False]
+    async with both.read:
+        assert await answers() == [True, True, False]
+    async with Lock(zk, PATH):
+        assert await answers() == [True, True, True]
+    assert await answers() == [False, False, False]
+
+
+@pytest.mark.trio
+async def test_the_constructor_sets_a_default_timeout(hosts: str, zk: Client) -> None:
+    async def enter(block) -> None:
+        async with block:
+            pass
+
+    with pytest.raises(ValueError, match="non-negative"):
+        Lock(zk, PATH, timeout=-2)
+    await enter(Lock(zk, PATH, timeout=0))
+    async with coord.connect(hosts, timeout=30) as other, Lock(other, PATH):
+        lock = Lock(zk, PATH, timeout=0.2)
+        for block in (lock, lock.acquire(), MultiLock(lock), ReadWriteLock(zk, PATH, timeout=0.2).read):
+            with pytest.raises(trio.TooSlowError, match=r"within 0\.2 s"):
+                await enter(block)
+        with pytest.raises(trio.WouldBlock):
+            await enter(Lock(zk, PATH, timeout=0))
+        for block in (lock.acquire(timeout=None), Lock(zk, PATH, timeout=-1)):
+            with trio.move_on_after(0.5) as waiting:
+                await enter(block)
+            assert waiting.cancelled_caught
 
 
 @pytest.mark.trio

@@ -103,6 +103,10 @@ YIELD_INTERVAL_SECONDS = 0.005
 """How long the loop may run without yielding to trio."""
 
 
+class HasFileno(Protocol):
+    def fileno(self) -> int: ...
+
+
 class SocketHandler(Protocol):
     is_member: bool
     """Whether the peer is another member. Such sockets are handled before those of clients."""
@@ -176,7 +180,7 @@ class SocketSelector:
 
     # -- registration ----------------------------------------------------------------------------------
 
-    def watch(self, sock: socket.socket, handler: SocketHandler, interest: int) -> None:
+    def watch(self, sock: HasFileno, handler: SocketHandler, interest: int) -> None:
         """Call `handler.ready` whenever the socket is ready for `interest`. An interest of 0 unregisters the
         socket, which must happen before it is closed."""
         fd = sock.fileno()

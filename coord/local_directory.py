@@ -2,8 +2,8 @@
 
 A server listens on Unix sockets in the directory. It is started either by `coord serve`, or on demand by a
 program that connects to ``local:`` (a *local server*). This module has the sockets, the markers that record
-which kind of server uses the directory, and the status lines that a local server sends to the program that
-started it. docs/design/client.md gives the reasons.
+which kind of server uses the directory, the names of the files that tie sessions to processes, and the status
+lines that a local server sends to the program that started it. docs/design/client.md gives the reasons.
 
 On macOS, a socket path has at most 103 bytes. Both sides reach a longer path through a short alias.
 """
@@ -11,6 +11,7 @@ On macOS, a socket path has at most 103 bytes. Both sides reach a longer path th
 from __future__ import annotations
 
 import os
+import re
 import socket
 import stat
 import struct
@@ -32,6 +33,8 @@ AUTOSTART_MARKER: Final = "started-by-programs"
 """This file lets programs start a local server. It is the only marker that earlier versions read."""
 LOCAL_EPOCHS: Final = "local-epochs"
 """The last local server's copy of the Zab metadata file `epochs`, which changes when a server starts."""
+PROCESSES: Final = "processes"
+"""This subdirectory has an empty *process file* for each session that ends when its process exits."""
 
 SERVING: Final = "serving "
 """The status line of a local server that accepts connections. Its pid follows."""
@@ -125,6 +128,27 @@ def peer_credentials(sock: socket.socket) -> PeerCredentials:
         return PeerCredentials(0, os.geteuid())
     process, user, _ = struct.unpack("iII", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     return PeerCredentials(process, user)
+
+
+class ProcessFileName(NamedTuple):
+    namespace: str  # the result of `pid_namespace` in the client
+    pid: int
+    session_id: int
+
+    def __str__(self) -> str:
+        return f"{self.namespace}.{self.pid}.{self.session_id}"
+
+    @classmethod
+    def parse(cls, name: str) -> ProcessFileName | None:
+        """Return None if `name` is not the name of a process file."""
+        match = re.fullmatch(r"([0-9a-f-]+\.[0-9]+)\.([1-9][0-9]{0,8})\.(-?[1-9][0-9]*)", name)
+        return cls(match[1], int(match[2]), int(match[3])) if match else None
+
+
+def pid_namespace() -> str:
+    """Identify this process's PID namespace, uniquely across reboots. Raises `OSError` without /proc."""
+    boot_id = Path("/proc/sys/kernel/random/boot_id").read_bytes().decode().strip()
+    return f"{boot_id}.{os.stat('/proc/self/ns/pid').st_ino}"
 
 
 @contextmanager

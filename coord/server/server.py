@@ -33,6 +33,7 @@ from coord.replica.audit import Audit
 from coord.replica.members.divergence import DivergenceMonitor
 from coord.replica.members.peer_info import PeerInfo
 from coord.replica.replica import Replica
+from coord.server.client_processes import ClientProcesses
 from coord.server.disk.code_version import code_hash, installed_version
 from coord.server.disk.free_space import limit_segment_size
 from coord.server.disk.history_reader import HistoryReader
@@ -191,12 +192,19 @@ class Server:
                 self.run_iteration()
                 if not config.is_ensemble or config.reader_of:  # standalone, or a read replica
                     await self._serving.wait()
-                await nursery.start(ports.run, sockets, self._environment.wrap_client_socket)
+                await self._accept_clients(nursery, ports, sockets)
                 self._start_timers(nursery, recovered.snapshot_directory)
                 if recovered.snapshot_directory is not None:
                     self._start_maintenance(nursery, recovered.snapshot_directory)
                 task_status.started(self)
                 nursery.start_soon(_record_installation, recovered.snapshot_directory)
+
+    async def _accept_clients(
+        self, nursery: trio.Nursery, ports: ClientPorts, sockets: SocketSelector
+    ) -> None:
+        processes = ClientProcesses(self.replica, sockets)
+        await nursery.start(processes.run)
+        await nursery.start(ports.run, sockets, self._environment.wrap_client_socket, processes)
 
     def _start_timers(self, nursery: trio.Nursery, snapshot_directory: Path | None) -> None:
         ages, wall_ms = LogAges(), self._environment.wall_ms

@@ -38,6 +38,7 @@ from coord.logs import fields
 from coord.replica.clients.connection import Connection
 from coord.replica.interfaces import UNIX_SOCKET_HOST, ConnectionPhase
 from coord.replica.replica import Replica
+from coord.server.client_processes import ClientProcesses
 from coord.server.network.selector import READ, WRITE, SocketSelector
 from coord.storage.metadata_files import COORD_DIR
 
@@ -55,10 +56,11 @@ _NEW, _OPEN, _CLOSED = ConnectionPhase.NEW, ConnectionPhase.OPEN, ConnectionPhas
 
 
 def admit(
-    replica: Replica, host: str, port: int, tls: TlsPort | None = None
+    replica: Replica, host: str, port: int, tls: TlsPort | None = None, other_files: int = 0
 ) -> tuple[Connection, TlsChannel | None] | None:
-    """Return a new client's connection and its TLS channel (None for plaintext), or None to reject it."""
-    connection = _admit(replica, host, port)
+    """Return a new client's connection and its TLS channel (None for plaintext), or None to reject it.
+    `other_files` is the number of descriptors that clients use in addition to their sockets."""
+    connection = _admit(replica, host, port, other_files)
     if connection is None:
         replica.totals.connection_rejected += 1
         return None
@@ -71,16 +73,17 @@ def admit(
     return connection, tls.channel(connection)
 
 
-def _admit(replica: Replica, host: str, port: int) -> Connection | None:
+def _admit(replica: Replica, host: str, port: int, other_files: int) -> Connection | None:
     """Admit the client within `maxCnxns` and the limit on file descriptors, some of which the transaction log
     needs. At either limit, admit it only if another connection can be evicted."""
     host = unmap_ipv4(host)
     connections, limit = len(replica.clients.connections), replica.config.max_cnxns
     refusals, now_ms = replica.clients.refusals, replica.now_ms
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    available = max(files - FILES_RESERVED, files // 2) - other_files
     if limit and connections >= limit:
         refusals.warn("too many connections from all hosts", "", now_ms, maxCnxns=limit)
-    elif files != resource.RLIM_INFINITY and connections >= max(files - FILES_RESERVED, files // 2):
+    elif files != resource.RLIM_INFINITY and connections >= available:
         refusals.warn("too many connections", "", now_ms, connections=connections, open_files_limit=files)
     else:
         return replica.clients.admit(host, port)
@@ -256,10 +259,12 @@ class Listener:
         sockets: SocketSelector,
         listener: socket.socket,
         wrap: Callable[[socket.socket, SocketSelector], socket.socket],
+        processes: ClientProcesses,
         tls: TlsPort | None = None,
     ) -> None:
         """`wrap` lets tests replace an accepted socket. `tls` is None for a plaintext port."""
         self._wrap = wrap
+        self._processes = processes
         self._tls = tls
         self._replica = replica
         self._sockets = sockets
@@ -317,7 +322,7 @@ class Listener:
         if not self._accepts_clients_at(local_address, peer[0]):
             return None
         set_option(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return admit(self._replica, peer[0], peer[1], self._tls)
+        return admit(self._replica, peer[0], peer[1], self._tls, self._processes.open_files)
 
     def _accepts_clients_at(self, address: str, host: str) -> bool:
         replica, tls = self._replica, self._tls
@@ -341,7 +346,11 @@ class UnixListener(Listener):
     """The Unix socket in the data directory. A client's process id stands in for its port."""
 
     def _admit(self, sock: socket.socket, peer: Any) -> tuple[Connection, TlsChannel | None] | None:
-        return admit(self._replica, UNIX_SOCKET_HOST, peer_credentials(sock).process)
+        pid = peer_credentials(sock).process
+        admitted = admit(self._replica, UNIX_SOCKET_HOST, pid, other_files=self._processes.open_files)
+        if admitted is not None:
+            self._processes.watch(pid)
+        return admitted
 
 
 # -- listening ports -----------------------------------------------------------------------------------
@@ -445,16 +454,18 @@ class ClientPorts:
         self,
         sockets: SocketSelector,
         wrap: Callable[[socket.socket, SocketSelector], socket.socket],
+        processes: ClientProcesses,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Serve clients until cancelled. `wrap` lets tests replace an accepted socket."""
-        if self._replica.config.reader_of:
+        replica = self._replica
+        if replica.config.reader_of:
             self._open_all()
         async with trio.open_nursery() as nursery:
             if self._unix_socket is not None:
-                nursery.start_soon(UnixListener(self._replica, sockets, self._unix_socket, wrap).run)
+                nursery.start_soon(UnixListener(replica, sockets, self._unix_socket, wrap, processes).run)
             for port in self._ports:
-                nursery.start_soon(Listener(self._replica, sockets, port.listener, wrap, port.tls).run)
+                nursery.start_soon(Listener(replica, sockets, port.listener, wrap, processes, port.tls).run)
                 encrypted = {"tls": "too" if port.tls.accepts_plaintext else "only"} if port.tls else {}
                 log.info("listening", extra=fields(address=f"{port.address}:{port.number}", **encrypted))
             task_status.started()

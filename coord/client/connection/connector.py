@@ -26,13 +26,14 @@ import trio
 
 from coord.client.connection.direct_read import DirectReader, ReadOwnership
 from coord.client.connection.fork_check import this_process
-from coord.client.connection.hosts import Address, Host, HostProvider, OpenStream
+from coord.client.connection.hosts import LOCAL_PORT, Address, Host, HostProvider, OpenStream
 from coord.client.connection.outage import Outage
 from coord.client.connection.probes import CONNECTION_ERRORS, find_read_write_server, query_last_zxids
 from coord.client.connection.session_guard import LiveSession
 from coord.client.connection.session_handoff import SessionHandoff
 from coord.client.connection.tls_errors import describe_tls_error
 from coord.client.connection.transport import Transport, transport_of
+from coord.client.local.process_file import ProcessFile
 from coord.client.protocol.calls import (
     FRAMED_REPLY_HEADER,
     Call,
@@ -75,7 +76,8 @@ class Connector:
         connect_timeout: float,
         open_stream: OpenStream,
     ) -> None:
-        self.session = LiveSession(core, lambda: self._wake.set())
+        self.process_file = ProcessFile(core.id)
+        self.session = LiveSession(core, lambda: self._wake.set(), self.process_file.opt_out)
         self._core = core
         self._addresses = addresses
         self._outage = Outage()  # the failures since the last connection
@@ -365,6 +367,7 @@ class Connector:
         self._close()
         try:
             await self.wait(call)
+            self.process_file.session_closed(self._core.id)
         except CoordError as error:
             logger.debug("could not close the session: %s", error)
 
@@ -407,6 +410,7 @@ class Connector:
             with trio.fail_after(self._connect_timeout):
                 transport = transport_of(await self._open_stream(address))
                 await self._handshake(transport)
+            self.process_file.opt_in(core.id, address.host.name if address.host.port == LOCAL_PORT else None)
             self._addresses.succeeded()
             self._outage.reset()
             self.session.outage = ""

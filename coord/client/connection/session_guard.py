@@ -226,8 +226,10 @@ class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
     expires, `id` changes and `generation` is incremented."""
 
-    def __init__(self, core: Session, wake: Callable[[], object]) -> None:
-        """`wake` causes the session's `tick` to be called soon."""
+    def __init__(self, core: Session, wake: Callable[[], object], on_reveal: Callable[[int], object]) -> None:
+        """`wake` causes the session's `tick` to be called soon. `on_reveal` is called with a session's id
+        before the program gets its password."""
+        self._on_reveal = on_reveal
         self._core = core
         self._wake = wake
         self._guards: set[Guard] = set()
@@ -252,14 +254,18 @@ class LiveSession:
 
     @property
     def password(self) -> bytes:
-        return self._core.password
+        """The session's password. Reading it has the same effect as reading `handle`."""
+        password = self._core.password  # before the id, in case the trio thread is opening a new session
+        self._on_reveal(self._core.id)
+        return password
 
     @property
     def handle(self) -> SessionHandle:
         """The session's id and password, for ``connect(session=…)``. Another client can resume the session
-        with it, unless the session is read-only."""
+        with it, unless the session is read-only. Once this was read, a ``local:`` session no longer ends
+        with its process; `OSError` is raised if the data directory does not allow that change."""
         initial = self._core.lease.initial_timeout
-        return SessionHandle(self._core.id, self._core.password, initial if initial < inf else 0)
+        return SessionHandle(self._core.id, self.password, initial if initial < inf else 0)
 
     @property
     def timeout(self) -> float:

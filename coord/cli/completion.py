@@ -68,7 +68,7 @@ def fetch_children(servers: str, auth: Sequence[tuple[str, str]], path: str) -> 
 
     async def read() -> Sequence[str]:
         with trio.move_on_after(TIMEOUT_SECONDS):
-            async with coord.connect(servers, auth=auth, tls=current_tls()) as zk:
+            async with coord.connect(servers, auth=auth, tls=current_tls(), end_with_process=False) as zk:
                 return await zk.children(path)
         return ()
 

@@ -125,7 +125,10 @@ class Execution:
                     limit.deadline = float("inf")
                 return await job.run(target.servers if job.needs is Needs.SERVERS else None, self.out)
             timeout = SESSION_SECONDS if job.session_timeout is None else job.session_timeout
-            async with coord.connect(target.servers, timeout=timeout, auth=target.auth, tls=target.tls) as zk:
+            # The session keeps its timeout, because a child command can outlive this process.
+            async with coord.connect(
+                target.servers, timeout=timeout, auth=target.auth, tls=target.tls, end_with_process=False
+            ) as zk:
                 if job.long_running:
                     limit.deadline = float("inf")
                 return await self._with_client(zk)

@@ -179,7 +179,8 @@ class Client(Operations):
         """Close the client without closing its session, and return the session's `handle`.
 
         Ephemeral znodes stay until the session times out, unless another client resumes it in time with
-        ``connect(session=…)``. The session guards and locks of this client count as lost.
+        ``connect(session=…)``. That also holds for a ``local:`` session after this process has exited. The
+        session guards and locks of this client count as lost.
         """
         handle = self.session.handle
         try:
@@ -328,6 +329,8 @@ def _create_session(
 
     The pair ``("sasl", "user:password")`` in `auth` is equivalent to `sasl`. The command line relies on that.
     """
+    if not 0 < timeout < 2**31 / 1000:
+        raise BadArguments(f"the session timeout must be above 0 s and below 24 days, got {timeout}")
     packets: list[tuple[str, bytes | str]] = []
     for scheme, credentials in auth:
         if scheme == "sasl":
@@ -385,10 +388,13 @@ def connect(
     session: SessionHandle | None = None,
     tls: bool | TlsSettings | ssl.SSLContext | None = None,
     observer: Observer | None = None,
+    end_with_process: bool = True,
     patience: float | None = None,  # the former name of `start_timeout`
 ) -> Client:
     """Return a client for `hosts`: ``"host:port,host:port/chroot"``, or a list. The default port is 2181.
     ``"local:"`` and ``"local:/directory"`` name servers on this machine that start and stop automatically.
+    On Linux, a ``local:`` session ends as soon as this process exits, unless its handle has been read. Pass
+    `end_with_process=False` to keep the timeout, if subprocesses work under this client's locks.
 
     `timeout` is the session timeout in seconds; the server may grant another one (`zk.session.timeout`).
     `connect_timeout` limits each connection attempt; the default is `timeout` / 6, and at least one second.
@@ -411,8 +417,6 @@ def connect(
     raises `AuthFailed`, `LocalServerFailed` or `trio.TooSlowError`.
     """
     start_timeout = _choose_start_timeout(start_timeout, patience)
-    if not 0 < timeout < 2**31 / 1000:
-        raise BadArguments(f"the session timeout must be above 0 s and below 24 days, got {timeout}")
     hosts = connect_string(hosts)
     addresses, chroot = parse_connect_string(hosts)
     core, calls = _create_session(auth, sasl, timeout, read_only=read_only, handle=session)
@@ -420,4 +424,5 @@ def connect(
     seconds = connect_timeout or max(1.0, timeout / 6)
     provider = HostProvider(addresses, Random())
     connector = make_connector(core, provider, connect_timeout=seconds, open_stream=_stream_opener(tls))
+    connector.process_file.enabled = end_with_process
     return Client(connector, core, Chroot(chroot), calls, start_timeout, hosts)

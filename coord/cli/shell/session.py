@@ -66,7 +66,7 @@ class ShellSession:
         This does not wait, so the shell is usable without a server. An invalid connect string raises
         `BadArguments` and changes nothing.
         """
-        client = coord.connect(servers, auth=auth, tls=current_tls())
+        client = coord.connect(servers, auth=auth, tls=current_tls(), end_with_process=False)
         await self.close()
         self.servers, self._client, self._refused, self._auth = servers, client, False, list(auth)
         self._ready, self._scope, self._ended = trio.Event(), trio.CancelScope(), trio.Event()
@@ -96,7 +96,9 @@ class ShellSession:
         """Return a new client for the same servers and credentials, whose session timeout is `timeout`
         seconds. Waits and raises like `client`."""
         await self.client()
-        return coord.connect(self.servers, timeout=timeout, auth=self._auth, tls=current_tls())
+        return coord.connect(
+            self.servers, timeout=timeout, auth=self._auth, tls=current_tls(), end_with_process=False
+        )
 
     async def add_auth(self, scheme: str, credentials: bytes) -> None:
         """Add credentials. Waits and raises like `client`."""

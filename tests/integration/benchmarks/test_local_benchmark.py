@@ -20,15 +20,14 @@ def test_every_lock_is_measured(name: str, capsys: pytest.CaptureFixture[str]) -
     product = KINDS[name].product
     if reason := local.missing().get(product):
         require(f"{product}: {reason}")
-    # The lock of a killed client of coord is only released when its session expires.
-    sizes = replace(local.TINY, kills=0 if product == "coord" else 1)
+    sizes = replace(local.TINY, kills=1)
     table = local.measure([name], sizes, rounds=1)
     assert all(figure.value > 0 for figure in table[name])
     local.show(table)
     shown = capsys.readouterr().out
     assert "hand-over, median" in shown
     assert ("program, without a server" in shown) is (product == "coord")
-    assert ("free after kill -9  " in shown) is (product != "coord")
+    assert "free after kill -9  " in shown
 
 
 def test_products_that_are_not_installed_are_listed(

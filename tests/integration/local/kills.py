@@ -31,7 +31,7 @@ from tests.support.waiting import until
 
 LIBRARIES = ("coord", "threads", "asyncio", "threads")
 SERVER_KILL_SHARE = 0.7
-"""Most kills hit the server, because a killed program blocks the lock until its session expires."""
+"""Most kills hit the server, because without pidfds a killed program blocks the lock until its timeout."""
 
 
 async def run(directory: Path, kills: int, *, seed: int = 0, timeout: float = 4.0) -> list[str]:

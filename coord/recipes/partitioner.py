@@ -3,9 +3,11 @@
 Each member joins a `Party`, computes its share from the member list, and runs one task for each of its items.
 A `Lock` per item ensures that no other member works on it.
 
-- The znodes and the allocation match kazoo's SetPartitioner, so both can share a path:
+- By default, the znodes and the allocation match kazoo's SetPartitioner, so both can share a path:
   ``PATH/party/GUID-IDENTIFIER`` for each member, and ``PATH/locks/ITEM`` for each lock. Members with the same
   identifier are distinguished by their znode names. (kazoo confuses them, and leaves items unassigned.)
+- A sticky member is ``PATH/party/sticky-ID__party__`` and uses rendezvous hashing. A member counts only the
+  members that use its own algorithm.
 - A worker runs only while its item's lock is held, and the lock is released after the worker has stopped.
 - When members join or leave, only the items that move are released, and only after the member list has been
   stable for `settle` seconds. If the list keeps changing, the items are divided among the members that stayed
@@ -28,7 +30,10 @@ import logging
 import os
 import socket
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack
+from hashlib import sha256
 from typing import Any, Final, NoReturn
+from uuid import uuid4
 
 import trio
 
@@ -36,9 +41,9 @@ from coord import Client, Loss, SessionExpired, SessionState, States, check_path
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.background_task import unwrap_group
-from coord.recipes.base.contender_names import KAZOO_SHALLOW
+from coord.recipes.base.contender_names import KAZOO, KAZOO_SHALLOW
 from coord.recipes.base.grant import Grant
-from coord.recipes.errors import LockLost
+from coord.recipes.errors import LayoutConflict, LockLost
 from coord.recipes.lock import Lock
 from coord.recipes.party.party import Party
 
@@ -51,6 +56,9 @@ SETTLE_SECONDS: Final = 5.0
 CHURN_SETTLES: Final = 3
 """After this many `settle` periods, a member stops waiting for the list of members to become stable."""
 
+STICKY_PREFIX: Final = "sticky-"
+"""The start of a sticky member's znode name. The names of other members start with a hexadecimal digit."""
+
 
 def share_of(member: str, members: Iterable[str], items: Iterable[Any]) -> frozenset[Any]:
     """Return the items of `member`, which must be one of `members` (znode names, ``GUID-IDENTIFIER``).
@@ -61,6 +69,30 @@ def share_of(member: str, members: Iterable[str], items: Iterable[Any]) -> froze
     return frozenset(sorted(items)[ordered.index(member) :: len(ordered)])
 
 
+def sticky_share_of(member: str, members: Iterable[str], items: Iterable[Any]) -> frozenset[Any]:
+    """Return the items for which `member` has the greatest hash of all `members` (znode names)."""
+    others = set(members) - {member}
+
+    def is_ours(item: object) -> bool:
+        ours = sha256(f"{member}/{item}".encode()).digest()
+        return all(sha256(f"{other}/{item}".encode()).digest() < ours for other in others)
+
+    return frozenset(filter(is_ours, items))
+
+
+def _checked_items(path: str, items: Iterable[str] | Iterable[int]) -> frozenset[Any]:
+    where = f"(partitioner {path})"
+    if isinstance(items, str | bytes):
+        raise ValueError(f"items must be a collection, got the single string {items!r} {where}")
+    checked = frozenset(items)
+    if not all(isinstance(item, int) for item in checked):
+        for item in checked:
+            if not isinstance(item, str) or not item or "/" in item or item in (".", ".."):
+                raise ValueError(f"items must all be znode names or all integers, got {item!r} {where}")
+            check_path(f"{path.rstrip('/')}/locks/{item}", "partition")
+    return checked
+
+
 class Partitioner:
     """One member of the group that divides `items` at `path`. All members must pass the same items: either
     strings that are valid znode names, or integers, which are sorted numerically.
@@ -68,6 +100,10 @@ class Partitioner:
     `identifier` determines the order of the members (host and process id if None). If `name` is given, it is
     used for the order instead. It must be unique, and ensures that a restarted member is counted once.
     `settle` is the number of seconds for which the member list must be stable before the allocation changes.
+
+    With `sticky`, an item moves only to a member that joins or from a member that leaves, but the shares are
+    only roughly even. All members must pass the same value. The order of the members then does not matter,
+    and a member with a `name` gets the same items after a restart.
     """
 
     def __init__(
@@ -78,18 +114,12 @@ class Partitioner:
         identifier: str | None = None,
         *,
         name: str | None = None,
+        sticky: bool = False,
         settle: float = SETTLE_SECONDS,
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
     ) -> None:
         where = f"(partitioner {path})"
-        if isinstance(items, str | bytes):
-            raise ValueError(f"items must be a collection, got the single string {items!r} {where}")
-        self.items: frozenset[Any] = frozenset(items)
-        if not all(isinstance(item, int) for item in self.items):
-            for item in self.items:
-                if not isinstance(item, str) or not item or "/" in item or item in (".", ".."):
-                    raise ValueError(f"items must all be znode names or all integers, got {item!r} {where}")
-                check_path(f"{path.rstrip('/')}/locks/{item}", "partition")
+        self.items: frozenset[Any] = _checked_items(path, items)
         for label, text in (("identifier", identifier), ("name", name)):
             if text is not None and (not text or "/" in text):
                 raise ValueError(f"{label} must be a non-empty string without a slash, got {text!r} {where}")
@@ -101,10 +131,21 @@ class Partitioner:
         self._name = name
         self._settle = settle
         self._policy = policy
-        self._party = Party(zk, f"{self.path}/party", layout=KAZOO_SHALLOW)
+        self._sticky = bool(sticky)
+        self._party = Party(zk, f"{self.path}/party", layout=KAZOO if sticky else KAZOO_SHALLOW)
+        self._items_changed = trio.Event()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path} {self.identifier}>"
+
+    def set_items(self, items: Iterable[str] | Iterable[int]) -> None:
+        """Replace this member's items, before or during `run`. Workers start and stop in the background,
+        without waiting for `settle`. Every member must make the same call: an item has no worker while the
+        member that it is assigned to does not list it. Without `sticky`, most other items may move as well.
+        """
+        self.items = _checked_items(self.path, items)
+        self._items_changed.set()
+        self._items_changed = trio.Event()
 
     @async_callbacks("worker")
     async def run(self, worker: Worker) -> NoReturn:
@@ -113,12 +154,20 @@ class Partitioner:
         A worker is cancelled when its item moves to another member, or when the item's lock can no longer be
         guaranteed; the item's next owner starts its own worker. If a worker returns, nobody works on the item
         until it moves. An exception of a worker ends all workers and is raised by `run`, in a group if there
-        are several. If a worker loses its lock (`LockLost`), only it restarts. Raises `MemberNameTaken` and
-        `LayoutConflict` like `Party.join`.
+        are several. If a worker loses its lock (`LockLost`), only it restarts. Raises `MemberNameTaken` like
+        `Party.join`, and `LayoutConflict` if the group has a different value of `sticky`.
         """
         worker = AsyncFunction(worker, "Partitioner.run")
         await self._wait_for_server()
-        async with self._party.join((self._name or self.identifier).encode(), name=self._name) as me:
+        data, name = (self._name or self.identifier).encode(), self._name
+        if self._sticky:
+            data, name = self.identifier.encode(), STICKY_PREFIX + (name or uuid4().hex)
+        async with AsyncExitStack() as stack:
+            try:
+                me = await stack.enter_async_context(self._party.join(data, name=name))
+            except LayoutConflict as error:
+                error.add_note(f"All members need the same `sticky`, and this one has sticky={self._sticky}.")
+                raise
             while True:
                 await me.present.wait_value(True)
                 await self._wait_for_server()
@@ -138,7 +187,9 @@ class Partitioner:
         """Work on our share for the rest of this session."""
         try:
             async with trio.open_nursery() as nursery, self._zk.watch_children(self._party.path) as lists:
-                await self._rebalance(me, lists, _Share(self._lock_of, worker, nursery))
+                share = _Share(self._lock_of, worker, nursery)
+                nursery.start_soon(self._follow_items, me, share)
+                await self._rebalance(me, lists, share)
         except BaseExceptionGroup as group:
             failure = unwrap_group(group)
         raise failure  # outside the `except` clause, to preserve its exception chain
@@ -146,12 +197,28 @@ class Partitioner:
     def _lock_of(self, item: object) -> Lock:
         return Lock(self._zk, f"{self.path}/locks/{item}", self.identifier.encode(), policy=self._policy)
 
+    def _allocate(self, me: str, share: _Share) -> None:
+        if share.members:
+            share.adopt((sticky_share_of if self._sticky else share_of)(me, share.members, self.items))
+
+    async def _follow_items(self, me: str, share: _Share) -> NoReturn:
+        while True:
+            self._allocate(me, share)
+            await self._items_changed.wait()
+
     async def _rebalance(self, me: str, lists: States[tuple[str, ...] | None], share: _Share) -> NoReturn:
         """Change our share once the members are stable for `_settle` seconds, or unstable for too long."""
 
         def adopt(members: set[str]) -> None:
             if me in members:  # otherwise our znode was deleted and is being restored
-                share.adopt(share_of(me, members, self.items))
+                share.members = {name for name in members if name.startswith(STICKY_PREFIX) == self._sticky}
+                if others := members - share.members:
+                    logger.warning(
+                        "the partitioner %s ignores members with a different value of sticky: %s",
+                        self.path,
+                        ", ".join(sorted(others)),
+                    )
+                self._allocate(me, share)
 
         members = set(await lists.receive() or ())
         while True:
@@ -179,6 +246,8 @@ class _Share:
     """Our present items, and a task for each item that is ours or is still being released."""
 
     def __init__(self, lock_of: Callable[[object], Lock], worker: Worker, nursery: trio.Nursery) -> None:
+        self.members: set[str] = set()
+        """The members among which the items are divided. It is empty until the group has settled."""
         self._lock_of = lock_of
         self._worker = worker
         self._nursery = nursery
@@ -189,7 +258,7 @@ class _Share:
         self._items = items
         for item, scope in self._scopes.items():
             if item not in items:
-                scope.cancel(reason=f"{item} has moved to another member")
+                scope.cancel(reason=f"{item} has moved to another member or was removed")
         for item in sorted(items.difference(self._scopes)):
             self._start(item)
 

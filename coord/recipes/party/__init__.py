@@ -1,1 +1,2 @@
-"""Group membership (`party`; start there), its znode names (`layout`), and service `discovery`."""
+"""Group membership (`party`; start there), its znode names (`layout`), service `discovery` and its
+`provider`."""

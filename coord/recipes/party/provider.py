@@ -1,0 +1,110 @@
+"""Picks an instance of a service for each request, from a cached view, like Curator's ServiceProvider.
+
+- `pick` sends no request. During an outage and after a session expiry, it uses the last view.
+- A disabled instance is never picked. A failing instance is picked only if all enabled ones are failing.
+
+Synopsis::
+
+    async with ServiceProvider(zk, "/services", "web") as provider:
+        if (instance := provider.pick()) is not None:
+            try:
+                await call(instance.address, instance.port)
+            except OSError:
+                provider.report_failure(instance)
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+import trio
+
+from coord import Client, check_path
+from coord.recipes.base.acquire import SharedContextManager
+from coord.recipes.base.background_task import background_task
+from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInstance
+
+AVOID_SECONDS: Final = 30.0
+
+_random: Final = random.SystemRandom()
+"""It neither uses nor disturbs the program's seed, which many clients may share."""
+
+
+class ServiceProvider(SharedContextManager["ServiceProvider"]):
+    """The instances of the service `name` that `Discovery` has registered below `path`.
+
+    Entering the block waits for the first view, and the view stays up to date until the block ends.
+    `strategy` is "round_robin" or "random". A failing instance is avoided for `avoid_for` seconds.
+    """
+
+    def __init__(
+        self,
+        zk: Client,
+        path: str,
+        name: str,
+        *,
+        strategy: str = "round_robin",
+        avoid_for: float = AVOID_SECONDS,
+    ) -> None:
+        super().__init__()
+        self._discovery = Discovery(zk, path)
+        self._path = self._discovery._party(name).path
+        check_path(self._path, "watch")
+        where = f"(service {self._path})"
+        if strategy not in ("round_robin", "random"):
+            raise ValueError(f"strategy must be 'round_robin' or 'random', got {strategy!r} {where}")
+        if not avoid_for >= 0:
+            raise ValueError(f"avoid_for must be at least 0 seconds, got {avoid_for} {where}")
+        self._name = name
+        self._strategy = strategy
+        self._avoid_for = avoid_for
+        self._views: dict[ServiceChanges, tuple[ServiceInstance, ...]] = {}
+        """The last view of each open block, sorted by id. `pick` uses that of the oldest block."""
+        self._avoided_until: dict[str, float] = {}
+        self._last_id: str | None = None
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._path}>"
+
+    def pick(self) -> ServiceInstance | None:
+        """Return an enabled instance, or None if there is none. Failing instances are returned only if all
+        enabled ones are failing. Raises RuntimeError outside the provider's block."""
+        if not self._views:
+            raise RuntimeError(f"{self!r} is not watching the service: call pick() inside its `with` block")
+        now = trio.current_time()
+        enabled = [instance for instance in next(iter(self._views.values())) if instance.enabled]
+        choices = [one for one in enabled if self._avoided_until.get(one.id, now) <= now] or enabled
+        if not choices:
+            return None
+        if self._strategy == "random" or self._last_id is None:
+            chosen = _random.choice(choices)
+        else:
+            chosen = next((one for one in choices if one.id > self._last_id), choices[0])
+        self._last_id = chosen.id
+        return chosen
+
+    def report_failure(self, instance: ServiceInstance) -> None:
+        """Avoid the instance with this id for the next `avoid_for` seconds. Other providers are not told."""
+        if not isinstance(instance, ServiceInstance):
+            raise TypeError(f"report_failure needs a ServiceInstance from pick(), got {instance!r}")
+        if self._views:  # a request may fail after the block has ended
+            now = trio.current_time()
+            self._avoided_until = {key: until for key, until in self._avoided_until.items() if until > now}
+            self._avoided_until[instance.id] = now + self._avoid_for
+
+    @asynccontextmanager
+    async def _new_block(self) -> AsyncIterator[ServiceProvider]:
+        async def follow() -> None:
+            async for instances in changes:
+                self._views[changes] = instances
+
+        async with self._discovery.watch(self._name) as changes:
+            self._views[changes] = await changes.receive()
+            try:
+                async with background_task(follow):
+                    yield self
+            finally:
+                del self._views[changes]

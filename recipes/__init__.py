@@ -22,7 +22,7 @@ from coord.recipes import (
     Queue, Partitioner, Item, BadEntry, ItemLost,
     # Service discovery and group membership
     Discovery, ServiceInstance, ServiceMember, ServiceChanges, Party, Member, Membership, PartyView,
-    PartyChanges, MemberNameTaken,
+    PartyChanges, MemberNameTaken, ServiceProvider,
     # Dynamic configuration and caches
     watch_config, LiveConfig, Cache, CachedTree, CacheEvents, Added, Updated, Removed,
     # Counters and their encodings
@@ -52,7 +52,7 @@ __all__ = [
     "Queue", "Partitioner", "Item", "BadEntry", "ItemLost",
     # Service discovery and group membership
     "Discovery", "ServiceInstance", "ServiceMember", "ServiceChanges", "Party", "Member", "Membership",
-    "PartyView", "PartyChanges", "MemberNameTaken",
+    "PartyView", "PartyChanges", "MemberNameTaken", "ServiceProvider",
     # Dynamic configuration and caches
     "watch_config", "LiveConfig", "Cache", "CachedTree", "CacheEvents", "Added", "Updated", "Removed",
     # Counters and their encodings

@@ -27,7 +27,7 @@ RECIPES: Final[tuple[type, ...]] = (
     *(recipes.Lock, recipes.MultiLock, recipes.ReadWriteLock, recipes.Semaphore, recipes.Election),
     *(recipes.Once, recipes.Timetable),
     *(recipes.Barrier, recipes.DoubleBarrier, recipes.Queue, recipes.Counter),
-    *(recipes.Party, recipes.Discovery, recipes.Cache, recipes.Partitioner),
+    *(recipes.Party, recipes.Discovery, recipes.ServiceProvider, recipes.Cache, recipes.Partitioner),
     *(recipes.Lease, recipes.MultiLease),
     *(recipes.BrokerRegistry, recipes.Topics, recipes.Controller),
 )

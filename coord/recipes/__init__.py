@@ -20,6 +20,7 @@ default, Curator's with ``layout=CURATOR``, and Kafka's brokers.
 `Party`             the members that are present, and every change     ``async with party.join(b"host7"):``
 `Discovery`         the instances of a service, their addresses and    ``async with services.register(me):``
                     state
+`ServiceProvider`   picks an instance of a service for each request    ``provider.pick()``
 `Cache`             a live copy of a tree, and its changes             ``async with Cache(zk, "/a") as tree:``
 `watch_config`      the latest valid value of a znode                  ``async with watch_config(zk, "/a"):``
 `Partitioner`       items divided among members, each worked on by     ``await Partitioner(zk, p, xs).run(f)``
@@ -99,6 +100,7 @@ from coord.recipes.partitioner import Partitioner
 from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInstance, ServiceMember
 from coord.recipes.party.layout import Member, PartyView
 from coord.recipes.party.party import Membership, Party, PartyChanges
+from coord.recipes.party.provider import ServiceProvider
 from coord.recipes.queues.item import Item
 from coord.recipes.queues.layout import BadEntry
 from coord.recipes.queues.queue import Queue
@@ -176,6 +178,7 @@ __all__ = [
     "ServiceChanges",
     "ServiceInstance",
     "ServiceMember",
+    "ServiceProvider",
     "Term",
     "Timetable",
     "TopicPartition",

@@ -301,6 +301,18 @@ async def discovery(c: Any, zk: Any) -> None:
     assert await services.instances("web") == ()
 
 
+async def service_provider(c: Any, zk: Any) -> None:
+    services = c.Discovery(zk, "/services")
+    one, other = c.ServiceInstance("web", "10.0.0.7"), c.ServiceInstance("web", "10.0.0.8")
+    web = c.ServiceProvider(zk, "/services", "web")
+    async with services.register(one), services.register(other), web as provider:
+        assert {provider.pick(), provider.pick()} == {one, other}
+        provider.report_failure(one)
+        assert [provider.pick(), provider.pick()] == [other, other]
+    async with provider:
+        assert provider.pick() is None
+
+
 async def cache(c: Any, zk: Any) -> None:
     await zk.create("/tree/a", b"1", make_parents=True)
     async with c.Cache(zk, "/tree") as tree:
@@ -353,6 +365,25 @@ async def partitioner(c: Any, zk: Any) -> None:
     except ExceptionGroup as group:
         assert group.subgroup(Enough)
     assert done == {"a"}
+
+
+async def sticky_partitioner(c: Any, zk: Any) -> None:
+    class Enough(Exception):
+        pass
+
+    async def work(item: Any, grant: Any) -> None:
+        started.append(item)
+        if item == "b":
+            raise Enough
+        shares.set_items(letter for letter in "ab")
+
+    started: list[str] = []
+    shares = c.Partitioner(zk, "/work", items={"a"}, sticky=True, settle=0)
+    try:
+        await shares.run(work)
+    except Enough:
+        pass
+    assert (started, shares.items) == (["a", "b"], {"a", "b"})
 
 
 async def lease(c: Any, zk: Any) -> None:

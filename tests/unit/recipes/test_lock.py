@@ -18,7 +18,7 @@ import coord
 from coord import Client, EventType, NoNode
 from coord.testing import embedded_server
 from coord.wire.records import Op
-from recipes import MultiLock, ReadWriteLock, (
+from recipes import (
     CURATOR,
     KAZOO,
     DoubleBarrier,

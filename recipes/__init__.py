@@ -27,6 +27,8 @@ from coord.recipes import (
     watch_config, LiveConfig, Cache, CachedTree, CacheEvents, Added, Updated, Removed,
     # Counters and their encodings
     Counter, TEXT, INT32, INT64,
+    # Rate limits
+    RateLimiter,
     # Kafka-style broker registry
     BrokerRegistry, Broker, BrokerInfo, BrokerView, Listener, Registration, BrokerIdTaken, EndpointTaken,
     # Kafka-style topics and controller
@@ -57,6 +59,8 @@ __all__ = [
     "watch_config", "LiveConfig", "Cache", "CachedTree", "CacheEvents", "Added", "Updated", "Removed",
     # Counters and their encodings
     "Counter", "TEXT", "INT32", "INT64",
+    # Rate limits
+    "RateLimiter",
     # Kafka-style broker registry
     "BrokerRegistry", "Broker", "BrokerInfo", "BrokerView", "Listener", "Registration", "BrokerIdTaken",
     "EndpointTaken",

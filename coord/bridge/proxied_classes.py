@@ -28,7 +28,7 @@ RECIPES: Final[tuple[type, ...]] = (
     *(recipes.Once, recipes.Timetable),
     *(recipes.Barrier, recipes.DoubleBarrier, recipes.Queue, recipes.Counter),
     *(recipes.Party, recipes.Discovery, recipes.ServiceProvider, recipes.Cache, recipes.Partitioner),
-    *(recipes.Lease, recipes.MultiLease),
+    *(recipes.Lease, recipes.MultiLease, recipes.RateLimiter),
     *(recipes.BrokerRegistry, recipes.Topics, recipes.Controller),
 )
 """The recipes, which users construct themselves."""

@@ -17,6 +17,7 @@ default, Curator's with ``layout=CURATOR``, and Kafka's brokers.
 `Queue`             an item is held while a worker processes it, then  ``async with queue.take() as item:``
                     consumed or put back
 `Counter`           a number that many clients change                  ``await Counter(zk, "/hits").add(1)``
+`RateLimiter`       at most N permits in any period                    ``await limiter.acquire()``
 `Party`             the members that are present, and every change     ``async with party.join(b"host7"):``
 `Discovery`         the instances of a service, their addresses and    ``async with services.register(me):``
                     state
@@ -104,6 +105,7 @@ from coord.recipes.party.provider import ServiceProvider
 from coord.recipes.queues.item import Item
 from coord.recipes.queues.layout import BadEntry
 from coord.recipes.queues.queue import Queue
+from coord.recipes.rate_limiter import RateLimiter
 from coord.recipes.read_write_lock import ReadWriteLock
 from coord.recipes.semaphore.semaphore import Semaphore
 from coord.recipes.timetables.layout import RunRecord
@@ -168,6 +170,7 @@ __all__ = [
     "PartyView",
     "PermitLost",
     "Queue",
+    "RateLimiter",
     "ReadWriteLock",
     "Registration",
     "Removed",

@@ -273,6 +273,19 @@ async def counter(c: Any, zk: Any) -> None:
     assert await c.Counter(zk, "/float", 0.5, codec=c.TEXT).add(1) == 1.5
 
 
+async def rate_limiter(c: Any, zk: Any) -> None:
+    limiter = c.RateLimiter(zk, "/rate", 3, 3600)
+    await limiter.acquire(2, timeout=60)
+    await limiter.acquire(wait=False)
+    errors = []
+    for options in ({"wait": False}, {"timeout": 0}):
+        try:
+            await limiter.acquire(**options)
+        except (c.WouldBlock, TimeoutError) as error:
+            errors.append(type(error))
+    assert errors == [c.WouldBlock, c.TooSlowError]
+
+
 async def party(c: Any, zk: Any) -> None:
     for layout in (c.KAZOO, c.KAZOO_SHALLOW):
         members = c.Party(zk, f"/party{layout.name}", layout=layout)

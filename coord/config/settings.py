@@ -106,6 +106,9 @@ class Config:
     """How many connections may wait to be accepted. -1 selects the default."""
     only_in_folder: bool = False
     """Whether clients connect only through the Unix socket in `data_dir`. zoo.cfg has no key for this."""
+    defer_ephemeral_syncs: bool = False
+    """Whether changes to sessions and ephemeral znodes are acknowledged before they are synced. This is safe
+    only if a power failure also ends all clients. zoo.cfg has no key for this."""
     data_dir: Path | None = None
     """The directory of the snapshots and `myid`. zoo.cfg requires it; otherwise data is kept only in
     memory."""
@@ -342,6 +345,8 @@ def _contradictions(config: Config) -> Iterator[str]:
         yield f"the member secret must have at least {MEMBER_SECRET_BYTES_MIN} bytes"
     if config.client_port < 0 and config.secure_client_port < 0 and not config.only_in_folder:
         yield "no client port is configured; set clientPort or secureClientPort"
+    if config.defer_ephemeral_syncs and (config.client_listeners or config.members):
+        yield "defer_ephemeral_syncs requires a standalone server without client ports"
     addresses = {config.client_port_address, config.secure_client_port_address}
     if config.client_port == config.secure_client_port > 0 and (
         len(addresses) == 1 or addresses.intersection(ALL_INTERFACES)

@@ -56,6 +56,7 @@ from coord.replica.clients.syncs import Syncs
 from coord.replica.clients.unreplicated_sessions import LocalSessions, ReadOnlyMode
 from coord.replica.clients.watch_events import fire_watches
 from coord.replica.clients.write_queues import SubmittedRequests, member_of
+from coord.replica.ephemeral_writes import are_ephemeral
 from coord.replica.interfaces import ConnectionPhase
 from coord.replica.leader_change import LeaderChange, MovedSessions, RoleTimes
 from coord.replica.log_rolling import LogRolling
@@ -96,13 +97,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("coord.server")
 
-_NOOP, _ERROR = int(Op.NOOP), int(Op.ERROR)
+_NOOP, _ERROR, _SET_DATA = int(Op.NOOP), int(Op.ERROR), int(Op.SET_DATA)
 _CREATE_SESSION, _CLOSE_SESSION = int(Op.CREATE_SESSION), int(Op.CLOSE_SESSION)
-_SET_DATA = int(Op.SET_DATA)
 
 QUANTILE_WINDOW_MS = 5 * 60_000
 """The quantiles in the metrics cover the last one to two windows of this length."""
-
 
 Pause = Literal["in an entry", "between entries", "the end"]
 Applying = Generator[Pause, None, None]
@@ -341,6 +340,7 @@ class Replica:
             self.log_rolling.logged(batch, len(proposal.payload))
         if self.members.current is not members and self.members.are_in_log:
             writes.members = str(self.members.current)
+        writes.defer_sync = self.config.defer_ephemeral_syncs and are_ephemeral(self.machine, self._unapplied)
         return writes
 
     def _begin_install(self, writes: WriteBatch) -> None:

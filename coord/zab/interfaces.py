@@ -83,6 +83,8 @@ class WriteBatch:
     epochs: Epochs | None = None
     members: str = ""
     """For the caller's use: the new member list, if it has changed."""
+    defer_sync: bool = False
+    """For the caller's use: whether the proposals count as persisted once they are written."""
 
     def __bool__(self) -> bool:
         return bool(

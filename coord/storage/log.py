@@ -106,6 +106,12 @@ class Log:
         """Whether the next `sync` creates a file."""
         return self._appender is not None and not self._appender.durable
 
+    @property
+    def has_deferred_sync(self) -> bool:
+        """Whether `write` has left records that are not durable. Any thread may ask, even after a failure."""
+        appender = self._appender
+        return appender is not None and appender.has_deferred_sync
+
     def append(self, first_zxid: int, last_zxid: int, payload: bytes) -> None:
         """Add a record that the next `sync` makes durable. Raises `ValueError` if it would leave a gap."""
         self._raise_if_failed()
@@ -125,8 +131,18 @@ class Log:
             except OSError as error:
                 self._fail(error)
 
+    def write(self) -> None:
+        """Like `sync`, but the records survive only the end of this process, not a power failure."""
+        self._raise_if_failed()
+        if self._appender is not None:
+            try:
+                self._appender.write()
+            except OSError as error:
+                self._fail(error)
+
     def write_trailer(self) -> None:
-        """Write a *trailer*, an empty record that marks the synced records as durable, without another sync.
+        """Perform a deferred sync, and write a *trailer*, an empty record that marks the synced records as
+        durable. The trailer itself is not synced.
 
         Recovery can then tell a corrupt last record from a torn write. Raises `StorageFailed`, like `sync`.
         """
@@ -194,10 +210,12 @@ class Log:
 
     def close(self) -> None:
         """Make everything durable and close the files. After a failure, only close them."""
-        if self._failure is None:
-            self.roll()
-        elif self._appender is not None:
-            self._appender.close()
+        try:
+            if self._failure is None:
+                self.roll()
+        finally:
+            if self._appender is not None:
+                self._appender.close()
 
     def _delete_newest(self, count: int) -> None:
         # Make each deletion durable before the next: a crash must not leave a gap.

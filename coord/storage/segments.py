@@ -352,14 +352,17 @@ be converted on the first write. Larger steps leave the median unchanged and mak
 class Appender:
     """Writes the newest segment, which begins with `first_zxid`.
 
-    `append` only buffers a record, and `sync` performs one write and one fdatasync. The first `sync` also
-    creates the file. After an `OSError`, it is unknown what has reached the disk.
+    `append` only buffers a record, and `sync` performs one write and one fdatasync. `write` omits the
+    fdatasync. The first write creates the file. After an `OSError`, it is unknown what has reached the disk.
     """
 
     def __init__(self, directory: Path, first_zxid: int, after_zxid: int) -> None:
         self.path = segment_path(directory, first_zxid)
         self.durable = 0
         """The offset up to which the file is durable."""
+        self.has_deferred_sync = False
+        """Whether `write` has left records in the file that are not durable yet."""
+        self._written = 0  # the offset at which the pending records begin
         self._first_zxid = first_zxid
         self._durable_zxid = after_zxid
         self._trailer_offset = 0
@@ -384,8 +387,21 @@ class Appender:
 
     def sync(self) -> None:
         """Make everything appended durable. Raises `OSError`."""
-        if not self._pending:
+        if self._end == self.durable:
             return
+        self._write_pending()
+        sync_data(self._fd)
+        if not self.durable:
+            fsync_directory(self.path.parent)
+        self.durable, self._durable_zxid = self._end, self._last_zxid
+        self.has_deferred_sync = False
+
+    def write(self) -> None:
+        """Pass everything appended to the kernel, without a sync. Raises `OSError`."""
+        self._write_pending()
+        self.has_deferred_sync = self._written > self.durable
+
+    def _write_pending(self) -> None:
         if self._end > self._allocated:
             self._allocated = -(-self._end // PREALLOCATE_BYTES) * PREALLOCATE_BYTES
             self._pending.append(bytes(self._allocated - self._end))
@@ -393,18 +409,17 @@ class Appender:
         if self._fd < 0:
             self._fd = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, FILE_MODE)
             inherit_owner(self._fd, self.path)
-        write_all(self._fd, data, self.durable)
-        sync_data(self._fd)
-        if not self.durable:
-            fsync_directory(self.path.parent)
-        self._pending = []
-        self.durable, self._durable_zxid = self._end, self._last_zxid
+        write_all(self._fd, data, self._written)
+        self._pending, self._written = [], self._end
 
     def write_trailer(self) -> None:
         """Write a trailer after the last durable record, without a sync. Raises `OSError`.
 
-        Without it, a corrupt last record would look like a torn write. The next record overwrites it.
+        Without it, a corrupt last record would look like a torn write. The next record overwrites it. A
+        deferred sync is performed first, because the trailer would overwrite the unsynced records.
         """
+        if self.has_deferred_sync:
+            self.sync()
         if self.durable > self._trailer_offset:
             write_all(self._fd, self._trailer(), self.durable)
             self._trailer_offset = self.durable

@@ -156,6 +156,7 @@ def _run(directory: Path, idle_seconds: float) -> int:
     config = Config(
         client_port=-1,
         only_in_folder=True,  # Clients connect only through the Unix socket in the directory.
+        defer_ephemeral_syncs=True,  # A power failure also ends all clients.
         data_dir=directory.parent,
         extended_types_enabled=True,
         four_letter_whitelist=frozenset({"*"}),

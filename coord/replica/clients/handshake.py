@@ -135,7 +135,7 @@ class Handshakes:
             connection.close("this server is not serving yet")
         elif seen > self._machine.zxid and self._config.is_ensemble:
             self._wait_for_state(connection, request)  # this member may catch up in a moment
-        elif seen > self._machine.zxid:
+        elif seen > self._machine.zxid and not (request.session_id and self._was_lost(seen)):
             connection.close(
                 f"the client has seen zxid 0x{seen:x}, but this server is only at 0x{self._machine.zxid:x}; "
                 "the client must try another server"
@@ -144,6 +144,14 @@ class Handshakes:
             self._open_new(connection, self._clamp(request.timeout_ms))
         else:
             self._resume(connection, request)
+
+    def _was_lost(self, zxid: int) -> bool:
+        """Whether an earlier local server acknowledged this zxid, but failed to sync it."""
+        return (
+            self._config.defer_ephemeral_syncs
+            and epoch_of(zxid) < self._peer.epochs.current
+            and any(epoch_of(end) == epoch_of(zxid) and end < zxid for end in self._peer.history.ends)
+        )
 
     def _clamp(self, timeout_ms: int) -> int:
         config = self._config
@@ -207,6 +215,11 @@ class Handshakes:
                 )
                 return
             connection.refuse_session(f"wrong password for session {in_hex(session_id)}")
+        elif self._was_lost(request.last_zxid_seen):
+            # The session may lack znodes that its client has created, or own znodes that it has deleted.
+            log.info("session expired", extra=fields(session=in_hex(session_id)))
+            self._sessions.closing.add(session_id)
+            self._claim(connection, request, Op.CLOSE_SESSION)
         else:
             # Unlike in ZooKeeper, a wrong password does not close the session's previous connection, because
             # anyone can learn a session id.
@@ -233,11 +246,11 @@ class Handshakes:
         else:
             self._claim(connection, request)
 
-    def _claim(self, connection: Connection, request: ConnectRequest) -> None:
-        """Submit a no-op. When `on_claim_applied` is called, all earlier entries have been applied, too."""
+    def _claim(self, connection: Connection, request: ConnectRequest, op: Op = Op.NOOP) -> None:
+        """Submit `op`. When `on_claim_applied` is called, all earlier entries have been applied, too."""
         self._claims[connection] = request
         self._announce_claim(request.session_id)
-        self._requests.submit_for(connection, request.session_id, [(Op.NOOP, b"")])
+        self._requests.submit_for(connection, request.session_id, [(op, b"")])
 
     def _announce_claim(self, session_id: int) -> None:
         """Have the leader reject further requests from the session's old member."""

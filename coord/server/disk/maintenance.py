@@ -215,6 +215,7 @@ class Scrubber:
             with trio.fail_after(DURABLE_TIMEOUT_SECONDS):
                 while not (self._replica.is_consistent and self._is_durable(min_zxid)):
                     await self._iteration_done.park()
+            self._disk.sync_deferred()  # recovery would discard a log that ends before the snapshot
             machine = self._replica.machine
             forked = ForkedProcess(partial(save_state, machine, self._directory))
             zxid = machine.zxid

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from math import ceil
 from pathlib import Path
-from time import monotonic
+from time import monotonic, sleep
 from typing import Final
 
 from coord.config import Config
@@ -115,7 +115,7 @@ def recover(
         _make_names_durable(directory)
         journal, history, saved = _open_log(members.config, coord_dir, coord_log_dir, machine, members)
         stats = _startup_stats(loaded_at - began, clock() - loaded_at, history)
-        with closing(journal):
+        with _closing_log(journal, machine):
             saved = members.reconcile(_membership_on_disk(machine, history), coord_dir, saved)
             config, last_zxid = members.config, journal.last_zxid
             migration = check_migration(config, coord_dir, machine.zxid, last_zxid, saved)
@@ -135,6 +135,23 @@ def recover(
                 write_owner_files(*directories, owner._replace(ensemble=ensemble))
             details = ensemble, starts, migration.zookeeper, stats, owner.disk, members
             yield Recovered(peer, machine, disk, history, directory, *details)
+
+
+@contextmanager
+def _closing_log(journal: Log, machine: Machine) -> Iterator[None]:
+    """Close the log after the block. If a failure has prevented a deferred sync, the next server may not find
+    a lock that a client still holds. In that case, block until the lease of every session has ended."""
+    try:
+        with closing(journal):
+            yield
+    finally:
+        if journal.has_deferred_sync:
+            seconds = max(machine.sessions.timeouts.values(), default=0) / 1000
+            log.error(
+                "cannot sync acknowledged writes: the directory stays locked until all sessions time out",
+                extra=fields(seconds=seconds),
+            )
+            sleep(seconds)  # the server has stopped, and a cancellation must not shorten the wait
 
 
 def _make_names_durable(snapshots: Path) -> None:
@@ -213,7 +230,7 @@ def _read_log(coord_dir: Path, directory: Path, machine: Machine) -> tuple[Log, 
     journal = Log.open(directory, after_zxid=machine.zxid)
     try:
         if journal.dropped:
-            log.warning("discarding an unacknowledged write at the end of the log: %s", journal.dropped)
+            log.warning("discarding an unsynced write at the end of the log: %s", journal.dropped)
         _check_skipped_snapshots(coord_dir / SNAPSHOT_DIR, machine.zxid, journal.last_zxid)
         history = [Batch.decode(payload) for _, _, payload in journal.records(machine.zxid)]
         needed = metadata_files.load_extent(coord_dir)

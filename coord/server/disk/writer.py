@@ -23,6 +23,9 @@ long for the worker thread, too, so that more writes share a sync.
 
 A member's disk may lag behind the quorum, up to `BACKLOG_BYTES_MAX`. A write also blocks, in its thread, if
 it might leave too little space for the next snapshot (see `free_space`).
+
+In a local server, a batch with `WriteBatch.defer_sync` is reported as soon as it is written. It becomes
+durable with the next sync, which follows after about `DEFERRED_SYNC_SECONDS` at the latest.
 """
 
 from __future__ import annotations
@@ -64,6 +67,9 @@ BACKLOG_BYTES_MAX: Final = 64 * 1024 * 1024
 TRAILER_SECONDS: Final = 1.0
 """The idle time after which the log writes a trailer, which records that its last record is durable."""
 
+DEFERRED_SYNC_SECONDS: Final = 1.0
+"""After this delay, the next batch performs a deferred sync. An idle log syncs before its trailer."""
+
 UNRESPONSIVE_SECONDS: Final = 3.0
 """If one write takes this long, the disk is unresponsive and the member must not lead."""
 
@@ -71,7 +77,7 @@ COALESCED_BYTES_MAX: Final = 8 * 1024 * 1024
 
 
 class WriteTask:
-    __slots__ = ("only_appends", "roll", "size", "work")
+    __slots__ = ("defer_sync", "only_appends", "roll", "size", "work")
 
     def __init__(self, work: WriteBatch, roll: bool) -> None:
         """If `roll` is true, the log starts a new segment after this batch."""
@@ -88,6 +94,7 @@ class WriteTask:
             and work.lineage is None
             and not work.members
         )
+        self.defer_sync = work.defer_sync and self.only_appends
 
 
 def write_task(
@@ -103,6 +110,8 @@ def write_task(
     *lineage* is a summary of past epochs that reveals diverged histories.
     """
     work = task.work
+    if not task.only_appends:
+        log.sync()  # a deferred sync comes first, because no other file may be ahead of the log
     if work.lineage is not None and directory is not None:
         metadata_files.save_lineage(directory, work.lineage.ends, work.lineage.tags)
     if work.truncate is not None:
@@ -123,7 +132,10 @@ def write_task(
         for proposal in work.proposals:
             log.append(proposal.first_zxid, proposal.last_zxid, proposal.payload)
         begins = isinstance(log, Log) and log.starts_new_segment
-        log.sync()
+        if task.defer_sync and not begins and isinstance(log, Log):
+            log.write()
+        else:
+            log.sync()
         if begins and directory is not None:
             metadata_files.save_extent(directory, log.last_zxid)
     if work.members and save_members is not None:
@@ -145,7 +157,9 @@ def coalesce(tasks: Sequence[WriteTask]) -> Sequence[WriteTask]:
         last = combined[-1] if combined else None
         if last is not None and _can_coalesce(last, task):
             proposals = [*last.work.proposals, *task.work.proposals]
-            combined[-1] = WriteTask(WriteBatch(task.work.ticket, proposals=proposals), task.roll)
+            defer_sync = last.defer_sync and task.defer_sync
+            work = WriteBatch(task.work.ticket, proposals=proposals, defer_sync=defer_sync)
+            combined[-1] = WriteTask(work, task.roll)
         else:
             combined.append(task)
     return combined
@@ -181,6 +195,9 @@ class Disk(iteration.Disk, Protocol):
 
     async def run(self, persisted: Callable[[int], None]) -> None:
         """Perform the writes that were left to trio, forever. Call `persisted` with each durable ticket."""
+
+    def sync_deferred(self) -> None:
+        """Block until every batch that was reported is durable. Raises `StorageFailed`."""
 
     async def closed_segments(self) -> list[Segment]:
         """Return the log segments that are no longer written."""
@@ -235,6 +252,9 @@ class MemoryDisk:
     async def run(self, persisted: Callable[[int], None]) -> None:
         await trio.sleep_forever()
 
+    def sync_deferred(self) -> None:
+        return None
+
     async def closed_segments(self) -> list[Segment]:
         return self._log.closed_segments()
 
@@ -282,6 +302,7 @@ class ThreadedDisk:
         self._penalty_until = 0.0
         self._waits_for_thread = False  # all clients were writers at the last slow write
         self._trailer_zxid = 0
+        self._sync_deadline = 0.0  # for the deferred sync, if there is one
         self._stats = stats or ServerStats()
         self.free_space = FreeSpace(directory / metadata_files.SNAPSHOT_DIR, log.directory)
 
@@ -301,6 +322,11 @@ class ThreadedDisk:
 
     def begin(self, work: WriteBatch, *, roll: bool) -> bool:
         task = WriteTask(work, roll)
+        if task.defer_sync:
+            if self._log.has_deferred_sync:
+                task.defer_sync = self._clock() < self._sync_deadline
+            else:
+                self._sync_deadline = self._clock() + DEFERRED_SYNC_SECONDS
         self.busy = True
         self._queued.append(task)
         self._backlog_bytes += task.size
@@ -341,7 +367,8 @@ class ThreadedDisk:
         self._backlog_bytes -= task.size
         self.busy = False
         seconds = self._clock() - began
-        self._stats.fsynctime.add(int(seconds * 1000))
+        if not task.defer_sync:
+            self._stats.fsynctime.add(int(seconds * 1000))
         if seconds > FAST_WRITE_SECONDS:
             self._add_penalty(began, seconds)
         return task.work.ticket
@@ -464,6 +491,10 @@ class ThreadedDisk:
             self._trailer_zxid = last_zxid
             await self._in_thread(self._log.write_trailer)
 
+    def sync_deferred(self) -> None:
+        if self._log.has_deferred_sync:
+            self._exclusively(self._log.sync)
+
     async def closed_segments(self) -> list[Segment]:
         return await self._in_thread(self._log.closed_segments)
 
@@ -501,7 +532,7 @@ class _InFlightWrite:
 
     def written(self, task: WriteTask, now: float) -> None:
         """Record that the task is durable and that the next one begins."""
-        if task.only_appends:
+        if task.only_appends and not task.defer_sync:
             self.times.append(now - self.began)
         self.began = now
 

@@ -266,7 +266,7 @@ def test_a_torn_end_of_the_log_is_dropped_and_logged(server: ServerProcess) -> N
         with segment.open("ab") as log:
             log.write(b"half a rec")
         server.start()
-        assert "discarding an unacknowledged write" in server.tail()
+        assert "discarding an unsynced write" in server.tail()
         with RawClient.open(server.port) as zk:
             assert zk.exists("/a").err == 0
 

@@ -42,9 +42,14 @@ class Retry:
 
     The transient errors are `ConnectionLost` (except `RequestTooLarge`) and `SessionExpired`. With
     `new_session` False, `SessionExpired` is raised, for steps that are valid in only one session.
+    `OutcomeUnknown` is raised unless it is one of the `conflicts`, because the step could be applied twice.
+    Use it as the body of ``while True:``. It neither sleeps nor counts attempts, so set a timeout.
     """
 
     def __init__(self, *conflicts: type[Exception], new_session: bool = True) -> None:
+        for conflict in conflicts:
+            if not (isinstance(conflict, type) and issubclass(conflict, Exception)):
+                raise TypeError(f"Retry expects exception classes, got {conflict!r}: use it in a loop")
         self._conflicts = conflicts
         self._is_retried = is_transient if new_session else is_reply_lost
         self.maybe_applied = False
@@ -57,4 +62,6 @@ class Retry:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:
         self.maybe_applied |= is_reply_lost(error)
+        if not getattr(error, "_is_repeatable", True):  # naming a base class does not allow a repetition
+            return type(error) in self._conflicts
         return self._is_retried(error) or isinstance(error, self._conflicts)

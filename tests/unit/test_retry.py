@@ -4,6 +4,7 @@ import pytest
 
 from coord import BadVersion, ClientClosed, ConnectionLost, NoNode, RequestTooLarge, SessionExpired
 from coord.retry import Retry
+from recipes import OutcomeUnknown
 
 
 @pytest.mark.parametrize(
@@ -29,3 +30,22 @@ def test_a_step_for_one_session_raises_session_expired_and_remembers_a_lost_repl
     with pytest.raises(SessionExpired), retry:
         raise SessionExpired()
     assert retry.maybe_applied
+
+
+@pytest.mark.parametrize("conflicts", [(), (BadVersion,), (ConnectionLost,)])
+def test_an_unknown_outcome_is_not_repeated(conflicts):
+    with pytest.raises(OutcomeUnknown), Retry(*conflicts) as retry:
+        raise OutcomeUnknown()
+    assert retry.maybe_applied
+
+
+def test_an_unknown_outcome_is_repeated_on_request():
+    with Retry(OutcomeUnknown) as retry:
+        raise OutcomeUnknown()
+    assert retry.maybe_applied
+
+
+@pytest.mark.parametrize("argument", [3, print, BadVersion(), KeyboardInterrupt])
+def test_a_conflict_must_be_an_exception_class(argument):
+    with pytest.raises(TypeError, match="expects exception classes"):
+        Retry(argument)

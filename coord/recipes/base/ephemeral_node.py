@@ -11,7 +11,7 @@ Parties, service discovery, the broker registry, the partitioner and the double 
 - Updates are applied in order, each to the result of the previous one. A rejected update affects neither the
   other updates nor the data that is restored in the next session.
 
-A subclass can override `_create_znode`, `_create_parent` and `_name_taken`.
+A subclass can override `_create_znode`, `_create_parent`, `_name_taken` and `_already_kept`.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import MemberNameTaken
 from coord.retry import Retry
 
-logger = logging.getLogger("recipes.party")
+logger = logging.getLogger("recipes")
 
 TAKEOVER_TIMEOUTS: Final = 1.5
 """If another session still owns the path after this many session timeouts, it counts as alive."""
@@ -119,7 +119,7 @@ class EphemeralNode:
         """
         key = (self._zk, self.path, self._attempt_id)
         if key in _kept:
-            raise MemberNameTaken("this client is already a member under this name", path=self.path)
+            raise self._already_kept()
         _kept.add(key)
         try:
             znode = await self.create()
@@ -172,7 +172,7 @@ class EphemeralNode:
         Raises the server's error, the exceptions of `change`, and `trio.ClosedResourceError` once the `keep`
         block has ended.
         """
-        update = _Update(change, error=trio.ClosedResourceError(f"{self.path}: the member has left"))
+        update = _Update(change, error=trio.ClosedResourceError(f"{self.path} is no longer kept"))
         with suppress(trio.ClosedResourceError):
             self._submit.send_nowait(update)
             try:
@@ -191,6 +191,9 @@ class EphemeralNode:
 
     def _name_taken(self) -> CoordError:
         return MemberNameTaken("another session is a member under this name", path=self.path)
+
+    def _already_kept(self) -> CoordError:
+        return MemberNameTaken("this client is already a member under this name", path=self.path)
 
     async def _resolve_conflict(self, maybe_ours: bool) -> Stat | None:
         """Handle `NodeExists`: return the znode's Stat if our request created it, or None once it is gone.

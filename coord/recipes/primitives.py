@@ -1,0 +1,69 @@
+"""The public primitives for custom recipes. They are thin, so that the classes in `base` can still change."""
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Self
+
+from trio_util import AsyncBool
+
+from coord import ACL, Client, CoordError, NodeExists
+from coord.proxy_markers import returns_grant
+from coord.recipes.base import ephemeral_node
+from coord.recipes.base.contender_queue import Contender
+from coord.recipes.base.grant import Grant
+from coord.recipes.read_write_lock import ReadWriteLock
+
+
+class _Node(ephemeral_node.EphemeralNode):
+    def _name_taken(self) -> CoordError:
+        return NodeExists("the znode belongs to another owner: choose another path", path=self.path)
+
+    _already_kept = _name_taken
+
+
+class EphemeralNode:
+    """An ephemeral znode that is restored after a session expiry or a deletion, like Curator's
+    PersistentNode. `present.value` is true only while the znode is known to exist."""
+
+    def __init__(self, zk: Client, path: str, data: bytes = b"", *, acl: Sequence[ACL] | None = None) -> None:
+        self._zk = zk  # first, so that `pickle` raises the client's error, which says what to do
+        self._node, self._is_used = _Node(zk, path, data, acl=acl and tuple(acl)), False
+        self.path = path
+        self.present: AsyncBool = self._node.present
+
+    @asynccontextmanager
+    async def keep(self) -> AsyncIterator[Self]:
+        """Create the znode and its parents, keep it during the block, and then delete it. Raises `NodeExists`
+        if another owner keeps the path for 1.5 session timeouts, and RuntimeError if it is entered twice."""
+        if self._is_used:
+            raise RuntimeError(f"keep() can be entered only once: create a new EphemeralNode for {self.path}")
+        self._is_used = True
+        async with self._node.keep():
+            yield self
+
+    async def update(self, data: bytes) -> None:
+        """Replace the data, also for later sessions. Raises `trio.ClosedResourceError` after the block."""
+        if not self._is_used:
+            raise RuntimeError(f"{self.path} does not exist yet: call update() inside the block of keep()")
+        await self._node.update(lambda _: data)
+
+
+class ContenderQueue:
+    """A first-come, first-served queue of ephemeral znodes below `path`, named as in a `ReadWriteLock`."""
+
+    def __init__(self, zk: Client, path: str, *, acl: Sequence[ACL] | None = None) -> None:
+        self.path = path
+        self._lock = ReadWriteLock(zk, path, acl=acl)
+
+    @returns_grant
+    def acquire(
+        self, *, data: bytes = b"", shared: bool = False, wait: bool = True, timeout: float | None = None
+    ) -> AbstractAsyncContextManager[Grant]:
+        """Join the queue with `data`, and run the block at its front. `shared` contenders do not wait for
+        each other. The other options and the errors, including `LockLost`, are those of `Lock.acquire`."""
+        side = self._lock.read if shared else self._lock.write
+        return side.acquire(data=data, wait=wait, timeout=timeout)
+
+    async def contenders(self) -> list[Contender]:
+        """Return the contenders in order, starting with those at the front."""
+        return await self._lock.contenders()

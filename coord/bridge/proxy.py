@@ -206,6 +206,14 @@ class ProxyFactory:
     def __getitem__(self, original: type) -> type[Any]:
         return self._classes[original]
 
+    def wrap_recipe(self, recipe: type) -> type[Any]:
+        """Return this module's version of your own trio class, whose constructor takes a client."""
+        if not isinstance(recipe, type) or issubclass(recipe, Proxy):
+            raise TypeError(f"wrap_recipe expects a class that is written for trio, got {recipe!r}")
+        if recipe not in self._classes:
+            self._classes.setdefault(recipe, self._make_class(recipe))  # another thread may be faster
+        return self._classes[recipe]
+
     # -- objects ------------------------------------------------------------------------------------
 
     def wrap(self, portal: Portal, value: Any) -> Any:
@@ -318,7 +326,7 @@ class ProxyFactory:
     # -- classes ------------------------------------------------------------------------------------
 
     def _make_class(self, original: type) -> type[Proxy]:
-        bases = (self._mixins[original],) if original in self._mixins else ()
+        bases = tuple(self._mixins[cls] for cls in original.__mro__ if cls in self._mixins)[:1]
         members: dict[str, Any] = {"__slots__": (), "__module__": self.side.name}
         members["__doc__"] = _translated_docstring(original.__doc__, self.side)
         members["_hidden_names"] = internal_members_of(original)

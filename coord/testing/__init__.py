@@ -23,6 +23,7 @@ With pytest, use the fixtures of `pytest_coord`. To read the code, start with th
 
 from coord.operating.commands.ensemble import Status
 from coord.testing.clock import advance
+from coord.testing.conformance import check_recipe
 from coord.testing.embedded import EmbeddedServer, embedded_server
 from coord.testing.ensemble import EmbeddedEnsemble, EmbeddedMember, embedded_ensemble
 from coord.testing.processes import LocalEnsemble, LocalServer, local_ensemble
@@ -45,6 +46,7 @@ __all__ = [
     "ServerHandle",
     "Status",
     "advance",
+    "check_recipe",
     "embedded_ensemble",
     "embedded_server",
     "ensemble_in_thread",

@@ -160,6 +160,11 @@ class Adapter:
                 await self.visit()
             await trio.sleep(3)
 
+    async def verify(self):
+        """An operation that counts, such as a put, was applied at most once."""
+        assert self.grants or await self.count() in (None, 0, 1)
+        self.actor.record(None)
+
     async def answer_count(self):
         self.actor.record(await self.count())
 
@@ -603,6 +608,41 @@ class Topics(Adapter):
 
     async def count(self):
         return sum(map(len, (await self.make().assignments()).values()))
+
+
+# -- primitives -----------------------------------------------------------------------------------------
+
+
+class ContenderQueue(Holder):
+    recipe = "ContenderQueue"
+    has_timeout = True
+    invalid = (TEXT_DATA, *BAD_TIMEOUTS)
+    sequences = (ACL,)
+
+    def make(self):
+        return self.api.ContenderQueue(self.zk, self.path, **self.pick("acl"))
+
+    def acquire(self, recipe):
+        return recipe.acquire(**self.pick("data", "timeout"))
+
+
+class EphemeralNode(Adapter):
+    """The znode's path is its name."""
+
+    recipe = "EphemeralNode"
+    registers = named = True
+    invalid = (TEXT_DATA,)
+    sequences = (ACL,)
+
+    def make(self):
+        return self.api.EphemeralNode(self.zk, self.path, **self.pick("data", "acl"))
+
+    async def use(self):
+        async with self.make().keep() as node:
+            await self.body(node)
+
+    async def count(self):
+        return int(await self.zk.exists(self.path) is not None)
 
 
 # -- shared values --------------------------------------------------------------------------------------

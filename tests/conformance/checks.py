@@ -1,6 +1,7 @@
 """The checks of the eight rules. Each is written once, and takes a `Scene` with any recipe and flavor.
 
 `check` registers a function under its rule, with the attribute that an adapter needs for the check to apply.
+The general checks, which `coord.testing.check_recipe` also runs on users' recipes, are only registered here.
 """
 
 from __future__ import annotations
@@ -16,11 +17,12 @@ from typing import Any
 
 import trio
 
-from coord import BadArguments, CoordError
+from coord import BadArguments
+from coord.testing import conformance as general
+from coord.testing.scene import SESSION_SECONDS, STEP_SECONDS, TIMEOUT_SECONDS
 from recipes import CURATOR, KAZOO, GrantLost, LayoutConflict
-from tests.conformance.flavors import FLAVORS, TIMEOUT_SECONDS, current_actor
+from tests.conformance.flavors import FLAVORS, current_actor
 from tests.conformance.neighbors import neighbors_of
-from tests.conformance.scene import SESSION_SECONDS, Scene
 from tests.support.extent import NIGHTLY
 
 LONG_WAIT_SECONDS = 65.0
@@ -77,20 +79,9 @@ def _case(description):
         raise
 
 
-def _fault_points(points):
-    """The points at which to inject a fault: all in the nightly run, or else the last, which decides."""
-    return points if NIGHTLY else points[-1:]
-
-
 def _outcome(scene, actor):
     """Let time pass until the actor has entered its body or has ended."""
     scene.run_until(lambda: actor.entries or actor.done, "the start of the body, or an error")
-
-
-def _assert_enters_or_raises(scene, actor, errors):
-    _outcome(scene, actor)
-    assert actor.entries or isinstance(actor.error, errors), actor
-    assert not any(entry.was_lost for entry in actor.entries), "the body started with a lost grant"
 
 
 def _advance_until_expired(scene, session_id, observe):
@@ -107,22 +98,14 @@ def _advance_until_expired(scene, session_id, observe):
 # -- 1. grants ------------------------------------------------------------------------------------------
 
 
-@check(Rule.GRANTS, lambda adapter: adapter.grants, nightly=BRIDGED)
-def lost_before_the_session_expires(scene):
-    grant = scene.enter().entries[0].handle
-    scene.disconnect()
-    scene.settle()
-    assert not grant.lost
-    scene.advance(0.9 * SESSION_SECONDS)
-    assert scene.is_alive(scene.client.session_id)
-    assert grant.lost
+check(Rule.GRANTS, lambda adapter: adapter.grants, nightly=BRIDGED)(general.lost_before_the_session_expires)
 
 
 @check(Rule.GRANTS, lambda adapter: adapter.grants)
 def lost_at_once_when_the_znode_is_deleted(scene):
     grant = scene.enter().entries[0].handle
     assert not grant.lost
-    scene.delete_ephemerals(scene.client.session_id)
+    scene.delete_ephemerals(scene.session_id)
     scene.wait(lambda: grant.lost, "`lost`, without any time passing")
 
 
@@ -138,7 +121,7 @@ def no_entry_after_a_loss_while_the_caller_is_stalled(scene):
             scene.release_request()
             scene.lapse()
             scene.settle()
-    _assert_enters_or_raises(scene, actor, GrantLost)
+    general.assert_enters_or_raises(scene, actor, GrantLost)
 
 
 class _BusyLoop(trio.abc.Instrument):
@@ -170,14 +153,14 @@ def no_entry_after_a_loss_while_the_loop_is_busy(scene):
             instrument.subject = scene.start()
             scene.wait(request.is_set, "the first request")
             scene.release_request()
-            _assert_enters_or_raises(scene, instrument.subject, GrantLost)
+            general.assert_enters_or_raises(scene, instrument.subject, GrantLost)
         finally:
             scene.call(trio.lowlevel.remove_instrument, instrument)
         scene.reset()
         return instrument.steps
 
     steps = attempt(None)
-    for step in _fault_points(range(1, steps + 1)):
+    for step in scene.fault_points(range(1, steps + 1)):
         with _case(f"busy before step {step} of {steps}"):
             attempt(step)
 
@@ -185,54 +168,13 @@ def no_entry_after_a_loss_while_the_loop_is_busy(scene):
 # -- 2. timeouts and cancellation -----------------------------------------------------------------------
 
 
-def _assert_nothing_was_consumed(scene, actor):
-    """After a timeout: the body ran after all, or nothing is left behind and a second attempt gets it all."""
-    scene.run_until(lambda: actor.entries or actor.done, "the end of the attempt that timed out")
-    if not actor.entries:
-        assert actor.error is None or isinstance(actor.error, trio.TooSlowError), actor
-        scene.run_until(
-            lambda: not scene.ephemerals(scene.client.session_id), "the deletion of the attempt's znodes"
-        )
-        scene.entered(scene.start(), scene.run_until)
-
-
-def _count_requests(scene):
-    """The number of requests before the body starts. They are counted in trio, where `settle` is exact."""
-    counts = scene.world.request_counts
-    if scene.adapter not in counts:
-        with Scene(scene.world, scene.adapter, "trio") as trial:
-            trial.peer("allow")
-            proxy = trial.client.proxy
-            before = len(proxy.requests)
-            actor = trial.start(on_entry=lambda: counts.setdefault(scene.adapter, proxy.requests[before:]))
-            trial.entered(actor)
-    return len(counts[scene.adapter])
-
-
-def _time_out_during_requests(scene, program, **options):
-    """The timeout expires while a request is in flight, and the server applies that request afterwards."""
-    indexes = _fault_points(range(_count_requests(scene)))
-    assert indexes, "the recipe made no request"
-    for index in indexes:
-        scene.peer("allow")
-        request = scene.hold_request(after=index)
-        actor = scene.start(program, **options)
-        scene.wait(lambda: request.is_set() or actor.entries or actor.done, "the request")  # noqa: B023 (called at once)
-        with _case(f"timeout during request {index}"):
-            scene.time_out(actor)
-            scene.release_request()
-            _assert_nothing_was_consumed(scene, actor)
-        scene.reset()
-
-
-@check(Rule.CANCELLATION)
-def cancelled_during_a_request(scene):
-    _time_out_during_requests(scene, "use_with_timeout")
+check(Rule.CANCELLATION)(general.cancelled_during_a_request)
+check(Rule.CANCELLATION, nightly=tuple(FLAVORS))(general.a_reply_is_lost)
 
 
 @check(Rule.CANCELLATION, lambda adapter: adapter.has_timeout, nightly=BRIDGED)
 def timeout_argument_expires_during_a_request(scene):
-    _time_out_during_requests(scene, "use", timeout=TIMEOUT_SECONDS)
+    general.cancelled_during_a_request(scene, "use", timeout=TIMEOUT_SECONDS)
 
 
 @check(Rule.CANCELLATION, flavors=("asyncio",))
@@ -244,7 +186,7 @@ def cancelled_while_the_result_waits_for_a_busy_loop(scene):
     with scene.flavor.stalled():
         actor.expire_timeout()
         scene.release_request()
-    _assert_nothing_was_consumed(scene, actor)
+    general.assert_nothing_was_consumed(scene, actor)
 
 
 def _start_following(scene, program):
@@ -303,30 +245,10 @@ def a_holder_raises_or_gets_a_new_grant(scene):
         assert isinstance(holder.error, GrantLost), holder
 
 
-@check(Rule.EXPIRY, lambda adapter: adapter.waits, nightly=BRIDGED)
-def a_waiter_that_missed_its_turn_raises_or_enters(scene):
-    """What it waited for happens while it has no connection, and then its session expires."""
-    rival = scene.occupy()
-    waiter = scene.start_waiting()
-    scene.disconnect()
-    scene.stop(rival)
-    scene.peer("pass_by")
-    scene.expire_session()
-    scene.settle()
-    scene.reconnect()
-    _assert_enters_or_raises(scene, waiter, CoordError)
-
-
-@check(Rule.EXPIRY, lambda adapter: not adapter.grants)
-def an_operation_in_progress_raises_or_completes(scene):
-    scene.peer("allow")
-    request = scene.hold_request()
-    actor = scene.start()
-    scene.wait(request.is_set, "the first request")
-    scene.disconnect()
-    scene.expire_session()
-    scene.reconnect()
-    _assert_enters_or_raises(scene, actor, CoordError)
+check(Rule.EXPIRY, lambda adapter: adapter.waits, nightly=BRIDGED)(
+    general.a_waiter_that_missed_its_turn_raises_or_enters
+)
+check(Rule.EXPIRY, lambda adapter: not adapter.grants)(general.an_operation_in_progress_raises_or_completes)
 
 
 @check(Rule.EXPIRY, lambda adapter: adapter.registers, nightly=BRIDGED)
@@ -334,7 +256,7 @@ def a_member_knows_that_it_is_absent_and_registers_again(scene):
     member = scene.enter()
     present = member.entries[0].handle.present
     scene.disconnect()
-    observed = _advance_until_expired(scene, scene.client.session_id, lambda: present.value)
+    observed = _advance_until_expired(scene, scene.session_id, lambda: present.value)
     assert (present.value, scene.count()) == (False, 0), f"`present` was {observed}"
     scene.reconnect()
     scene.run_until(lambda: present.value or member.done, "the new registration")
@@ -360,13 +282,13 @@ def a_restarted_participant_is_counted_once(scene):
     killed = scene.start_waiting(name="worker")
     assert killed.error is None, killed
     scene.wait(lambda: scene.count() == 1, "the first participant")
-    old_session = scene.client.session_id
+    old_session = scene.session_id
     scene.crash()
     restarted = scene.start_waiting(name="worker")
     assert max(_advance_until_expired(scene, old_session, scene.count)) == 1
     scene.run_until(lambda: scene.count() == 1 or restarted.done, "the restarted participant")
     scene.peer("allow")
-    scene.entered(restarted, scene.run_until)
+    scene.entered(restarted, STEP_SECONDS)
 
 
 # -- 5. arguments ---------------------------------------------------------------------------------------
@@ -465,7 +387,7 @@ def a_wait_for_the_server_is_logged_with_its_address(scene):
     actor = scene.start()
     scene.advance(LONG_WAIT_SECONDS)
     assert not actor.entries
-    assert _is_logged(records, scene.client.proxy.hosts, logging.WARNING), [
+    assert _is_logged(records, scene.proxy.hosts, logging.WARNING), [
         record.getMessage() for record in records
     ]
 
@@ -501,9 +423,7 @@ def _meet(scene, neighbor, options):
     else:
         assert isinstance(actor.error, LayoutConflict), actor
         assert options.get("layout", neighbor.layout) is not neighbor.layout, "the layouts are the same"
-        scene.run_until(
-            lambda: not scene.ephemerals(scene.client.session_id), "the deletion of the attempt's znodes"
-        )
+        general.assert_nothing_is_left(scene)
 
 
 @check(Rule.LAYOUTS, neighbors_of)

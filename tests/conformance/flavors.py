@@ -29,11 +29,9 @@ import trio
 import coord
 import recipes
 from coord import aio, blocking
+from coord.testing.scene import TIMEOUT_SECONDS
 from tests.conformance import adapters
 from tests.support.waiting import WAIT_SECONDS
-
-TIMEOUT_SECONDS = 5.0
-"""The length of `Actor.timeout` in virtual time."""
 
 current_actor = ContextVar("current_actor", default=None)
 """The actor that the current code works for."""
@@ -62,10 +60,14 @@ class Actor:
         """For each state that a watch has delivered, whether it shows the change."""
         self.done = False
         self.error = None
+        self.fault_at_request = None
 
     def __repr__(self):
         state = f"ended with {self.error!r}" if self.done else "running"
-        return f"<{self.flavor.name} actor, {state}, {len(self.entries)} entries, states {self.states}>"
+        fault = f", fault at request {self.fault_at_request}" if self.fault_at_request else ""
+        return (
+            f"<{self.flavor.name} actor, {state}, {len(self.entries)} entries, states {self.states}{fault}>"
+        )
 
     def record(self, handle):
         """Called by the program at the start of a body."""

@@ -67,7 +67,11 @@ NEIGHBORS = (
     Neighbor("kazoo's Lock", _LOCKS, lambda kazoo, path: kazoo.Lock(path).acquire(), KAZOO, excludes=True),
     Neighbor("Curator's mutex", _LOCKS, _znode(f"/_c_{GUID}-lock-", sequence=True), CURATOR, excludes=True),
     Neighbor(
-        "kazoo's WriteLock", _SIDES, lambda kazoo, path: kazoo.WriteLock(path).acquire(), KAZOO, excludes=True
+        "kazoo's WriteLock",
+        (*_SIDES, "ContenderQueue"),
+        lambda kazoo, path: kazoo.WriteLock(path).acquire(),
+        KAZOO,
+        excludes=True,
     ),
     Neighbor(
         "Curator's write lock", _SIDES, _znode(f"/_c_{GUID}-__WRIT__", sequence=True), CURATOR, excludes=True

@@ -26,20 +26,18 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 import coord
 from coord.bridge.portal import Portal, as_default
 from coord.bridge.thread_side import wrap_context_manager
-from coord.testing import advance, embedded_server
+from coord.testing import advance, embedded_server, scene
+from coord.testing.scene import (
+    PEER_SESSION_SECONDS,
+    POLL_SECONDS,
+    SESSION_SECONDS,
+    STEP_SECONDS,
+    RequestProxy,
+)
 from tests.conformance.adapters import Adapter
-from tests.conformance.flavors import FLAVORS, TIMEOUT_SECONDS
-from tests.support.proxy import open_proxy
+from tests.conformance.flavors import FLAVORS
+from tests.support.extent import NIGHTLY
 from tests.support.waiting import wait_until
-
-SESSION_SECONDS = 300.0
-"""The session timeout of subjects. It is long, and so is the server's tick, to keep idle time cheap."""
-
-PEER_SESSION_SECONDS = 1_000_000.0
-"""The session timeout of peers, which no check reaches."""
-
-POLL_SECONDS = 0.001
-STEP_SECONDS = 0.5
 
 
 class World:
@@ -60,7 +58,7 @@ class World:
         }
         self.numbers = itertools.count()
         self.request_counts = {}
-        """For each adapter, the requests that it needs to enter its block."""
+        """For each adapter, the number of requests that it needs to enter its block."""
         self.client = None
         """The subject's client. Connecting takes longer than most checks, so it is kept until a fault."""
         stack.callback(self.close_client)
@@ -117,9 +115,7 @@ class SubjectClient:
     def __init__(self, world, flavor):
         self.flavor, self._portal, self._stack = flavor, world.portal, ExitStack()
         self._wait = partial(world.wait, flavor)
-        self.proxy = self._stack.enter_context(
-            wrap_context_manager(world.portal, partial(open_proxy, world.hosts))
-        )
+        self.proxy = RequestProxy(world.portal, self._stack, world.server.port)
         options = {"hosts": self.proxy.hosts, "timeout": SESSION_SECONDS}
         self._actor = actor = flavor.start(Adapter, "connect", None, "", options)
         self._wait(lambda: actor.entries or actor.done, "a connection", step=0)
@@ -127,7 +123,14 @@ class SubjectClient:
         self.zk = actor.entries[0].handle
         self.session_id = self.zk.session.id
         """The id of the client's first session."""
-        self.has_faults = False
+        self.has_lapsed = False
+        self._server = world.server
+
+    @property
+    def has_faults(self):
+        sessions = self._portal.call_sync(self._server.sessions)
+        is_connected = self.zk.session.state.value is coord.SessionState.CONNECTED
+        return self.has_lapsed or not is_connected or self.session_id not in sessions
 
     def heal(self):
         self._portal.call_sync(self.proxy.heal)
@@ -147,14 +150,16 @@ class _Log(logging.Handler):
         self.records.append(record)
 
 
-class Scene:
-    """One check of one `adapter` in one flavor, on a path of its own."""
+class Scene(scene.Scene):
+    """One check of one `adapter` in one flavor, on a path of its own.
+
+    It shares its server with other scenes, so it does not call the constructor of its base class."""
 
     def __init__(self, world, adapter, flavor):
         self.world = world
         self.adapter = adapter
         self.flavor = world.flavors[flavor]
-        self.call = world.portal.call_sync
+        self.portal, self.server, self.call = world.portal, world.server, world.portal.call_sync
 
     def __enter__(self):
         self.root = f"/scene{next(self.world.numbers):05}"
@@ -168,9 +173,9 @@ class Scene:
         client = self.world.client
         with self._stack:
             if client is not None:
-                client.heal()
                 if client.has_faults or error is not None:
                     self._stack.callback(self.world.close_client)
+                client.heal()
             self.stop(*self.actors)
 
     def reset(self):
@@ -189,6 +194,14 @@ class Scene:
         self.world.client.proxy.only = self.root.encode()  # not pings, or the cleanup of an earlier scene
         return self.world.client
 
+    @property
+    def proxy(self):
+        return self.client.proxy
+
+    @property
+    def session_id(self):
+        return self.client.session_id
+
     def crash(self):
         """Cut off the subject's client for good. The next actor gets a new one, as after a restart."""
         self.disconnect()
@@ -201,30 +214,18 @@ class Scene:
         )
         return self.actors[-1]
 
-    def start(self, program="use", *, path=None, **options):
-        """Run a method of the adapter as the subject."""
+    def start(self, program="use", *, as_peer=False, path=None, **options):
+        """Run a method of the adapter as the subject, or as a peer."""
+        if as_peer:
+            return self._start(self.world.flavors["trio"], self.world.zk, program, self.path, options)
         return self._start(self.flavor, self.client.zk, program, path or self.path, options)
 
     def start_waiting(self, program="use", **options):
         """Like `start`, and return when the subject has sent its requests and can get no further."""
-        before = len(self.client.proxy.requests)
+        before = self.proxy.requests
         actor = self.start(program, **options)
-        self.wait(lambda: actor.done or self.client.proxy.requests[before:], "the first request")
+        self.wait(lambda: actor.done or self.proxy.requests > before, "the first request")
         self.settle()
-        return actor
-
-    def enter(self, **options):
-        """Start the subject, and return when it is inside the recipe's block."""
-        self.peer("allow")
-        actor = self.start(**options)
-        self.entered(actor)
-        return actor
-
-    def peer(self, program, **options):
-        """Run a method of the adapter as a peer, and return when it has ended or waits."""
-        actor = self._start(self.world.flavors["trio"], self.world.zk, program, self.path, options)
-        self.settle()
-        assert actor.error is None, f"the peer's {program}() failed: {actor.error!r}"
         return actor
 
     def stop(self, *actors):
@@ -265,24 +266,31 @@ class Scene:
         """Wait for `condition` while virtual time passes. How much passes depends on the machine's speed."""
         self.wait(condition, what, STEP_SECONDS)
 
-    def entered(self, actor, wait=None):
-        """Wait until the actor has entered its body, and return the first entry."""
-        (wait or self.wait)(lambda: actor.entries or actor.done, "the start of the body")
-        if not actor.entries:
-            raise AssertionError(f"expected the body to start, got {actor}") from actor.error
-        return actor.entries[0]
-
     # -- faults -------------------------------------------------------------------------------------------
+
+    def fault_points(self, points):
+        """The points at which to inject a fault: all in the nightly run, or else the last, which decides."""
+        return points if NIGHTLY else points[-1:]
+
+    def request_indexes(self, order):
+        """The requests before the body starts. They are counted once, in trio, where `settle` is exact."""
+        counts = self.world.request_counts
+        if self.adapter not in counts:
+            with Scene(self.world, self.adapter, "trio") as trial:
+                proxy = trial.proxy
+                before = proxy.requests
+                trial.enter(on_entry=lambda: counts.setdefault(self.adapter, proxy.requests - before))
+        return self.fault_points(range(counts[self.adapter])[::order])
 
     def hold_request(self, after=0):
         """Hold back the subject's request that follows `after` others, until `release_request`. The result is
         an event that is set when the request has arrived."""
         proxy = self.client.proxy
         self.settle()
-        return self.call(proxy.hold_after, after)
+        return self.call(proxy.hold, after)
 
     def release_request(self):
-        self.call(self.client.proxy.let_pass)
+        self.call(self.proxy.heal)
         self.settle()
 
     def time_out(self, actor):
@@ -290,22 +298,21 @@ class Scene:
         because the server is slow, so the cleanup cannot count on a quick reply either."""
         self.settle()
         actor.expire_timeout()
-        self.advance(2 * TIMEOUT_SECONDS)
+        super().time_out(actor)
+        self.settle()
 
     def disconnect(self):
-        self.client.has_faults = True
-        self.call(self.client.proxy.close)
+        self.call(self.proxy.disconnect)
 
     def reconnect(self):
         self.client.heal()
 
     def expire_session(self):
-        self.client.has_faults = True
         self.world.portal.call(self.world.server.expire_session, self.client.session_id)
 
     def lapse(self):
         """Move the clock, without running any task, to where grants have lapsed but sessions are alive."""
-        self.client.has_faults = True
+        self.client.has_lapsed = True
         self.world.clock.jump(0.9 * SESSION_SECONDS)
 
     # -- observations -------------------------------------------------------------------------------------
@@ -327,9 +334,6 @@ class Scene:
             return {path: stat for path, stat in found.items() if stat is not None}
 
         return self.world.portal.call(walk, self.root)
-
-    def ephemerals(self, session_id):
-        return [path for path, stat in self.znodes().items() if stat.ephemeral_owner == session_id]
 
     def delete_ephemerals(self, session_id):
         """Delete a session's znodes in one transaction, as an operator might."""

@@ -1,0 +1,117 @@
+"""`check_recipe` accepts correct recipes, and each of its checks rejects a recipe with the matching bug."""
+
+import subprocess
+import sys
+from contextlib import asynccontextmanager, suppress
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from coord import NodeExists, SessionExpired
+from coord.testing import check_recipe
+from recipes import ContenderQueue, Counter, Retry
+
+
+async def create(zk, path, *, ephemeral=False):
+    while True:
+        with Retry():
+            with suppress(NodeExists):
+                await zk.create(path, ephemeral=ephemeral)
+            return
+
+
+async def does_not_retry(zk, path):
+    await zk.create(path)
+
+
+async def counts_twice(zk, path):
+    while True:
+        with Retry():
+            return await zk.create(f"{path}/job-", sequential=True, make_parents=True)
+
+
+async def counted_once(zk, path):
+    assert len(await zk.children(path)) == 1, "counted twice"
+
+
+@asynccontextmanager
+async def never_deletes(zk, path):
+    await create(zk, path, ephemeral=True)
+    yield
+
+
+@asynccontextmanager
+async def leaks_if_cancelled_early(zk, path):
+    await create(zk, path, ephemeral=True)
+    try:
+        yield
+    finally:
+        zk.janitor.delete(path)
+
+
+async def hangs_in_a_new_session(zk, path):
+    session_id = zk.session.id
+    await create(zk, path)
+    if zk.session.id != session_id:
+        await trio.sleep_forever()
+
+
+async def does_not_read_again(zk, path):
+    with zk.watch() as watch:
+        if await zk.exists(path, watch=watch) is None:
+            try:
+                await watch.wait()
+            except SessionExpired:
+                await trio.sleep_forever()
+
+
+@asynccontextmanager
+async def never_reports_a_loss(zk, path):
+    await create(zk, path)
+    yield SimpleNamespace(lost=False)
+
+
+@pytest.mark.parametrize(
+    ("use", "options", "check", "message"),
+    [
+        (does_not_retry, {}, "a_reply_is_lost", "ConnectionLost"),
+        (counts_twice, {"verify": counted_once}, "a_reply_is_lost", "counted twice"),
+        (never_deletes, {}, "a_reply_is_lost", "the deletion of its znodes"),
+        (leaks_if_cancelled_early, {}, "cancelled_during_a_request", "the deletion of its znodes"),
+        (hangs_in_a_new_session, {}, "an_operation_in_progress_raises_or_completes", "timed out"),
+        (
+            does_not_read_again,
+            {"allow": create},
+            "a_waiter_that_missed_its_turn_raises_or_enters",
+            "timed out",
+        ),
+        (never_reports_a_loss, {}, "lost_before_the_session_expires", "still held"),
+    ],
+)
+def test_a_broken_recipe_fails_its_check(use, options, check, message):
+    with pytest.raises(AssertionError, match=message) as failure:
+        check_recipe(use, **options)
+    assert failure.value.__notes__ == [f"check: {check}"]
+
+
+@pytest.mark.parametrize(
+    "use", [lambda zk, path: ContenderQueue(zk, path).acquire(), lambda zk, path: Counter(zk, path).add(1)]
+)
+def test_a_correct_recipe_passes(use):
+    assert check_recipe(use) is None
+
+
+@pytest.mark.parametrize(
+    ("use", "message"),
+    [(lambda zk, path: zk.exists("/elsewhere"), "no request below its path"), (lambda zk: None, "TypeError")],
+)
+def test_a_function_that_cannot_be_checked_does_not_pass(use, message):
+    with pytest.raises(AssertionError, match=message):
+        check_recipe(use)
+
+
+def test_no_test_framework_is_needed():
+    """`trio.testing` imports pytest if it is installed, so the program makes both imports fail."""
+    code = "import sys; sys.modules.update(pytest=None, hypothesis=None); import coord.testing"
+    assert subprocess.run([sys.executable, "-c", code]).returncode == 0

@@ -38,6 +38,8 @@ from coord.recipes import (
     Grant, GrantLost, OutcomeUnknown,
     # Znode layouts, for sharing a path with kazoo or Curator
     Layout, Kind, KAZOO, KAZOO_SHALLOW, CURATOR, CURATOR_LATCH, LayoutConflict,
+    # Primitives for your own recipes
+    Retry, EphemeralNode, ContenderQueue,
 )
 
 __all__ = [
@@ -71,4 +73,6 @@ __all__ = [
     "Grant", "GrantLost", "OutcomeUnknown",
     # Znode layouts, for sharing a path with kazoo or Curator
     "Layout", "Kind", "KAZOO", "KAZOO_SHALLOW", "CURATOR", "CURATOR_LATCH", "LayoutConflict",
+    # Primitives for your own recipes
+    "Retry", "EphemeralNode", "ContenderQueue",
 ]

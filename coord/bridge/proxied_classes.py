@@ -30,6 +30,7 @@ RECIPES: Final[tuple[type, ...]] = (
     *(recipes.Party, recipes.Discovery, recipes.ServiceProvider, recipes.Cache, recipes.Partitioner),
     *(recipes.Lease, recipes.MultiLease, recipes.RateLimiter),
     *(recipes.BrokerRegistry, recipes.Topics, recipes.Controller),
+    *(recipes.EphemeralNode, recipes.ContenderQueue),
 )
 """The recipes, which users construct themselves."""
 
@@ -64,7 +65,7 @@ def public_names(factory: ProxyFactory) -> dict[str, Any]:
     names |= {error.__name__: error for error in errors}
     for function in (coord.connect, recipes.watch_config):
         names[function.__name__] = factory.wrap_function(function, default_portal)
-    return names
+    return names | {"wrap_recipe": factory.wrap_recipe}
 
 
 class WatchMixin(Proxy):

@@ -102,6 +102,7 @@ from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInst
 from coord.recipes.party.layout import Member, PartyView
 from coord.recipes.party.party import Membership, Party, PartyChanges
 from coord.recipes.party.provider import ServiceProvider
+from coord.recipes.primitives import ContenderQueue, EphemeralNode
 from coord.recipes.queues.item import Item
 from coord.recipes.queues.layout import BadEntry
 from coord.recipes.queues.queue import Queue
@@ -111,6 +112,7 @@ from coord.recipes.semaphore.semaphore import Semaphore
 from coord.recipes.timetables.layout import RunRecord
 from coord.recipes.timetables.run import Run
 from coord.recipes.timetables.timetable import JobStatus, Timetable
+from coord.retry import Retry
 
 __all__ = [
     "CURATOR",
@@ -133,6 +135,7 @@ __all__ = [
     "CacheEvents",
     "CachedTree",
     "Contender",
+    "ContenderQueue",
     "Controller",
     "ControllerMoved",
     "Counter",
@@ -140,6 +143,7 @@ __all__ = [
     "DoubleBarrier",
     "Election",
     "EndpointTaken",
+    "EphemeralNode",
     "Grant",
     "GrantLost",
     "Held",
@@ -174,6 +178,7 @@ __all__ = [
     "ReadWriteLock",
     "Registration",
     "Removed",
+    "Retry",
     "Run",
     "RunRecord",
     "Semaphore",

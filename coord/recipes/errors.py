@@ -60,6 +60,7 @@ class OutcomeUnknown(ConnectionLost):
     """
 
     explanation = "the reply was lost, and it cannot be determined whether the change was applied"
+    _is_repeatable = False  # for `Retry`
 
 
 class BarrierLost(GrantLost):

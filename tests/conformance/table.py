@@ -19,7 +19,7 @@ NOT_RECIPES = {
         LiveConfig Membership PartyChanges Registration Run ServiceChanges ServiceMember Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
         Member PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
-        TopicsView Updated assign""",
+        Retry TopicsView Updated assign""",
 }
 """The other names in `recipes.__all__`, by kind."""
 
@@ -28,16 +28,17 @@ RECIPES = sorted(set(recipes.__all__) - {name for names in NOT_RECIPES.values() 
 NOT_APPLICABLE = {
     Rule.GRANTS: {
         "It gives out nothing that excludes others.": """Barrier BrokerRegistry Cache Counter Discovery Party
-            Topics watch_config""",
+            EphemeralNode Topics watch_config""",
         "A lease ends at a time of day, and does not depend on a session or a block.": "Lease MultiLease",
     },
     Rule.RESTART: {
         "It has no participants.": "Barrier Cache Counter Topics watch_config",
         "It does not count its participants. A restarted one waits until its old grant has expired.": """
-            Controller Election Lock MultiLock Once Queue ReadWriteLock Semaphore Timetable""",
+            ContenderQueue Controller Election Lock MultiLock Once Queue ReadWriteLock Semaphore Timetable""",
     },
     Rule.LAYOUTS: {
         "It reads any znodes, and has no layout.": "Cache watch_config",
+        "Its caller chooses the name of its znode.": "EphemeralNode",
         "kazoo and Curator have no such recipe.": "BrokerRegistry Controller Once Timetable Topics",
     },
 }

@@ -55,7 +55,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     ),
     "coord.__main__": ("coord",),
     "coord.testing": (
-        *("coord", "coord.bridge", "coord.config"),
+        *(*CLIENT_API, "coord.bridge", "coord.config"),
         *("coord.operating", "coord.server", "coord.storage"),
     ),
     "pytest_coord": ("coord.testing",),

@@ -41,7 +41,6 @@ class Proxy:
         self._drop_request_op: int | None = None
         self._block_after_drop = False
         self._held_op: int | None = None
-        self._requests_before_hold: int | None = None
         self._held = self._pass = trio.Event()
         self._open = trio.Event()
         self._open.set()
@@ -50,8 +49,6 @@ class Proxy:
         """Set when the selected request or reply has been dropped."""
         self.requests: list[int] = []
         """The opcodes of all forwarded requests."""
-        self.only = b""
-        """`requests` and `hold_after` ignore the requests that do not contain these bytes."""
         self.events = 0
         """The number of forwarded watch events."""
         self.bytes_to_client = 0
@@ -67,11 +64,6 @@ class Proxy:
     def hold(self, op: int) -> trio.Event:
         """Hold back the next request `op` until `let_pass`. The returned event is set when it has arrived."""
         self._held_op, self._held, self._pass = op, trio.Event(), trio.Event()
-        return self._held
-
-    def hold_after(self, requests: int) -> trio.Event:
-        """Like `hold`, for the request that follows this many others."""
-        self._requests_before_hold, self._held, self._pass = requests, trio.Event(), trio.Event()
         return self._held
 
     def let_pass(self) -> None:
@@ -95,10 +87,7 @@ class Proxy:
         self._open.set()
 
     def heal(self) -> None:
-        """Cancel all pending faults, end `hold_after`, and allow connections."""
-        if self._requests_before_hold is not None:
-            self._requests_before_hold = None
-            self.let_pass()
+        """Cancel all pending faults, and allow connections."""
         self._drop_reply_op, self._drop_request_op, self._block_after_drop = None, None, False
         self.reopen()
 
@@ -155,11 +144,7 @@ class Proxy:
 
     async def _hold_if_selected(self, frame: bytes) -> None:
         (op,) = struct.unpack_from(">i", frame, 8)
-        is_next = False
-        if self._requests_before_hold is not None and self.only in frame:
-            is_next = self._requests_before_hold == 0
-            self._requests_before_hold -= 1
-        if is_next or op == self._held_op:
+        if op == self._held_op:
             self._held_op = None
             self._held.set()
             await self._pass.wait()
@@ -173,8 +158,7 @@ class Proxy:
             self.lost.set()
             connection.scope.cancel()
             return False
-        if self.only in frame:
-            self.requests.append(op)
+        self.requests.append(op)
         if op == self._drop_reply_op:
             self._drop_reply_op, connection.drop_xid = None, xid
         return True

@@ -56,6 +56,15 @@ async def a_session_that_continues(c: Any, zk: Any) -> None:
         assert await other.ephemerals() == ["/e"]
 
 
+async def primitives(c: Any, zk: Any) -> None:
+    async with c.EphemeralNode(zk, "/node").keep() as node:
+        await node.update(b"1")
+        assert node.present.value
+    queue = c.ContenderQueue(zk, "/queue")
+    async with queue.acquire(data=b"me") as grant:
+        assert [contender.path for contender in await queue.contenders()] == [grant.path]
+
+
 async def members(c: Any, zk: Any) -> None:
     refusal = None
     try:

@@ -36,8 +36,8 @@ from coord.contrib.run_history import (
     skipped_range,
     worker_name,
 )
-from coord.contrib.znode_names import znode_name
 from coord.retry import Retry
+from coord.znode_names import znode_name
 
 logger = logging.getLogger("coord.contrib")
 

@@ -38,8 +38,8 @@ from coord.contrib.run_history import (
     skipped_range,
     worker_name,
 )
-from coord.contrib.znode_names import znode_name
 from coord.retry import Retry
+from coord.znode_names import znode_name
 
 try:
     from apscheduler.executors.base import run_coroutine_job

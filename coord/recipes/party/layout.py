@@ -68,7 +68,7 @@ class PartyView:
         )
 
 
-def znode_name(layout: Layout, guid: str, data: bytes, name: str | None) -> str:
+def member_znode_name(layout: Layout, guid: str, data: bytes, name: str | None) -> str:
     """The name for a new member's znode; `guid` is a unique string of 32 hexadecimal digits.
 
     A member with a `name` always gets the same znode, so it cannot be listed twice. Raises `BadArguments` for

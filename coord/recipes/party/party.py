@@ -56,7 +56,7 @@ from coord.recipes.party.layout import (
     could_be_member,
     could_be_other_layout,
     member_of,
-    znode_name,
+    member_znode_name,
 )
 from coord.retry import Retry
 
@@ -100,7 +100,7 @@ class Membership:
 
 class _MemberNode(EphemeralNode):
     def __init__(self, party: Party, data: bytes, name: str | None) -> None:
-        path = party._below + znode_name(party.layout, uuid4().hex, data, name)
+        path = party._below + member_znode_name(party.layout, uuid4().hex, data, name)
         super().__init__(party._zk, path, data, acl=party._acl, unique=name is None)
         self._party = party
         self.membership = Membership(path, data, self.present, 0, self.sessions)

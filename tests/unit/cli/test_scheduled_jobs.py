@@ -14,11 +14,11 @@ import pytest
 import coord
 from coord.contrib.beat_record import BeatRecord
 from coord.contrib.run_history import History, Record
-from coord.contrib.znode_names import znode_name
 from coord.formatting import local_time
 from coord.recipes.timetables.layout import Cursor, JobState
 from coord.testing import embedded_server
 from coord.tools import scheduled_jobs
+from coord.znode_names import znode_name
 from recipes import Lock, Once, Queue
 from tests.support.waiting import WAIT_SECONDS
 

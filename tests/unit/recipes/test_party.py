@@ -17,7 +17,7 @@ from trio.testing import MockClock
 
 import coord
 from coord import BadArguments, Client, RequestTooLarge, SessionState
-from coord.recipes.party.layout import PARTY_LAYOUTS, znode_name
+from coord.recipes.party.layout import PARTY_LAYOUTS, member_znode_name
 from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import (
@@ -460,7 +460,7 @@ async def test_a_slow_reader_sees_the_present_members(zk: Client) -> None:
 async def test_pitfall_53_other_znodes_are_not_listed(zk: Client, layout: Layout) -> None:
     """A leader's znode, a parent of others, and a name of the right form without a session."""
     await zk.create(f"{PATH}/locks/a", make_parents=True)
-    await zk.create(f"{PATH}/{znode_name(layout, UUID(int=7).hex, b'x', name_in(layout, 'x'))}")
+    await zk.create(f"{PATH}/{member_znode_name(layout, UUID(int=7).hex, b'x', name_in(layout, 'x'))}")
     if layout != CURATOR:  # in Curator's layout, every ephemeral child is a member
         await zk.create(f"{PATH}/leader", b"host7", ephemeral=True)
     party = Party(zk, PATH, layout=layout)
@@ -518,11 +518,11 @@ async def test_watching_continues_across_connections_and_sessions(hosts: str, zk
 
 def test_names_are_those_of_kazoo_and_curator() -> None:
     guid = UUID(int=0xABC).hex
-    assert znode_name(KAZOO, guid, b"\xff", None) == "00000000000000000000000000000abc__party__"
-    assert znode_name(KAZOO_SHALLOW, guid, b"a-b", None) == f"{guid}-a-b"
-    assert znode_name(CURATOR, guid, b"a/b", "seven") == "seven"
-    assert znode_name(KAZOO, guid, b"", "seven") == "seven__party__"
-    assert znode_name(KAZOO_SHALLOW, guid, b"abc", "abc") == "ba7816bf8f01cfea414140de5dae2223-abc"
+    assert member_znode_name(KAZOO, guid, b"\xff", None) == "00000000000000000000000000000abc__party__"
+    assert member_znode_name(KAZOO_SHALLOW, guid, b"a-b", None) == f"{guid}-a-b"
+    assert member_znode_name(CURATOR, guid, b"a/b", "seven") == "seven"
+    assert member_znode_name(KAZOO, guid, b"", "seven") == "seven__party__"
+    assert member_znode_name(KAZOO_SHALLOW, guid, b"abc", "abc") == "ba7816bf8f01cfea414140de5dae2223-abc"
 
 
 @pytest.mark.trio
@@ -607,7 +607,7 @@ def test_names_and_data_that_do_not_fit_the_layout_are_refused(
     layout: Layout, data: bytes, name: str | None, match: str
 ) -> None:
     with pytest.raises(BadArguments, match=match):
-        znode_name(layout, UUID(int=1).hex, data, name)
+        member_znode_name(layout, UUID(int=1).hex, data, name)
 
 
 @pytest.mark.trio

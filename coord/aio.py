@@ -29,7 +29,7 @@ Differences:
 - Functions that coord awaits (as in `Election.run`) are `async def` functions for asyncio, and run in the
   caller's event loop. Synchronous callbacks, such as the predicate of `wait_value` or the parser of
   `watch_config`, are called in the trio thread, and must not block.
-- After a fork, the child process has to connect again: clients of the parent raise `ForkedClient`.
+- After a fork, clients of the parent raise `ForkedClient`, whereas a `LazyClient` connects again.
 """
 
 from __future__ import annotations

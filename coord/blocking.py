@@ -30,7 +30,7 @@ Differences, because a thread cannot be cancelled:
   that operation is cancelled, so the function can still use coord to clean up. A second Ctrl-C is raised in
   the function itself. Predicates (as in `wait_value`) and parsers (as in `watch_config`) are called in the
   trio thread, and must not block.
-- After a fork, the child process has to connect again: clients of the parent raise `ForkedClient`. Clients
+- After a fork, clients of the parent raise `ForkedClient`, whereas a `LazyClient` connects again. Clients
   that are still open when the process exits are closed.
 """
 
@@ -45,6 +45,7 @@ from coord.bridge.thread_deadlines import fail_after, move_on_after
 
 _MIXINS = {
     coord.Client: thread_side.ThreadClientMixin,
+    coord.LazyClient: thread_side.ThreadLazyClientMixin,
     coord.Watch: WatchMixin,
     recipes.Grant: thread_grants.ReleasableGrant,
     recipes.Term: thread_grants.ReleasableGrant,

@@ -141,7 +141,10 @@ NOT_PICKLABLE = (
 class ForkedClient(ClientClosed):
     """The client was created before a fork, and belongs to the parent process. A child must connect again."""
 
-    explanation = "the client belongs to the process that connected it; create a new client after a fork"
+    explanation = (
+        "the client belongs to the process that connected it; create a new client after a fork, or use "
+        "`LazyClient`, which connects in each process"
+    )
 
 
 class AuthFailed(CoordError):

@@ -32,12 +32,13 @@ from typing import Any, ClassVar, Final, NoReturn, Self
 
 import trio
 
-from coord import Client, Events, Transaction, Watch
+from coord import Client, Events, LazyClient, Transaction, Watch
 from coord.bridge.block import OpenBlock
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture
 from coord.bridge.fast_path import NextEvent
 from coord.bridge.portal import Portal
+from coord.bridge.rebinding import Binding, PortalClient, make_rebindable, shared_portal
 from coord.callbacks import check_synchronous
 from coord.errors import NOT_PICKLABLE, ClientClosed
 from coord.proxy_markers import async_callbacks_of, internal_members_of
@@ -117,6 +118,7 @@ class Proxy:
     __slots__ = (
         "__weakref__",
         "_attribute_proxies",
+        "_binding",
         "_blocks",
         "_callback",
         "_entered",
@@ -130,6 +132,7 @@ class Proxy:
 
     _portal: Portal
     _real: Any
+    _binding: Binding | None  # set for a `LazyClient` and its recipes, which are rebound after a fork
     _blocks: list[OpenBlock]
     _entered: bool
     """False for a client, or a grant that was acquired without a block, until it is entered."""
@@ -144,7 +147,7 @@ class Proxy:
         return cls
 
     def _set_real(self, portal: Portal, real: Any) -> None:
-        self._portal, self._real, self._unread = portal, real, []
+        self._portal, self._real, self._unread, self._binding = portal, real, [], None
         self._blocks, self._attribute_proxies, self._entered, self._callback = [], {}, True, None
 
     @property
@@ -158,7 +161,7 @@ class Proxy:
     def __repr__(self) -> str:
         if inspect.getattr_static(self._real, "__repr__") is object.__repr__:
             return str(object.__repr__(self))
-        if self._portal.is_forked:
+        if self._binding is None and self._portal.is_forked:
             return f"<{type(self).__name__} of another process>"
         # Do not use the trio thread: a log handler calls this under a lock that the trio thread may need.
         return repr(self._real)
@@ -167,7 +170,7 @@ class Proxy:
         return isinstance(other, Proxy) and self._real is other._real
 
     def __hash__(self) -> int:
-        return id(self._real)
+        return id(self._binding or self._real)
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(NOT_PICKLABLE)
@@ -177,6 +180,9 @@ class Proxy:
         return self
 
     def __getattr__(self, name: str) -> Any:
+        if name in ("_portal", "_real") and self._binding is not None:
+            setattr(self, name, value := self._binding.real() if name == "_real" else shared_portal())
+            return value
         if name.startswith("_") or name in self._hidden_names:
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
         real = getattr(self._real, name)
@@ -184,6 +190,8 @@ class Proxy:
         if attribute is None or attribute._real is not real:
             attribute = self._factory.wrap(self._portal, real)
             if isinstance(attribute, Proxy):
+                if self._binding is not None:
+                    make_rebindable(attribute, lambda: getattr(self._real, name))
                 self._attribute_proxies[name] = attribute
         return attribute
 
@@ -395,16 +403,35 @@ class ProxyFactory:
         factory, init = self, vars(original).get("__init__", original.__init__)  # type: ignore[misc]  # not an instance
 
         def construct(self: Proxy, *args: Any, **kwargs: Any) -> None:
-            portal = next((arg._portal for arg in (*args, *kwargs.values()) if isinstance(arg, Proxy)), None)
-            if portal is None:
+            if original is LazyClient:
+                make_rebindable(self, functools.partial(PortalClient, LazyClient(*args, **kwargs)))
+                return
+            proxies = [arg for arg in (*args, *kwargs.values()) if isinstance(arg, Proxy)]
+            if not proxies:
                 name, side = type(self).__name__, factory.side.name
                 raise TypeError(
                     f"{name} requires a client from {side}; with a trio client, use `recipes.{name}`"
                 )
+            if proxies[0]._binding and all(arg._binding and arg._factory is factory for arg in proxies):
+                make_rebindable(self, factory._builder(original, args, kwargs))
+                return
+            portal = proxies[0]._portal
             real_args, real_kwargs = factory.unwrap_arguments(portal, init, args, kwargs)
             self._set_real(portal, portal.call_sync(functools.partial(original, *real_args, **real_kwargs)))
 
         return self._with_signature("__init__", init, construct)
+
+    def _builder(self, original: type, args: Sequence[Any], kwargs: dict[str, Any]) -> Callable[[], object]:
+        """Return a function that constructs a recipe in the caller's thread, and can be called again."""
+
+        def real(arg: Any) -> Any:  # only a callback starts the portal
+            if isinstance(arg, Proxy):
+                return arg._real
+            return self.unwrap(shared_portal(), arg) if callable(arg) else arg
+
+        args = [list(arg) if isinstance(arg, Iterator) else arg for arg in args]
+        kwargs = {name: list(arg) if isinstance(arg, Iterator) else arg for name, arg in kwargs.items()}
+        return lambda: original(*map(real, args), **{name: real(arg) for name, arg in kwargs.items()})
 
     def wrap_function(self, original: Callable[..., Any], portal_of: Callable[[], Portal]) -> Any:
         """Wrap a function that creates an object in the trio thread, such as `connect`. The wrapper uses the

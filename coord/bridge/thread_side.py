@@ -408,14 +408,14 @@ def exit_innermost_block(
     entry = None  # no call may precede `try`, because Ctrl-C can arrive after any call
     try:
         entry = _exiting_block(blocks, sys._getframe(1))
-        return exit_block(entry.block, self._portal, error)
+        return exit_block(entry.block, entry.block._portal, error)  # after a fork, `self._portal` may differ
     finally:
         entry = entry or _exiting_block(blocks, sys._getframe(1))
         try:
             self._blocks.remove(entry)  # first, because Ctrl-C can still arrive here
         except ValueError:
             pass  # the thread that closed the client removed it
-        if not (entry.block.task.done() or _cannot_exit_blocks(self._portal)):  # interrupted before the exit
+        if not (entry.block.task.done() or _cannot_exit_blocks(entry.block._portal)):  # interrupted early
             entry.block.exit(error)
             entry.block.task.cancel_and_wait()
 
@@ -543,3 +543,8 @@ class ThreadClientMixin(Proxy):
             raise RuntimeError(
                 "the client is not connected yet: use `with connect(…) as zk:` or call zk.start()"
             )
+
+
+class ThreadLazyClientMixin(Proxy):
+    __slots__ = ()
+    start = ThreadClientMixin.start

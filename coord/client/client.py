@@ -120,12 +120,7 @@ class Client(Operations):
             with start:
                 await ensure_local_server(self.hosts)
         self._connector.open()
-        self._nurseries = trio.open_nursery()
-        nursery = await self._nurseries.__aenter__()
-        nursery.start_soon(self._connector.run)
-        # Run in an empty context: deletes that happen later must not count as part of the task that opened
-        # the client.
-        Context().run(nursery.start_soon, self._run_janitor)
+        await self._start_tasks()
         try:
             with trio.move_on_after(self._start_timeout) as limit:
                 if start.cancelled_caught:  # a slow start may still fail
@@ -140,6 +135,14 @@ class Client(Operations):
             await self.__aexit__(type(error), error, error.__traceback__)
             raise
         return self
+
+    async def _start_tasks(self) -> None:
+        self._nurseries = trio.open_nursery()
+        nursery = await self._nurseries.__aenter__()
+        nursery.start_soon(self._connector.run)
+        # Run in an empty context: deletes that happen later must not count as part of the task that opened
+        # the client.
+        Context().run(nursery.start_soon, self._run_janitor)
 
     async def _first_session(self) -> None:
         final = SessionState.AUTH_FAILED

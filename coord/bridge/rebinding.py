@@ -1,0 +1,88 @@
+"""Makes the proxies of a `LazyClient` and of its recipes work in every process, also after a fork.
+
+Such a proxy is *rebindable*: its slots `_portal` and `_real` may be empty, and `Proxy.__getattr__` then fills
+them from its `Binding`. All rebindable proxies share one portal, which starts when the first of them is used.
+Their slots are emptied in a forked child, and when that portal closes, as those of `coord.testing` do.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import nullcontext
+from contextvars import Context
+from typing import Any, Final
+from weakref import WeakValueDictionary
+
+import trio
+
+from coord import Client, LazyClient
+from coord.bridge.block import Block
+from coord.bridge.portal import Portal, default_portal
+
+_proxies: Final[WeakValueDictionary[int, Any]] = WeakValueDictionary()  # the rebindable proxies, by id
+_shared: Final[dict[str, Portal]] = {}  # their portal; `setdefault` gives racing threads the same value
+
+
+def shared_portal() -> Portal:
+    if (portal := _shared.get("portal")) is None:
+        portal = _shared.setdefault("portal", default_portal())
+        until_closed = portal.submit(trio.sleep_forever)
+        until_closed.add_done_callback(lambda _: None if portal.is_exiting else _unbind_all())
+    return portal
+
+
+class Binding:
+    """The real object of one proxy in this process, which `build` constructs."""
+
+    def __init__(self, build: Callable[[], object]) -> None:
+        self._build = build
+        self.built: Final[dict[str, object]] = {}
+
+    def real(self) -> object:
+        return self.built["real"] if self.built else self.built.setdefault("real", self._build())
+
+
+class PortalClient(LazyClient):
+    """A lazy client for one portal. Any thread can reach its connection, as the fast path requires."""
+
+    def __init__(self, template: LazyClient) -> None:
+        vars(self).update(vars(template))  # its state is per trio run, and each portal has its own run
+        self._client: Client | None = None
+
+    def _current(self) -> Client:
+        return self._client or shared_portal().call_sync(self._start)
+
+    def _start(self) -> Client:
+        client = self._client = super()._current()
+        # When the portal closes, it marks the grants of the clients in its blocks as lost.
+        Context().run(lambda: Block(shared_portal(), lambda: nullcontext(client)).enter())
+        return client
+
+
+def make_rebindable(proxy: Any, build: Callable[[], object]) -> None:
+    _unbind(proxy, Binding(build))
+    proxy._real = proxy._binding.real()  # at once, so that invalid arguments raise in the constructor
+    _proxies[id(proxy)] = proxy
+
+
+def _unbind(proxy: Any, binding: Binding) -> None:
+    binding.built.clear()
+    proxy._set_real(None, None)
+    del proxy._portal, proxy._real
+    proxy._binding = binding
+
+
+def _unbind_all() -> None:
+    if (portal := _shared.pop("portal", None)) is not None:
+        for block in portal.blocks:
+            block.caller.has_ended = True  # type: ignore[attr-defined]  # it no longer counts for reentrancy
+    for proxy in [alive for reference in _proxies.valuerefs() if (alive := reference()) is not None]:
+        blocks, attributes = proxy._blocks, proxy._attribute_proxies
+        _unbind(proxy, proxy._binding)
+        # A child may still leave its parent's blocks, and must not mistake one of its own for them.
+        proxy._blocks, proxy._attribute_proxies = blocks, attributes
+
+
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_unbind_all)

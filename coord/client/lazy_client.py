@@ -1,0 +1,92 @@
+"""`LazyClient`: a client for module level, which connects on its first use in each trio run.
+
+It inherits every method of `Client`, but takes the connection state from an ordinary client, which runs in a
+system task. That client is never replaced within a run, so a recipe cannot move to another one unnoticed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Self
+
+import trio
+
+from coord.client.client import LOCAL_START_SECONDS, Client, connect
+from coord.client.connection.hosts import ensure_local_server
+
+
+class LazyClient(Client):
+    """A client that can be created at import time, as can the recipes that use it.
+
+    It connects on its first use in each process (with trio, in each `trio.run`), and is closed when that
+    ends. A forked child opens its own session, and holds none of its parent's locks. Calls wait for the first
+    connection as they do during an outage, so give them a timeout. `hosts` and `options` are those of
+    `connect`, except for `start_timeout` and `session`.
+    """
+
+    def __init__(self, hosts: str | bytes | Iterable[str], **options: Any) -> None:
+        for name in ("session", "start_timeout", "patience"):
+            if options.get(name) is not None:
+                raise TypeError(f"LazyClient does not accept {name}=: remove it, or use `connect`")
+        options["auth"] = tuple(options.get("auth", ()))  # it may be an iterator
+        self._options = options
+        checked = connect(hosts, **options)  # validates the arguments without connecting
+        self.hosts: str = checked.hosts
+        self._chroot = checked._chroot
+        self._running = trio.lowlevel.RunVar[tuple[Client, trio.Event] | None](
+            "client", None
+        )  # the event closes it
+
+    def __repr__(self) -> str:
+        return f"<LazyClient {self.hosts}>"
+
+    if not TYPE_CHECKING:  # type checkers would accept any attribute
+
+        def __getattr__(self, name: str) -> Any:
+            if name not in ("_connector", "_core", "janitor"):
+                raise AttributeError(f"'LazyClient' object has no attribute {name!r}")
+            return getattr(self._current(), name)
+
+    def _current(self) -> Client:
+        """Return the client of this run, and start it if necessary. It queues calls until it is connected."""
+        if not trio.lowlevel.in_trio_run():
+            raise RuntimeError("`coord.LazyClient` only works with trio; use `coord.aio` or `coord.blocking`")
+        if (running := self._running.get()) is None:
+            running = connect(self.hosts, **self._options), trio.Event()
+            running[0]._connector.open()
+            trio.lowlevel.spawn_system_task(_run_until_closed, *running)
+            self._running.set(running)
+        return running[0]
+
+    async def __aenter__(self) -> Self:
+        """Wait for the first session. Entering is optional, and leaving closes the client."""
+        client = self._current()
+        if client._connector.closed:
+            raise client._connector.closed_error("", "connect")
+        await client._first_session()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def aclose(self) -> None:
+        """Close the client if this process (with trio, this run) has used it. Its locks are then lost, and
+        later calls there raise `ClientClosed`."""
+        if (running := self._running.get()) is not None:
+            client, closing = running
+            closing.set()
+            with trio.CancelScope(shield=True):
+                await client._connector.stopped.wait()
+
+
+async def _run_until_closed(client: Client, closing: trio.Event) -> None:
+    with suppress(Exception), trio.move_on_after(LOCAL_START_SECONDS):  # the connector reports a failure
+        await ensure_local_server(client.hosts)
+    # The client logs a crash and reports it to its callers. Raising it here would abort the whole trio run.
+    with suppress(Exception):
+        await client._start_tasks()
+        try:
+            await closing.wait()
+        finally:
+            await client.__aexit__(None, None, None)

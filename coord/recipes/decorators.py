@@ -1,0 +1,115 @@
+"""`with_lock` and `with_semaphore`: decorators that run each call of a function under a lock or a permit.
+
+A format string accepts only values whose text is the same in every process, so that all compute one path.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import re
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from datetime import date, datetime
+from string import Formatter
+from typing import Any, TypeVar, cast
+from uuid import UUID
+
+from coord import Client, check_path
+from coord.callbacks import check_synchronous, not_synchronous
+from coord.recipes.lock import Lock
+from coord.recipes.semaphore.semaphore import Semaphore
+from coord.znode_names import znode_name
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def with_lock(zk: Client, path: str | Callable[..., str], **options: Any) -> Callable[[F], F]:
+    """Decorate a function, so that each call holds the `Lock` at `path`.
+
+    `path` is a format string over the function's parameters, such as ``"/orders/{order.id}"``. Each value
+    must be a `str`, `int`, `UUID` or `date`, and is encoded with `znode_name`. Alternatively, `path` is a
+    function that takes the same arguments and returns the path, which is not encoded. `options` are those of
+    `Lock` and of `Lock.acquire`, such as `timeout`. A call raises the same errors as a block does.
+    """
+    return _decorator(Lock, "with_lock", zk, path, options)
+
+
+def with_semaphore(
+    zk: Client, path: str | Callable[..., str], limit: int | None, **options: Any
+) -> Callable[[F], F]:
+    """Like `with_lock`, but each call holds a permit of the `Semaphore` at `path`, which has `limit`."""
+    return _decorator(Semaphore, "with_semaphore", zk, path, options | {"limit": limit})
+
+
+def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, Any]) -> Callable[[F], F]:
+    if not hasattr(type(zk), "session"):
+        raise TypeError(f"{api} requires a client as its first argument, got {zk!r}")
+    if (module := type(zk).__module__) in ("coord.aio", "coord.blocking"):
+        recipe = getattr(sys.modules[module], recipe.__name__)
+    parameters = inspect.signature(recipe.acquire).parameters
+    acquire_options = {name: value for name, value in options.items() if name in parameters}
+    construct = functools.partial(recipe, zk, **{k: v for k, v in options.items() if k not in parameters})
+    construct("/path")  # invalid options raise at import time
+
+    def decorate(fn: F) -> F:
+        _check_function(fn, api, for_threads=module == "coord.blocking")
+        signature = inspect.signature(fn)
+        _check_path(path, signature, api)
+
+        def acquire(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+            call = signature.bind(*args, **kwargs)
+            call.apply_defaults()
+            if callable(path):
+                return construct(path(*call.args, **call.kwargs)).acquire(**acquire_options)
+            return construct(_PathFormatter().vformat(path, (), call.arguments)).acquire(**acquire_options)
+
+        def guarded(*args: Any, **kwargs: Any) -> Any:
+            with acquire(args, kwargs):
+                if inspect.iscoroutine(result := fn(*args, **kwargs)):  # it would run after the release
+                    result.close()
+                    raise not_synchronous(fn, f"{api} with a blocking client")
+                return result
+
+        async def guarded_async(*args: Any, **kwargs: Any) -> Any:
+            async with acquire(args, kwargs):
+                return await fn(*args, **kwargs)
+
+        return cast(F, functools.wraps(fn)(guarded if module == "coord.blocking" else guarded_async))
+
+    return decorate
+
+
+def _check_function(fn: Callable[..., Any], api: str, *, for_threads: bool) -> None:
+    layers = fn, inspect.unwrap(fn)
+    if any(inspect.isgeneratorfunction(layer) or inspect.isasyncgenfunction(layer) for layer in layers):
+        raise TypeError(f"{api} cannot guard the generator {fn!r}: acquire in its body instead")
+    if for_threads:
+        check_synchronous(fn, f"{api} with a blocking client")
+    elif not any(map(inspect.iscoroutinefunction, layers)):
+        raise TypeError(f"{api} requires an `async def` function, got {fn!r}: use a blocking client")
+
+
+def _check_path(path: object, signature: inspect.Signature, api: str) -> None:
+    if not isinstance(path, str):
+        check_synchronous(path, f"a path of {api} that is not a string")
+        return
+    parts = list(Formatter().parse(path))
+    check_path("".join(text if field is None else f"{text}{{}}" for text, field, _, _ in parts), api)
+    for _, field, _, _ in parts:
+        if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
+            raise ValueError(f"{{{field}}} in {path!r} must name one of the parameters {signature}")
+
+
+class _PathFormatter(Formatter):
+    def get_field(self, field_name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        value, key = super().get_field(field_name, args, kwargs)
+        if not isinstance(value, (str, int, UUID, date)) or isinstance(value, datetime):
+            raise TypeError(
+                f"{{{field_name}}} in a path must be a str, int, UUID or date, got {type(value).__name__}: "
+                "name one of its attributes, or pass a function as the path"
+            )
+        return value, key
+
+    def format_field(self, value: Any, format_spec: str) -> str:
+        return znode_name(format(value, format_spec))

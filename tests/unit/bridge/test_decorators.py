@@ -1,0 +1,163 @@
+"""`with_lock`, `with_semaphore` and `znode_name`."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from contextlib import contextmanager
+from datetime import UTC, date, datetime
+from types import SimpleNamespace
+from uuid import UUID
+
+import pytest
+import trio
+
+import coord
+import recipes
+from coord import aio, blocking
+from coord.testing import embedded_server
+
+UNUSED = "127.0.0.1:1"
+
+
+@pytest.fixture
+def zk(world):
+    return blocking.LazyClient(world.hosts)
+
+
+def held(zk):
+    return [path.rpartition("/")[0] for path in zk.ephemerals()]
+
+
+@pytest.mark.parametrize(
+    ("path", "value", "expected"),
+    [
+        ("/a/{value}/{kind}", 7, "/a/7/plain"),
+        ("/a/{value}", "http://x/../y", "/a/http:%2F%2Fx%2F..%2Fy"),
+        ("/a/{value:03d}", 7, "/a/007"),
+        ("/a/{value:%Y/%m}", date(2026, 1, 2), "/a/2026%2F01"),
+        ("/a/{value.id}", SimpleNamespace(id=UUID(int=1)), "/a/00000000-0000-0000-0000-000000000001"),
+        ("/a/{value[id]}", {"id": "x"}, "/a/x"),
+        (lambda value, kind: f"/{kind}/{value}", "b/c", "/plain/b/c"),
+    ],
+)
+def test_the_path_depends_on_the_arguments_however_they_are_passed(zk, path, value, expected):
+    @blocking.with_lock(zk, path)
+    def work(value, kind="plain"):
+        return held(zk)
+
+    assert work(value) == work(kind="plain", value=value) == [expected]
+    assert held(zk) == []
+
+
+@pytest.mark.parametrize("value", [object(), {1}, 1.0, None, b"x", datetime(2026, 1, 2, tzinfo=UTC)])
+@pytest.mark.parametrize("path", ["/a/{value}", "/a/{value!r}"])
+def test_a_value_without_a_stable_text_is_rejected(path, value):
+    work = blocking.with_lock(blocking.LazyClient(UNUSED), path)(lambda value: pytest.fail("it ran"))
+    with pytest.raises(TypeError, match="must be a str, int, UUID or date"):
+        work(value)
+
+
+def test_options_reach_the_constructor_and_acquire(zk):
+    @blocking.with_lock(zk, "/lock", reentrant=True, wait=False, data=b"host7")
+    def work(depth):
+        """Documented."""
+        return work(depth - 1) if depth else blocking.Lock(zk, "/lock").contenders()
+
+    assert [contender.data for contender in work(2)] == [b"host7"]
+    assert (work.__doc__, str(inspect.signature(work))) == ("Documented.", "(depth)")
+    with pytest.raises(TypeError, match="'str' and 'int'"):
+        work("raises")
+    with blocking.Lock(zk, "/lock"), pytest.raises(blocking.WouldBlock):
+        asyncio.run(asyncio.to_thread(work, 0))
+
+
+def test_a_lost_lock_raises_after_the_call(world):
+    with blocking.connect(world.hosts) as zk, pytest.raises(blocking.LockLost):
+        blocking.with_lock(zk, "/lock")(world.expire)(zk)
+
+
+@pytest.mark.parametrize(("name", "limit"), [("with_lock", ()), ("with_semaphore", (2,))])
+@pytest.mark.trio
+async def test_trio_tasks_take_turns(autojump_clock, name, limit):
+    async with embedded_server() as server, coord.LazyClient(server.connect_string) as zk:
+        inside, counts = set(), []
+
+        @getattr(recipes, name)(zk, "/x", *limit)
+        async def work(number):
+            inside.add(number)
+            await trio.sleep(1)
+            counts.append(len(inside))
+            inside.remove(number)
+
+        async with trio.open_nursery() as nursery:
+            for number in range(5):
+                nursery.start_soon(work, number)
+    assert (len(counts), max(counts)) == (5, max(limit, default=1))
+
+
+def test_a_semaphore_in_asyncio(world):
+    zk = aio.LazyClient(world.hosts)
+
+    @aio.with_semaphore(zk, "/pool/{name}", 3, permits=2)
+    async def work(name):
+        return len(await zk.ephemerals())
+
+    assert asyncio.run(work("x")) == 2
+
+
+def test_mistakes_raise_at_decoration():
+    zk, aio_zk = blocking.LazyClient(UNUSED), aio.LazyClient(UNUSED)
+
+    def plain(order): ...
+    async def coroutine(): ...
+    def generator():
+        yield
+
+    async def async_generator():
+        yield
+
+    for error, message, decorate in [
+        (ValueError, "must name one of", lambda: blocking.with_lock(zk, "/{oder}")(plain)),
+        (ValueError, "must name one of", lambda: blocking.with_lock(zk, "/{}")(plain)),
+        (coord.BadArguments, "with_lock", lambda: blocking.with_lock(zk, "{order}")(plain)),
+        (TypeError, "not a string", lambda: blocking.with_lock(zk, b"/x")(plain)),
+        (TypeError, "timeuot", lambda: blocking.with_lock(zk, "/x", timeuot=1)),
+        (TypeError, "requires a client", lambda: recipes.with_lock(UNUSED, "/x")),
+        (TypeError, "is asynchronous", lambda: blocking.with_lock(zk, "/x")(coroutine)),
+        (TypeError, "async def", lambda: aio.with_lock(aio_zk, "/x")(plain)),
+        (TypeError, "generator", lambda: blocking.with_lock(zk, "/x")(generator)),
+        (TypeError, "generator", lambda: blocking.with_lock(zk, "/x")(contextmanager(generator))),
+        (TypeError, "generator", lambda: aio.with_lock(aio_zk, "/x")(async_generator)),
+    ]:
+        with pytest.raises(error, match=message):
+            decorate()
+
+
+def test_a_hidden_coroutine_does_not_run_after_the_release(zk):
+    with pytest.raises(TypeError, match="is asynchronous"):
+        blocking.with_lock(zk, "/lock")(lambda: asyncio.sleep(0))()
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("aZ09_.-~ :+,=@()", "aZ09_.-~ :+,=@()"),
+        ("/%#\0é\ud800", "%2F%25%23%00%C3%A9%ED%A0%80"),
+        ("a" * 150, "a" * 150),
+        ("", "#e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"),
+        (".", "#cdb4ee2aea69cc6a83331bbe96dc2caa9a299d21329efb0336fc02a82e1839a8"),
+        ("..", "#5ec1f7e700f37c3d0b2981d04855fc34b94aaa15457b05ca571817442d228f81"),
+        ("a" * 151, "#5416d58d0995ead40b1732bff8dee597da5996baae2e2373ce716987b677ee72"),
+    ],
+    ids=range(7),
+)
+def test_znode_names_never_change(text, name):
+    """The names are stored, and processes of different versions must agree on them."""
+    assert recipes.znode_name(text) == name
+    coord.check_path(f"/{name}", "create")
+
+
+def test_znode_name_requires_a_string():
+    with pytest.raises(TypeError, match="requires a string, got 7"):
+        blocking.znode_name(7)

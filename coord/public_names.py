@@ -13,6 +13,7 @@ from coord.client.compound_operations import siblings_at_deletion as siblings_at
 from coord.client.connection.session_guard import Guard, LiveSession, Loss
 from coord.client.deletion_watch import DeletionWatch as DeletionWatch  # for recipes
 from coord.client.janitor import Janitor
+from coord.client.lazy_client import LazyClient
 from coord.client.observer import Acquisition as Acquisition  # for recipes
 from coord.client.observer import Observer
 from coord.client.operations import GetChildren, GetData
@@ -97,6 +98,7 @@ __all__ = [
     "InvalidACL",
     "InvalidCallback",
     "Janitor",
+    "LazyClient",
     "LiveSession",
     "LocalServerFailed",
     "Loss",

@@ -11,7 +11,7 @@ an application imports from `coord.recipes` instead.
 from coord.recipes import (
     # Locks, semaphores and leases
     Lock, MultiLock, ReadWriteLock, Semaphore, Lease, MultiLease, Held, Contender, LockLost, PermitLost,
-    SemaphoreMismatch,
+    SemaphoreMismatch, with_lock, with_semaphore, znode_name,
     # Leader election
     Election, LeadershipLost,
     # Barriers
@@ -45,7 +45,7 @@ from coord.recipes import (
 __all__ = [
     # Locks, semaphores and leases
     "Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Lease", "MultiLease", "Held", "Contender", "LockLost",
-    "PermitLost", "SemaphoreMismatch",
+    "PermitLost", "SemaphoreMismatch", "with_lock", "with_semaphore", "znode_name",
     # Leader election
     "Election", "LeadershipLost",
     # Barriers

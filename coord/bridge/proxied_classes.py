@@ -44,7 +44,7 @@ RECIPE_OBJECTS: Final[tuple[type, ...]] = (
 
 CLIENT_CLASSES: Final[tuple[type, ...]] = (
     *(Client, LiveSession, Guard, Janitor, Watch, States, Events, Transaction),
-    *(AsyncValue, AsyncBool),
+    *(coord.LazyClient, AsyncValue, AsyncBool),
 )
 
 PROXIED_CLASSES: Final = (*CLIENT_CLASSES, *RECIPES, *RECIPE_OBJECTS)

@@ -52,6 +52,7 @@ from coord.recipes.lock import OnLoss
 from coord.recipes.caches.tree import Change
 
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
 N = TypeVar("N", int, float)
 Worker = Callable[[str, Grant], object]
 
@@ -140,7 +141,8 @@ REPLACED_MEMBERS: Final = {
 """The methods that take additional arguments in `coord.blocking`."""
 
 NOT_PUBLIC: Final = {cls.__name__ for cls in PROXIED_CLASSES} - PUBLIC_NAMES.keys() | {"Channel", "Worker"}
-USER_CONSTRUCTED: Final = {cls.__name__ for cls in RECIPES}
+USER_CONSTRUCTED: Final = {cls.__name__ for cls in RECIPES} | {"LazyClient"}
+FUNCTIONS: Final = (coord.connect, recipes.watch_config, recipes.with_lock, recipes.with_semaphore)
 _SYNC_TYPES: Final = {
     "AsyncIterator": "Iterator",
     "AsyncGenerator": "Iterator",
@@ -151,12 +153,12 @@ _SYNC_TYPES: Final = {
 def make_stub() -> str:
     parts = [HEADER]
     for name in sorted(PUBLIC_NAMES):
-        if PUBLIC_NAMES[name] not in PROXIED_CLASSES and name not in ("connect", "watch_config"):
+        if PUBLIC_NAMES[name] not in (*PROXIED_CLASSES, *FUNCTIONS):
             module = "coord" if name in coord.__all__ else "coord.recipes"
             parts.append(f"from {module} import {name} as {name}\n")
     classes = (cls for cls in PROXIED_CLASSES if not cls.__name__.startswith("Async"))
     parts += ("\n" + "\n".join(_class(cls)) + "\n" for cls in classes)
-    for function in (coord.connect, recipes.watch_config):
+    for function in FUNCTIONS:
         node = _find(sys.modules[function.__module__], function.__name__)
         assert isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
         parts.append("\n" + "\n".join(_function(node)) + "\n")

@@ -69,6 +69,7 @@ from coord.recipes.caches.cache import Cache, CachedTree, CacheEvents
 from coord.recipes.caches.tree import Added, Removed, Updated
 from coord.recipes.config import LiveConfig, watch_config
 from coord.recipes.counter import INT32, INT64, TEXT, Counter
+from coord.recipes.decorators import with_lock, with_semaphore
 from coord.recipes.double_barrier import DoubleBarrier
 from coord.recipes.election import Election
 from coord.recipes.errors import (
@@ -113,6 +114,7 @@ from coord.recipes.timetables.layout import RunRecord
 from coord.recipes.timetables.run import Run
 from coord.recipes.timetables.timetable import JobStatus, Timetable
 from coord.retry import Retry
+from coord.znode_names import znode_name
 
 __all__ = [
     "CURATOR",
@@ -196,4 +198,7 @@ __all__ = [
     "Updated",
     "assign",
     "watch_config",
+    "with_lock",
+    "with_semaphore",
+    "znode_name",
 ]

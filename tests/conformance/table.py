@@ -19,7 +19,8 @@ NOT_RECIPES = {
         LiveConfig Membership PartyChanges Registration Run ServiceChanges ServiceMember Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
         Member PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
-        Retry TopicsView Updated assign""",
+        Retry TopicsView Updated assign znode_name""",
+    "decorators, which use a recipe that is checked": "with_lock with_semaphore",
 }
 """The other names in `recipes.__all__`, by kind."""
 

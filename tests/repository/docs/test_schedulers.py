@@ -68,10 +68,7 @@ def test_celery(worker: Worker) -> None:
 
 
 def test_celery_drops_a_second_message(worker: Worker, capsys: pytest.CaptureFixture[str]) -> None:
-    from celery import signals
-
     tasks = worker("shop_once.py")
-    signals.worker_process_init.send(sender="a process of the pool")
     for task_id in ("one", "one", "two"):
         tasks.bill.apply(task_id=task_id).get()
     assert capsys.readouterr().out == "sending the bills\n" * 2
@@ -144,7 +141,7 @@ def test_a_django_view_follows_a_configuration(
     coordination = worker("shop/coordination.py")
     monkeypatch.setitem(sys.modules, "shop.coordination", coordination)
     views = worker("shop/views.py")
-    with closing(coordination.client()) as zk, coordination.watches:
+    with closing(coordination.zk) as zk, coordination.watches:
         assert json.loads(views.pay(None, 13).content) == {"paid": 13, "discount": 0}
         zk.create("/config/shop", b'{"discount": 10}', make_parents=True)
         wait_until(lambda: json.loads(views.pay(None, 13).content) == {"paid": 13, "discount": 10})
@@ -222,7 +219,7 @@ def test_flask_charges_an_order_once_at_a_time(
 
     monkeypatch.setattr(shop, "WAIT_SECONDS", 0.1)
     with (
-        closing(shop.client()),
+        closing(shop.zk),
         blocking.connect(coord_server.connect_string) as zk,
         blocking.Lock(zk, "/orders/13"),
     ):

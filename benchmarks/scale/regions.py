@@ -210,4 +210,6 @@ def _median(action: Callable[[], object]) -> float:
 
 
 if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit("This module is one client of the benchmark. Run: python -m benchmarks.scale regions")
     main(sys.argv[1])

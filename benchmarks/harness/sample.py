@@ -18,11 +18,11 @@ Synopsis::
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from operator import add
 from statistics import median, quantiles
-from time import process_time
+from time import perf_counter, process_time
 from typing import NamedTuple, Self
 
 from benchmarks.harness.wire import four_letter_word
@@ -148,6 +148,20 @@ class Sample:
     def percentile(self, percent: int) -> float:
         """A percentile of the latencies, in seconds."""
         return quantiles(self.latencies, n=100, method="inclusive")[percent - 1]
+
+
+def time_lock(lock: AbstractContextManager[object], counters: Counters, count: int) -> Sample:
+    """Acquire and release a free lock `count` times in this thread, after one use that is not counted."""
+    with lock:
+        pass
+    latencies = []
+    with counters.window() as window:
+        for _ in range(count):
+            began = perf_counter()
+            with lock:
+                pass
+            latencies.append(perf_counter() - began)
+    return Sample.of(window, operations=count, seconds=sum(latencies), latencies=latencies)
 
 
 def median_or_none(values: Sequence[float | None]) -> float | None:

@@ -14,14 +14,12 @@ from __future__ import annotations
 import argparse
 import os
 import random
-import shutil
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from importlib.util import find_spec
 from pathlib import Path
@@ -29,12 +27,16 @@ from statistics import median, quantiles
 from typing import Final
 
 from benchmarks.harness.output import Figure, machine, print_table, versions
-from benchmarks.local.locks import KINDS, TIMEOUT_SECONDS, Holder, create_row, time_uncontended
+from benchmarks.local.locks import (
+    KINDS,
+    WAIT_SECONDS,
+    Holder,
+    create_row,
+    free_after_kill,
+    local_server,
+    time_uncontended,
+)
 from benchmarks.local.postgres import missing_postgres, postgres_version, temporary_postgres
-
-WAIT_SECONDS: Final = (0.05, 0.1)
-"""The range of the random time that a waiter waits before the lock is released. The randomness keeps the
-release from aligning with the polling interval of a lock that polls."""
 
 EXPLANATION: Final = """\
 coord.blocking is for threads, coord for trio: both connect to local:. Postgres row: SELECT … FOR UPDATE in a
@@ -145,25 +147,12 @@ def _addresses(products: set[str]) -> Iterator[dict[str, str]]:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="local-")))
         addresses = {"filelock": str(directory / "lock")}
         if "coord" in products:
-            addresses["coord"] = stack.enter_context(_local_server(directory / "served"))
+            addresses["coord"] = stack.enter_context(local_server(directory / "served"))
             _run_program("coord", addresses["coord"])  # starts the server
         if "Postgres" in products:
             addresses["Postgres"] = stack.enter_context(temporary_postgres())
             create_row(addresses["Postgres"])
         yield addresses
-
-
-@contextmanager
-def _local_server(directory: Path) -> Iterator[str]:
-    """Yield a ``local:`` connect string. The first client starts the server, and it is stopped afterwards."""
-    try:
-        yield f"local:{directory}"
-    finally:
-        with suppress(ConnectionError, FileNotFoundError), socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(TIMEOUT_SECONDS)
-            connection.connect(str(directory / "coord/clients"))
-            shutil.rmtree(directory, ignore_errors=True)  # the server exits when its directory is gone
-            connection.recv(1)
 
 
 def _figures(name: str, address: str, sizes: Sizes) -> Iterator[Figure]:
@@ -177,7 +166,7 @@ def _figures(name: str, address: str, sizes: Sizes) -> Iterator[Figure]:
     yield Figure("hand-over, median", "ms", median(waits) * 1e3)
     yield Figure("hand-over, longest", "ms", max(waits) * 1e3)
     if sizes.kills > 0:
-        kills = [_free_after_kill(name, address) for _ in range(sizes.kills)]
+        kills = [free_after_kill(name, address) for _ in range(sizes.kills)]
         yield Figure("free after kill -9", "ms", median(kills) * 1e3)
     programs = [_run_program(name, address) for _ in range(sizes.programs)]
     yield Figure("program", "ms", median(programs) * 1e3)
@@ -200,20 +189,8 @@ def _handovers(name: str, address: str, count: int) -> Iterator[float]:
         holder.release()
 
 
-def _free_after_kill(name: str, address: str) -> float:
-    with Holder(name, address) as holder, Holder(name, address) as waiter:
-        holder.request_lock()
-        holder.wait_until_held()
-        waiter.request_lock()
-        time.sleep(random.uniform(*WAIT_SECONDS))
-        killed = holder.kill()
-        seconds = waiter.wait_until_held() - killed
-        waiter.release()
-        return seconds
-
-
 def _run_without_server(name: str, address: str, number: int) -> float:
-    with _local_server(Path(f"{address.removeprefix('local:')}-{number}")) as fresh:
+    with local_server(Path(f"{address.removeprefix('local:')}-{number}")) as fresh:
         return _run_program(name, fresh)
 
 

@@ -15,11 +15,15 @@ Synopsis::
 from __future__ import annotations
 
 import multiprocessing
+import random
+import shutil
+import socket
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
+from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
@@ -32,6 +36,9 @@ from coord.recipes import Lock
 TIMEOUT_SECONDS: Final = 60.0
 WARM_UP: Final = 20
 PATH: Final = "/lock"
+WAIT_SECONDS: Final = (0.05, 0.1)
+"""The range of the random time that a waiter waits before the lock is released. The randomness keeps the
+release from aligning with the polling interval of a lock that polls."""
 
 Acquire = Callable[[], AbstractContextManager[object]]
 """A function that returns a context manager which holds the lock."""
@@ -85,6 +92,19 @@ def _advisory(address: str) -> Iterator[Acquire]:
                 postgres.execute("SELECT pg_advisory_unlock(1)")
 
         yield acquire
+
+
+@contextmanager
+def local_server(directory: Path) -> Iterator[str]:
+    """Yield a ``local:`` connect string. The first client starts the server, and it is stopped afterwards."""
+    try:
+        yield f"local:{directory}"
+    finally:
+        with suppress(ConnectionError, FileNotFoundError), socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(TIMEOUT_SECONDS)
+            connection.connect(str(directory / "coord/clients"))
+            shutil.rmtree(directory, ignore_errors=True)  # the server exits when its directory is gone
+            connection.recv(1)
 
 
 def create_row(address: str) -> None:
@@ -250,6 +270,19 @@ class Holder:
         except EOFError:
             raise OSError(f"a process that takes a lock of {self._name} has failed") from None
         raise OSError(f"a process did not get a lock of {self._name} within {TIMEOUT_SECONDS:g} s")
+
+
+def free_after_kill(name: str, address: str) -> float:
+    """Kill the holder, and return the seconds until a waiting process has the lock."""
+    with Holder(name, address) as holder, Holder(name, address) as waiter:
+        holder.request_lock()
+        holder.wait_until_held()
+        waiter.request_lock()
+        time.sleep(random.uniform(*WAIT_SECONDS))
+        killed = holder.kill()
+        seconds = waiter.wait_until_held() - killed
+        waiter.release()
+        return seconds
 
 
 def _hold(name: str, address: str, pipe: Connection) -> None:

@@ -1,11 +1,13 @@
-"""``python -m benchmarks.recipes``: compares coord's recipes with kazoo's on the same server.
+"""``python -m benchmarks.recipes``: compares coord's recipes with kazoo's, and with filelock.
 
 `scenarios` defines the workloads, and `table` prints the results. Running against Apache ZooKeeper with
-``--zookeeper`` or ``--server`` shows how much of the time is spent in the server.
+``--zookeeper`` or ``--server`` shows how much of the time is spent in the server. The ``local:`` scenarios
+always start their own server.
 
 - The libraries alternate, and the order is reversed between rounds, so that drift in the machine's speed
   affects both.
-- A scenario that exceeds `TIMEOUT_SECONDS` is cancelled, and the table shows "stuck".
+- If a sample raises an exception or exceeds `TIMEOUT_SECONDS`, the reason is printed, the table shows
+  "failed", and the exit status is 1. Threads cannot be cancelled, so they may distort the rows that follow.
 
 Synopsis::
 
@@ -37,47 +39,52 @@ from benchmarks.recipes.table import Measured, Row, show
 TIMEOUT_SECONDS: Final = 60.0
 SESSION_SECONDS: Final = 120.0
 """Long enough that hardly any heartbeats are sent while requests are counted."""
-ROUNDS: Final = 5
-ROUNDS_QUICK: Final = 3
+ROUNDS: Final = 3
 
 Run = Callable[[], Awaitable[Sample]]
 
 
 def main(argv: Sequence[str]) -> int:
     """Measure, print, and return the exit status."""
-    options = _parser().parse_args(argv)
-    rounds = options.rounds or (ROUNDS_QUICK if options.quick else ROUNDS)
+    parser = _parser()
+    options = parser.parse_args(argv)
+    sizes = QUICK if options.quick else FULL
+    names = [scenario.name for scenario in scenarios(sizes)]
+    if not any(options.only in name for name in names):
+        parser.error(f"--only expects a part of a scenario's name, got {options.only!r}: {'; '.join(names)}")
+    if options.rounds < 1:
+        parser.error(f"--rounds expects at least 1, got {options.rounds}")
     load = os.getloadavg()[0]
     try:
-        server, rows = trio.run(_measure, options, rounds)
+        server, rows = trio.run(_measure, options, sizes)
     except OSError as error:
         print(f"benchmarks: {error}", file=sys.stderr)
         return 1
     command = " ".join(["python -m benchmarks.recipes", *argv])
-    facts = environment(command, server, rounds, load)
+    facts = environment(command, server, options.rounds, load)
     show(rows, facts)
     if options.json:
         text = json.dumps({**facts, "rows": [row.as_json() for row in rows]}, indent=2)
         options.json.write_text(text + "\n", encoding="utf-8")
-    return 0
+    return 1 if any(row.coord.failed or row.peer.failed for row in rows) else 0
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="python -m benchmarks.recipes", description="Compare coord's recipes with kazoo's."
+        prog="python -m benchmarks.recipes", description="Compare coord's recipes with kazoo and filelock."
     )
     add_server_options(parser)
     parser.add_argument("--quick", action="store_true", help="use smaller workloads (30 seconds)")
     parser.add_argument("--only", metavar="WORD", default="", help="only scenarios whose name contains WORD")
-    parser.add_argument("--rounds", type=int, metavar="N", help=f"{ROUNDS}, or {ROUNDS_QUICK} if quick")
+    parser.add_argument("--rounds", type=int, default=ROUNDS, metavar="N", help=f"default: {ROUNDS}")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all results to FILE")
     return parser
 
 
-async def _measure(options: argparse.Namespace, rounds: int) -> tuple[str, list[Row]]:
+async def _measure(options: argparse.Namespace, sizes: Sizes) -> tuple[str, list[Row]]:
     """The server's version string, and the rows."""
     with chosen_server(options) as hosts:
-        return await measure(hosts, QUICK if options.quick else FULL, rounds, options.only)
+        return await measure(hosts, sizes, options.rounds, options.only)
 
 
 async def measure(hosts: str, sizes: Sizes, rounds: int, only: str = "") -> tuple[str, list[Row]]:
@@ -97,38 +104,42 @@ async def measure(hosts: str, sizes: Sizes, rounds: int, only: str = "") -> tupl
 async def _rows(
     scenario: Scenario, ours: with_coord.Sessions, theirs: with_kazoo.Sessions, rounds: int
 ) -> list[Row]:
-    samples: dict[str, list[Sample | None]] = {"coord": [], "kazoo": []}
-    order: list[tuple[list[Sample | None], Run]] = [
-        (samples["coord"], partial(scenario.ours, ours)),
-        (samples["kazoo"], partial(_in_thread, scenario, theirs)),
-    ]
-    for _, run in order:
-        await take_sample(run)  # not counted: it warms up imports and caches, and creates parents
-    for _ in range(rounds):
-        for results, run in order:
-            if None not in results:
-                results.append(await take_sample(run, scenario.repeat))
-        order.reverse()
-    return [
-        Row(
-            scenario.name,
-            figure.name,
-            figure.unit,
-            scenario.sessions,
-            *(measured(results, figure.of, counted=not number) for results in samples.values()),
+    samples: dict[str, list[Sample | None]] = {"coord": [], scenario.peer: []}
+    runs: dict[str, Run] = {"coord": partial(scenario.ours, ours)}
+    if scenario.theirs is not None:
+        runs[scenario.peer] = partial(
+            trio.to_thread.run_sync, scenario.theirs, theirs, abandon_on_cancel=True
         )
-        for number, figure in enumerate(scenario.figures)
-    ]
+    order = list(runs)
+    for library in order if scenario.warm_up else ():
+        # This sample is not counted: it warms up imports and caches, and creates parents.
+        if await take_sample(f"{scenario.name} with {library}", runs[library]) is None:
+            samples[library].append(None)
+    for _ in range(rounds):
+        for library in order:
+            if None not in samples[library]:
+                name = f"{scenario.name} with {library}"
+                samples[library].append(await take_sample(name, runs[library], scenario.repeat))
+        order.reverse()
+    rows = []
+    for number, figure in enumerate(scenario.figures):
+        counted = not number and scenario.peer == "kazoo"  # the others run in child processes
+        coord, peer = (measured(results, figure.of, counted=counted) for results in samples.values())
+        rows.append(
+            Row(scenario.name, figure.name, figure.unit, scenario.sessions, coord, peer, scenario.peer)
+        )
+    return rows
 
 
-async def _in_thread(scenario: Scenario, theirs: with_kazoo.Sessions) -> Sample:
-    return await trio.to_thread.run_sync(scenario.theirs, theirs, abandon_on_cancel=True)
-
-
-async def take_sample(run: Run, repeat: int = 1) -> Sample | None:
-    """One sample; None if it did not end in time."""
-    with trio.move_on_after(TIMEOUT_SECONDS):
-        return Sample.sum([await run() for _ in range(repeat)])
+async def take_sample(name: str, run: Run, repeat: int = 1) -> Sample | None:
+    """Return one sample. If it fails or times out, print the reason and return None."""
+    reason = f"it did not finish within {TIMEOUT_SECONDS:g} s"
+    try:
+        with trio.move_on_after(TIMEOUT_SECONDS):
+            return Sample.sum([await run() for _ in range(repeat)])
+    except Exception as error:  # such as an expired session; the other rows are still useful
+        reason = repr(error)
+    print(f"\nbenchmarks: {name} failed: {reason}", file=sys.stderr)
     return None
 
 
@@ -138,7 +149,7 @@ def measured(
     """One library's part of a row, from its samples."""
     samples = [sample for sample in results if sample is not None]
     if len(samples) < len(results):
-        return Measured((), None, None, None)
+        return Measured((), None, None, None, failed=True)
     return Measured(
         tuple(map(value, samples)),
         median_or_none([sample.cpu_each for sample in samples]) if counted else None,

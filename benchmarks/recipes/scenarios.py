@@ -1,7 +1,7 @@
 """Lists the scenarios of the recipes benchmark, with their sizes and the figures computed from each.
 
 `with_coord` and `with_kazoo` implement them. Both libraries get the same server, the same number of sessions
-and the same work.
+and the same work. `on_one_machine` implements the comparisons with filelock.
 """
 
 from __future__ import annotations
@@ -9,13 +9,20 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
+from importlib.util import find_spec
 from typing import Final
 
+import trio
+
 from benchmarks.harness.sample import Sample
-from benchmarks.recipes import with_coord, with_kazoo
+from benchmarks.recipes import on_one_machine, with_coord, with_kazoo
 
 SESSIONS: Final = 20
 """Open sessions for each library. If there are more threads or tasks, they share them."""
+KAZOO_WAITERS_MAX: Final = 2000
+"""The longest queue that kazoo drains. Its time is quadratic, so 10,000 waiters would take minutes."""
+LONG_QUEUE: Final = 1000
+"""From this length of a queue, a run takes so long that it needs no warm-up."""
 
 
 @dataclass(frozen=True)
@@ -29,14 +36,17 @@ class Figure:
 
 @dataclass(frozen=True)
 class Scenario:
-    """One workload, implemented with coord (`ours`) and kazoo (`theirs`). A sample is `repeat` runs."""
+    """One workload, implemented with coord (`ours`) and a `peer` (`theirs`). A sample is `repeat` runs."""
 
     name: str
     sessions: int
     figures: tuple[Figure, ...]
     ours: Callable[[with_coord.Sessions], Awaitable[Sample]]
-    theirs: Callable[[with_kazoo.Sessions], Sample]
+    theirs: Callable[[with_kazoo.Sessions], Sample] | None
+    """None if the peer is not run."""
     repeat: int = 1
+    warm_up: bool = True
+    peer: str = "kazoo"
 
 
 @dataclass(frozen=True)
@@ -47,7 +57,12 @@ class Sizes:
     """The number of operations in the scenario with a single caller."""
     waiters: tuple[int, ...]
     handovers: int
-    """The minimum number of handovers in a sample."""
+    """The minimum number of handovers in a sample, and the number that is timed at the front of a queue."""
+    long_queue: int
+    """The length of the lock queue of which only the front is timed."""
+    backlogs: tuple[int, ...]
+    """The numbers of items that stay queued while one consumer takes `takes` items."""
+    takes: int
     candidates: int
     members: int
     items: int
@@ -56,23 +71,31 @@ class Sizes:
     permits: int
     each: int
     """The number of times that each caller acquires a permit."""
+    local: bool = False
+    """Whether to include the ``local:`` scenarios, which start several processes for each sample."""
 
 
-FULL: Final = Sizes(500, (2, 20, 100, 500), 200, 10, 100, 300, 10, 10, 3, 20)
-QUICK: Final = Sizes(100, (2, 20, 100), 40, 10, 100, 100, 10, 10, 3, 5)
-TINY: Final = Sizes(10, (2, 20), 10, 3, 10, 10, 2, 4, 2, 2)
+FULL: Final = Sizes(
+    500, (2, 20, 200, 2000, 10_000), 200, 10_000, (100, 50_000), 100, 10, 100, 300, 10, 10, 3, 20, local=True
+)
+QUICK: Final = Sizes(100, (2, 20), 40, 200, (100,), 40, 10, 100, 100, 10, 10, 3, 5)
+TINY: Final = Sizes(10, (2, 20), 10, 30, (10,), 5, 3, 10, 10, 2, 4, 2, 2, local=True)
 
 
 def scenarios(sizes: Sizes) -> list[Scenario]:
     """All scenarios in the order of the table."""
     return [
         _uncontended(sizes),
+        _uncontended_in_thread(sizes),
         *(_handover(sizes, waiters) for waiters in sizes.waiters),
+        _front_of_queue(sizes),
+        *(_local_locks(sizes) if sizes.local else ()),
         _elect(sizes),
         _permits(sizes),
         _pass_barrier(sizes),
         _put(sizes),
-        *(_take(sizes, consumers) for consumers in (1, sizes.consumers)),
+        *(_take_with_backlog(sizes, backlog) for backlog in sizes.backlogs),
+        _take(sizes),
     ]
 
 
@@ -93,15 +116,60 @@ def _uncontended(sizes: Sizes) -> Scenario:
     )
 
 
+def _uncontended_in_thread(sizes: Sizes) -> Scenario:
+    return Scenario(
+        "lock, uncontended, threads",
+        1,
+        _rate("acquire + release /s"),
+        partial(with_coord.uncontended_in_thread, count=sizes.operations),
+        partial(with_kazoo.uncontended, count=sizes.operations),
+    )
+
+
 def _handover(sizes: Sizes, waiters: int) -> Scenario:
     return Scenario(
-        f"lock, {waiters} waiters",
+        f"lock, {waiters:,} waiters",
         min(waiters + 1, SESSIONS),
-        _rate("hand-overs /s"),
+        _rate("handovers /s"),
         partial(with_coord.handover, waiters=waiters),
-        partial(with_kazoo.handover, waiters=waiters),
+        partial(with_kazoo.handover, waiters=waiters) if waiters <= KAZOO_WAITERS_MAX else None,
         repeat=-(-sizes.handovers // waiters),
+        warm_up=waiters < LONG_QUEUE,
     )
+
+
+def _front_of_queue(sizes: Sizes) -> Scenario:
+    waiters, placeholders = sizes.handovers, sizes.long_queue - sizes.handovers
+    return Scenario(
+        f"lock, first {waiters} of {sizes.long_queue:,} queued",
+        min(waiters + 1, SESSIONS),
+        _rate("handovers /s"),
+        partial(with_coord.handover, waiters=waiters, placeholders=placeholders),
+        partial(with_kazoo.handover, waiters=waiters, placeholders=placeholders),
+        warm_up=sizes.long_queue < LONG_QUEUE,
+    )
+
+
+def _local_locks(sizes: Sizes) -> list[Scenario]:
+    def beside_filelock(
+        name: str, sessions: int, figures: tuple[Figure, ...], run: Callable[[str], Sample]
+    ) -> Scenario:
+        return Scenario(
+            f"local: lock, {name}",
+            sessions,
+            figures,
+            lambda _: trio.to_thread.run_sync(run, "coord.blocking"),
+            (lambda _: run("filelock")) if find_spec("filelock") else None,
+            warm_up=False,  # each sample has new processes
+            peer="filelock",
+        )
+
+    uncontended = partial(on_one_machine.uncontended, count=sizes.operations)
+    until_free = Figure("", "ms until free", lambda sample: 1000 / sample.rate)
+    return [
+        beside_filelock("uncontended, threads", 1, _rate("acquire + release /s"), uncontended),
+        beside_filelock("holder killed", 2, (until_free,), on_one_machine.holder_killed),
+    ]
 
 
 def _elect(sizes: Sizes) -> Scenario:
@@ -147,10 +215,21 @@ def _put(sizes: Sizes) -> Scenario:
     )
 
 
-def _take(sizes: Sizes, consumers: int) -> Scenario:
-    each = sizes.items // consumers
+def _take_with_backlog(sizes: Sizes, backlog: int) -> Scenario:
     return Scenario(
-        f"queue, {consumers} consumer{'s' * (consumers > 1)}",
+        f"queue, 1 consumer, {backlog:,} items",
+        1,
+        _rate("take + consume /s"),
+        partial(with_coord.take, consumers=1, each=sizes.takes, backlog=backlog),
+        partial(with_kazoo.take, consumers=1, each=sizes.takes, backlog=backlog),
+        warm_up=backlog < LONG_QUEUE,
+    )
+
+
+def _take(sizes: Sizes) -> Scenario:
+    consumers, each = sizes.consumers, sizes.items // sizes.consumers
+    return Scenario(
+        f"queue, {consumers} consumers",
         min(consumers, SESSIONS),
         _rate("take + consume /s"),
         partial(with_coord.take, consumers=consumers, each=each),

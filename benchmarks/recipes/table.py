@@ -17,12 +17,13 @@ from benchmarks.harness.sample import median_or_none
 
 @dataclass(frozen=True)
 class Measured:
-    """One library's part of a row, with a value for each round (none if it did not end in time)."""
+    """One library's part of a row, with a value for each round (none if it failed or was not run)."""
 
     values: tuple[float, ...]
     cpu_each: float | None
     requests_each: float | None
     events_each: float | None
+    failed: bool = False
 
     @property
     def median(self) -> float | None:
@@ -35,6 +36,7 @@ class Measured:
             "cpu_seconds_each": self.cpu_each,
             "requests_each": self.requests_each,
             "events_each": self.events_each,
+            "failed": self.failed,
         }
 
 
@@ -47,7 +49,8 @@ class Row:
     unit: str
     sessions: int
     coord: Measured
-    kazoo: Measured
+    peer: Measured
+    peer_name: str = "kazoo"
 
     def as_json(self) -> dict[str, object]:
         return {
@@ -56,24 +59,26 @@ class Row:
             "unit": self.unit,
             "sessions": self.sessions,
             "coord": self.coord.as_json(),
-            "kazoo": self.kazoo.as_json(),
+            self.peer_name: self.peer.as_json(),
         }
 
 
 COLUMNS: Final = (
-    *(("", "scenario"), ("", "sessions"), ("", ""), ("", "coord"), ("", "kazoo")),
-    *(("CPU ms", "coord"), ("each", "kazoo")),
-    *(("requests", "coord"), ("each", "kazoo"), ("events", "coord"), ("each", "kazoo")),
+    *(("", "scenario"), ("", "sessions"), ("", ""), ("", "coord"), ("", "peer"), ("", "")),
+    *(("CPU ms", "coord"), ("each", "peer")),
+    *(("requests", "coord"), ("each", "peer"), ("events", "coord"), ("each", "peer")),
 )
 """The two heading lines of each column."""
 WIDTH_MAX: Final = 200
-LEFT: Final = {0, 2}
+LEFT: Final = {0, 2, 5}
 """The indexes of the left-aligned columns."""
 
 EXPLANATION: Final = """\
 CPU each: the client's CPU time per operation, which other processes hardly affect.
 requests each: requests per operation; events each: watch events per operation.
 sessions: connections of each library, shared evenly by the contenders (tasks in coord, threads in kazoo).
+first N of M queued: N waiters are timed; the rest of the queue consists of znodes without a task or thread.
+not run: kazoo would need minutes for this queue, or filelock is not installed.
 """
 
 
@@ -91,15 +96,20 @@ def _cells(row: Row) -> list[str]:
         f"{row.scenario} {row.figure}".strip(),
         str(row.sessions),
         row.unit,
-        _number(row.coord.median, otherwise="stuck"),
-        _number(row.kazoo.median, otherwise="stuck"),
+        _result(row.coord),
+        _result(row.peer),
+        row.peer_name,
         _number(_milli(row.coord.cpu_each)),
-        _number(_milli(row.kazoo.cpu_each)),
+        _number(_milli(row.peer.cpu_each)),
         _number(row.coord.requests_each),
-        _number(row.kazoo.requests_each),
+        _number(row.peer.requests_each),
         _number(row.coord.events_each),
-        _number(row.kazoo.events_each),
+        _number(row.peer.events_each),
     ]
+
+
+def _result(measured: Measured) -> str:
+    return _number(measured.median, otherwise="failed" if measured.failed else "not run")
 
 
 def _milli(seconds: float | None) -> float | None:

@@ -19,18 +19,22 @@ from uuid import uuid4
 import trio
 
 import coord
-from benchmarks.harness.sample import Counters, Counts, Sample
+from benchmarks.harness.sample import Counters, Counts, Sample, time_lock
+from coord import blocking
 from coord.recipes import DoubleBarrier, Election, Grant, Lock, Queue, Semaphore
 
 POLL_SECONDS = 0.005
+BATCH = 1000
+"""The number of znodes that one transaction creates or deletes before or after a measurement."""
 
 
 class Sessions:
     """Open sessions, and the counters of their server."""
 
-    def __init__(self, clients: Sequence[coord.Client], counters: Counters) -> None:
+    def __init__(self, clients: Sequence[coord.Client], hosts: str) -> None:
         self.clients = clients
-        self.counters = counters
+        self.hosts = hosts
+        self.counters = Counters(hosts)
 
     def client_for(self, number: int) -> coord.Client:
         """The session of contender `number`."""
@@ -44,7 +48,7 @@ async def sessions(hosts: str, count: int, timeout: float) -> AsyncIterator[Sess
         clients = [
             await stack.enter_async_context(coord.connect(hosts, timeout=timeout)) for _ in range(count)
         ]
-        yield Sessions(clients, Counters(hosts))
+        yield Sessions(clients, hosts)
 
 
 async def uncontended(pool: Sessions, *, count: int) -> Sample:
@@ -62,15 +66,29 @@ async def uncontended(pool: Sessions, *, count: int) -> Sample:
     return Sample.of(window, operations=count, seconds=sum(latencies), latencies=latencies)
 
 
-async def handover(pool: Sessions, *, waiters: int) -> Sample:
-    """Hand a lock over from each contender to the next."""
+async def uncontended_in_thread(pool: Sessions, *, count: int) -> Sample:
+    """Like `uncontended`, with `coord.blocking` and a session of its own."""
+
+    def run() -> Sample:
+        with blocking.connect(pool.hosts) as zk:
+            return time_lock(blocking.Lock(zk, _unique_path("lock")), pool.counters, count)
+
+    return await trio.to_thread.run_sync(run, abandon_on_cancel=True)
+
+
+async def handover(pool: Sessions, *, waiters: int, placeholders: int = 0) -> Sample:
+    """Hand a lock over from each contender to the next.
+
+    The `placeholders` are contenders' znodes behind the last waiter, without a task or a watch. They make the
+    queue longer without the cost of joining it, which is quadratic for a client that lists all contenders.
+    """
     path = _unique_path("lock")
 
     async def contend(number: int, while_held: Callable[[], Awaitable[None]]) -> None:
         async with Lock(pool.client_for(number), path):
             await while_held()
 
-    return await _pass_along(pool, path, waiters, contend)
+    return await _pass_along(pool, path, waiters, contend, placeholders)
 
 
 async def elect(pool: Sessions, *, candidates: int) -> Sample:
@@ -91,6 +109,7 @@ async def _pass_along(
     path: str,
     waiters: int,
     contend: Callable[[int, Callable[[], Awaitable[None]]], Awaitable[None]],
+    placeholders: int = 0,
 ) -> Sample:
     """Time how long a lock or leadership takes to pass through a queue of `waiters` contenders.
 
@@ -119,11 +138,14 @@ async def _pass_along(
         for number in range(1, waiters + 1):
             nursery.start_soon(contend, number, hold)
         await _wait_until_queued(pool, path, waiters, idle)
+        await _add_placeholders(pool.client_for(0), path, placeholders)
         with pool.counters.window() as window:
             began = perf_counter()
             go.set()
             await last.wait()
         leave.set()
+    if placeholders:
+        await _delete_children(pool.client_for(0), path)
     return Sample.of(window, operations=waiters, seconds=ended - began)
 
 
@@ -156,10 +178,12 @@ async def put(pool: Sessions, *, count: int) -> Sample:
     return await _run_concurrently(pool, [produce], operations=count)
 
 
-async def take(pool: Sessions, *, consumers: int, each: int) -> Sample:
-    """Each consumer takes and consumes `each` items."""
+async def take(pool: Sessions, *, consumers: int, each: int, backlog: int = 0) -> Sample:
+    """Each consumer takes and consumes `each` items. At least `backlog` more items are always queued."""
     path = _unique_path("queue")
-    await Queue(pool.client_for(0), path).put_all([b"item"] * (consumers * each))
+    items = [b"item"] * (consumers * each + backlog)
+    for start in range(0, len(items), BATCH):
+        await Queue(pool.client_for(0), path).put_all(items[start : start + BATCH])
 
     async def consume(number: int) -> None:
         queue = Queue(pool.client_for(number), path)
@@ -168,7 +192,10 @@ async def take(pool: Sessions, *, consumers: int, each: int) -> Sample:
                 pass
 
     work = [partial(consume, number) for number in range(consumers)]
-    return await _run_concurrently(pool, work, operations=consumers * each)
+    sample = await _run_concurrently(pool, work, operations=consumers * each)
+    if backlog:
+        await _delete_children(pool.client_for(0), f"{path}/entries")
+    return sample
 
 
 async def permits(pool: Sessions, *, callers: int, limit: int, each: int) -> Sample:
@@ -202,13 +229,38 @@ async def _run_concurrently(
 
 
 async def _wait_until_queued(pool: Sessions, path: str, waiters: int, idle: Counts | None) -> None:
-    """Wait until all contenders have set their watches. This polls, because a watch would be counted."""
+    """Wait until all contenders have set their watches. This polls, because a watch would be counted.
+
+    A waiter watches its predecessor and its own znode, but neighbors in one session share a watch. The final
+    count is therefore unknown, and must stay the same during a round trip in each session.
+    """
     while True:
-        names = await pool.client_for(0).children(path)
-        now = pool.counters.read()
-        if len(names) > waiters and (now is None or idle is None or now.watches >= idle.watches + waiters):
-            return
+        stat = await pool.client_for(0).exists(path)
+        if stat is not None and stat.num_children > waiters:
+            before = pool.counters.read()
+            for client in pool.clients[: waiters + 1]:
+                await client.exists(path)
+            now = pool.counters.read()
+            if idle is None or before is None or now is None:
+                return
+            if before.watches == now.watches >= idle.watches + waiters:
+                return
         await trio.sleep(POLL_SECONDS)
+
+
+async def _add_placeholders(client: coord.Client, path: str, count: int) -> None:
+    for start in range(0, count, BATCH):
+        async with client.transaction() as transaction:
+            for _ in range(min(BATCH, count - start)):
+                transaction.create(f"{path}/{uuid4().hex}__lock__", ephemeral=True, sequential=True)
+
+
+async def _delete_children(client: coord.Client, path: str) -> None:
+    names = await client.children(path)
+    for start in range(0, len(names), BATCH):
+        async with client.transaction() as transaction:
+            for name in names[start : start + BATCH]:
+                transaction.delete(f"{path}/{name}")
 
 
 def _unique_path(prefix: str) -> str:

@@ -14,9 +14,11 @@ from uuid import uuid4
 
 from kazoo.client import KazooClient
 
-from benchmarks.harness.sample import Counters, Counts, Sample
+from benchmarks.harness.sample import Counters, Counts, Sample, time_lock
 
 POLL_SECONDS = 0.005
+BATCH = 1000
+"""The number of znodes that one transaction creates or deletes before or after a measurement."""
 START_SECONDS = 15.0
 
 
@@ -73,28 +75,18 @@ class Threads:
 
 def uncontended(pool: Sessions, *, count: int) -> Sample:
     """Acquire and release a lock without contention, again and again."""
-    lock = pool.client_for(0).Lock(_unique_path("lock"))
-    with lock:
-        pass
-    latencies = []
-    with pool.counters.window() as window:
-        for _ in range(count):
-            began = perf_counter()
-            with lock:
-                pass
-            latencies.append(perf_counter() - began)
-    return Sample.of(window, operations=count, seconds=sum(latencies), latencies=latencies)
+    return time_lock(pool.client_for(0).Lock(_unique_path("lock")), pool.counters, count)
 
 
-def handover(pool: Sessions, *, waiters: int) -> Sample:
-    """Hand a lock over from each contender to the next."""
+def handover(pool: Sessions, *, waiters: int, placeholders: int = 0) -> Sample:
+    """Hand a lock over from each contender to the next. `with_coord` explains the `placeholders`."""
     path = _unique_path("lock")
 
     def contend(number: int, while_held: Callable[[], None]) -> None:
         with pool.client_for(number).Lock(path):
             while_held()
 
-    return _pass_along(pool, path, waiters, contend)
+    return _pass_along(pool, path, waiters, contend, placeholders)
 
 
 def elect(pool: Sessions, *, candidates: int) -> Sample:
@@ -108,7 +100,11 @@ def elect(pool: Sessions, *, candidates: int) -> Sample:
 
 
 def _pass_along(
-    pool: Sessions, path: str, waiters: int, contend: Callable[[int, Callable[[], None]], None]
+    pool: Sessions,
+    path: str,
+    waiters: int,
+    contend: Callable[[int, Callable[[], None]], None],
+    placeholders: int = 0,
 ) -> Sample:
     """Time how long a lock or leadership takes to pass through a queue of `waiters` contenders.
 
@@ -137,12 +133,15 @@ def _pass_along(
     for number in range(1, waiters + 1):
         threads.start(contend, number, hold)
     _wait_until_queued(pool, path, waiters, idle)
+    _add_placeholders(pool.client_for(0), path, placeholders)
     with pool.counters.window() as window:
         began = perf_counter()
         go.set()
         last.wait()
     leave.set()
     threads.join()
+    if placeholders:
+        _delete_children(pool.client_for(0), path)
     return Sample.of(window, operations=waiters, seconds=ended - began)
 
 
@@ -174,10 +173,12 @@ def put(pool: Sessions, *, count: int) -> Sample:
     return _run_concurrently(pool, [produce], operations=count)
 
 
-def take(pool: Sessions, *, consumers: int, each: int) -> Sample:
-    """Each consumer takes and consumes `each` items."""
+def take(pool: Sessions, *, consumers: int, each: int, backlog: int = 0) -> Sample:
+    """Each consumer takes and consumes `each` items. At least `backlog` more items are always queued."""
     path = _unique_path("queue")
-    pool.client_for(0).LockingQueue(path).put_all([b"item"] * (consumers * each))
+    items = [b"item"] * (consumers * each + backlog)
+    for start in range(0, len(items), BATCH):
+        pool.client_for(0).LockingQueue(path).put_all(items[start : start + BATCH])
 
     def consume(number: int) -> None:
         queue = pool.client_for(number).LockingQueue(path)
@@ -186,7 +187,10 @@ def take(pool: Sessions, *, consumers: int, each: int) -> Sample:
             queue.consume()
 
     work = [partial(consume, number) for number in range(consumers)]
-    return _run_concurrently(pool, work, operations=consumers * each)
+    sample = _run_concurrently(pool, work, operations=consumers * each)
+    if backlog:
+        _delete_children(pool.client_for(0), f"{path}/entries")
+    return sample
 
 
 def permits(pool: Sessions, *, callers: int, limit: int, each: int) -> Sample:
@@ -221,11 +225,27 @@ def _run_concurrently(pool: Sessions, work: Sequence[Callable[[], None]], *, ope
 def _wait_until_queued(pool: Sessions, path: str, waiters: int, idle: Counts | None) -> None:
     """Wait until all contenders have set their watches. This polls, because a watch would be counted."""
     while True:
-        names = pool.client_for(0).get_children(path)
+        stat = pool.client_for(0).exists(path)
+        queued = stat is not None and stat.numChildren > waiters
         now = pool.counters.read()
-        if len(names) > waiters and (now is None or idle is None or now.watches >= idle.watches + waiters):
+        if queued and (now is None or idle is None or now.watches >= idle.watches + waiters):
             return
         sleep(POLL_SECONDS)
+
+
+def _add_placeholders(client: KazooClient, path: str, count: int) -> None:
+    for start in range(0, count, BATCH):
+        with client.transaction() as transaction:
+            for _ in range(min(BATCH, count - start)):
+                transaction.create(f"{path}/{uuid4().hex}__lock__", ephemeral=True, sequence=True)
+
+
+def _delete_children(client: KazooClient, path: str) -> None:
+    names = client.get_children(path)
+    for start in range(0, len(names), BATCH):
+        with client.transaction() as transaction:
+            for name in names[start : start + BATCH]:
+                transaction.delete(f"{path}/{name}")
 
 
 def _unique_path(prefix: str) -> str:

@@ -241,7 +241,7 @@ class EphemeralNode:
         """Keep `present` up to date, and return when the znode is gone."""
         session = self._zk.session
         while session.id == znode.session_id:
-            async with confirmed_guard(self._zk, Loss.DEADLINE) as guard:  # exits if the session may be lost
+            with await confirmed_guard(self._zk, Loss.DEADLINE) as guard:  # exits if the session may be lost
                 self.present.value = not guard.lost and session.id == znode.session_id
                 await self._wait_until_replaced(znode.czxid)
                 return

@@ -23,7 +23,13 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
 from dataclasses import dataclass, field, replace
 from math import inf
 from typing import Final
@@ -83,8 +89,6 @@ RELEASE_SECONDS: Final = 1.0
 
 REVOKE: Final = b"__REVOKE__"
 """What Curator's Revoker writes into a holder's znode to request its release."""
-
-UNCONFIRMED: Final = "no server confirmed in time that the session is alive"
 
 SHUTDOWN: Final = "coord is shutting down"
 """The reason for losses at interpreter exit. They are not logged: a program may hold a lock until then."""
@@ -262,13 +266,16 @@ class Grant:
             self._acquisition.ended(loss)
 
 
-@asynccontextmanager
-async def confirmed_guard(client: Client, policy: Loss) -> AsyncIterator[Guard]:
-    """Confirm that the session is alive, and yield its guard, which is already lost if that fails."""
+async def confirmed_guard(client: Client, policy: Loss) -> AbstractContextManager[Guard]:
+    """Confirm that the session is alive, and return its guard, which is lost from the start if that fails."""
     is_confirmed = policy is Loss.EXPIRED or await client.session.confirm()
+    return client.session.guard(policy) if is_confirmed else _lost_guard(client, policy)
+
+
+@contextmanager
+def _lost_guard(client: Client, policy: Loss) -> Iterator[Guard]:
     with client.session.guard(policy) as guard:
-        if not is_confirmed:
-            guard.lose(UNCONFIRMED)
+        guard.lose("no server confirmed in time that the session is alive")
         yield guard
 
 
@@ -295,15 +302,9 @@ async def hold_grant(
     cause: BaseException | None = None
     task, deadline = trio.lowlevel.current_task(), trio.current_time() + at_most
     own_release = release or (lambda: _release_unless_given_up(client, own_znode, grant))
-    timer: AbstractAsyncContextManager[object] = nullcontext()
-    if at_most < inf:
-        timer = background_task(lambda: _release_overdue(client, deadline, own_release))
     try:
-        async with timer:
-            is_confirmed = policy is Loss.EXPIRED or await client.session.confirm()
-            with client.session.guard(policy) as guard:
-                if not is_confirmed:
-                    guard.lose(UNCONFIRMED)
+        async with _overdue_timer(client, deadline, own_release):
+            with await confirmed_guard(client, policy) as guard:
                 grant = Grant(client, own_znode, guard, error, what)
                 if at_most < inf:
                     guard.end_at(deadline, f"it reached its maximum hold time of {at_most:g} seconds")
@@ -334,9 +335,16 @@ async def _release_unless_given_up(client: Client, own_znode: OwnZnode, grant: G
     return None if grant is not None and grant.given_up else await release_znode(client, own_znode)
 
 
-async def _release_overdue(client: Client, deadline: float, release: Callable[[], Awaitable[object]]) -> None:
-    await trio.sleep_until(deadline + client.session.timeout / 6)  # the block's grace period after any loss
-    await release()
+def _overdue_timer(
+    client: Client, deadline: float, release: Callable[[], Awaitable[object]]
+) -> AbstractAsyncContextManager[object]:
+    """Return a context manager that calls `release` if its block still runs soon after `deadline`."""
+
+    async def release_overdue() -> None:
+        await trio.sleep_until(deadline + client.session.timeout / 6)  # the grace period after any loss
+        await release()
+
+    return nullcontext() if deadline == inf else background_task(release_overdue)
 
 
 def _check_exiting_task(task: trio.lowlevel.Task, what: str) -> None:

@@ -130,7 +130,7 @@ async def as_controller(client: Client, chroot: str, broker_id: int, policy: Los
     with claim, new_attempt_id() as attempt_id:
         try:
             elected = await campaign(client, chroot, broker_id, attempt_id)
-            async with confirmed_guard(client, policy) as guard:
+            with await confirmed_guard(client, policy) as guard:
                 term = claim.grant = Term(client, chroot, elected, guard)
                 async with background_task(lambda: _watch_controller_znode(client, term, guard)):
                     term.ensure()

@@ -15,6 +15,7 @@ from coord.wire.records import Op
 from recipes import Election, LayoutConflict, Lock, ReadWriteLock, Semaphore
 from tests.support.proxy import open_proxy
 from tests.support.waiting import until
+from tests.unit.recipes.contenders import until_waiting
 
 pytestmark = pytest.mark.trio
 
@@ -85,8 +86,7 @@ async def test_a_contender_of_another_layout_is_found_in_the_middle_of_a_long_qu
 
     async with trio.open_nursery() as nursery, Lock(zk, PATH):
         nursery.start_soon(contend)
-        while len(await Lock(zk, PATH).contenders()) < 2:
-            await trio.sleep(0.01)
+        await until_waiting(zk, PATH, 2)
         await add_contenders(zk, PATH, 20)
         await zk.create(f"{PATH}/_c_{uuid4()}-lock-", ephemeral=True, sequential=True)
         await add_contenders(zk, PATH, 20)

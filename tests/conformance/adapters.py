@@ -17,170 +17,13 @@ import trio
 
 from coord import OPEN_ACL
 from recipes import CURATOR
+from tests.conformance.base_adapters import Adapter, Holder
 
 ACL = ("acl", tuple(OPEN_ACL))
 TEXT_DATA = ("data", "text instead of bytes")
 CENTURY_SECONDS = 100 * 365 * 24 * 3600
 """A job with this interval runs only when a check requests it."""
 BAD_TIMEOUTS = (("timeout", -1), ("timeout", nan))
-
-
-class Adapter:
-    """Operates one recipe for one actor. `options` override the arguments that it passes to the recipe."""
-
-    recipe = ""
-    """The name in `recipes.__all__`."""
-    grants = False
-    """Whether the body receives an object with the attribute `lost`."""
-    registers = False
-    """Whether the body receives an object with the attribute `present`."""
-    waits = False
-    """Whether `use` waits while a peer runs `occupy`, or until a peer runs `allow`."""
-    needs_partner = False
-    """Whether `use` waits until a peer runs `allow`, even on a new path."""
-    stands_by = False
-    """Whether waiting is the normal state, so that it is logged as information and not as a warning."""
-    watches = False
-    """Whether it has `watch`."""
-    named = False
-    """Whether it has the option `name`, and `count`."""
-    has_timeout = False
-    """Whether it has the option `timeout`."""
-    has_layouts = False
-    """Whether it has the option `layout`."""
-    calls_function = False
-    """Whether the body is a function that the recipe calls."""
-    runs_once = False
-    """Whether that function must not run again on another worker."""
-    invalid = ()
-    """Pairs of an option and a value that must be rejected."""
-    sequences = ()
-    """Pairs of an option and a valid sequence, which a check passes as an iterator."""
-    churn_options = MappingProxyType({})
-    """Options for the check with a peer that keeps restarting."""
-
-    def __init__(self, api, zk, path, actor, options):
-        self.api, self.zk, self.path, self.actor, self.options = api, zk, path, actor, options
-
-    def pick(self, *names, **defaults):
-        """Keyword arguments: `defaults`, and the options that override them or are among `names`."""
-        return defaults | {key: value for key, value in self.options.items() if key in (*names, *defaults)}
-
-    # -- what each adapter defines ----------------------------------------------------------------------
-
-    def make(self):
-        """Return the recipe object."""
-        raise NotImplementedError  # each adapter overrides this
-
-    async def use(self):
-        """Use the recipe, and call `body` inside its block or after its operation."""
-        raise NotImplementedError  # each adapter overrides this
-
-    def watch(self):
-        """Return a context manager for an iterator of states."""
-        return self.make().watch()
-
-    def shows_change(self, state):
-        """Whether a state from `watch` reflects what `change` did."""
-        return bool(state)
-
-    # -- what peers do ------------------------------------------------------------------------------------
-
-    async def occupy(self):
-        """Make `use` wait, until this is cancelled and `allow` has run."""
-        await self.use()
-
-    async def allow(self):
-        """Provide what `use` needs, such as an item to take."""
-
-    async def pass_by(self):
-        """Like `allow`, but only for those who are waiting now."""
-        await self.allow()
-
-    async def visit(self):
-        """Take part until this is cancelled, as a process does between two crashes."""
-        await self.use()
-
-    async def change(self):
-        """Change the state that `watch` reports."""
-        await self.use()
-
-    async def count(self):
-        """Return the number of participants or results that other clients see."""
-
-    async def count_children(self, path):
-        stat = await self.zk.exists(path)
-        return stat.num_children if stat else 0
-
-    # -- programs that are the same for all recipes -------------------------------------------------------
-
-    def record(self, handle):
-        self.options.get("on_entry", lambda: None)()
-        return self.actor.record(handle)
-
-    async def body(self, handle):
-        """Record the entry, and wait until the check lets the actor leave."""
-        entry = self.record(handle)
-        try:
-            await entry.release.wait()
-        finally:
-            entry.running = False
-
-    @property
-    def function(self):
-        return self.options.get("function", self.body)
-
-    async def connect(self):
-        async with self.api.connect(self.options["hosts"], timeout=self.options["timeout"]) as zk:
-            await self.body(zk)
-
-    async def construct(self):
-        await self.body(self.make())
-
-    async def use_with_timeout(self):
-        async with self.actor.timeout():
-            await self.use()
-
-    async def follow(self):
-        async with self.watch() as states:
-            self.actor.record(states)
-            while True:
-                self.actor.states.append(self.shows_change(await anext(states)))
-
-    async def follow_with_timeouts(self):
-        async with self.watch() as states:
-            self.actor.record(states)
-            while not any(self.actor.states):
-                async with self.actor.timeout():
-                    self.actor.states.append(self.shows_change(await anext(states)))
-
-    async def churn(self):
-        while True:
-            with trio.move_on_after(1):
-                await self.visit()
-            await trio.sleep(3)
-
-    async def verify(self):
-        """An operation that counts, such as a put, was applied at most once."""
-        assert self.grants or await self.count() in (None, 0, 1)
-        self.actor.record(None)
-
-    async def answer_count(self):
-        self.actor.record(await self.count())
-
-
-class Holder(Adapter):
-    """A recipe that gives out a grant."""
-
-    grants = waits = True
-
-    def acquire(self, recipe):
-        """Threads enter a recipe and the result of its `acquire` through different code, so use both."""
-        return recipe.acquire(**self.pick("timeout")) if "timeout" in self.options else recipe
-
-    async def use(self):
-        async with self.acquire(self.make()) as grant:
-            await self.body(grant)
 
 
 # -- locks ----------------------------------------------------------------------------------------------
@@ -295,6 +138,22 @@ class MultiLease(Lease):
         return len(await self.make().holders())
 
 
+class RateLimiter(Adapter):
+    recipe = "RateLimiter"
+    waits = stands_by = has_timeout = True
+    invalid = (("limit", 0), ("period", nan), ("permits", 2), *BAD_TIMEOUTS)
+
+    def make(self):
+        return self.api.RateLimiter(self.zk, self.path, **self.pick(limit=1, period=5))
+
+    async def use(self):
+        await self.body(await self.make().acquire(**self.pick("permits", "timeout")))
+
+    async def occupy(self):
+        async with self.api.Lock(self.zk, f"{self.path}/waiters", b"1") as grant:  # a waiter that hangs
+            await self.body(grant)
+
+
 # -- leaders and jobs -----------------------------------------------------------------------------------
 
 
@@ -355,16 +214,23 @@ class Timetable(Holder):
     sequences = (ACL,)
 
     def make(self):
-        timetable = self.api.Timetable(self.zk, self.path, **self.pick("acl", "clock"))
+        return self.api.Timetable(self.zk, self.path, **self.pick("acl", "clock"))
+
+    def make_with_job(self):
+        """In asyncio, `add` needs a running event loop, so it is not part of the construction."""
+        timetable = self.make()
         timetable.add("job", self.function, **self.pick("tries", every=CENTURY_SECONDS))
         return timetable
 
+    async def construct(self):
+        await self.body(self.make_with_job())
+
     async def use(self):
-        await self.make().run()
+        await self.make_with_job().run()
 
     async def allow(self):
         """Request a run. The job exists only after a worker has started."""
-        timetable = self.make()
+        timetable = self.make_with_job()
         if not await timetable.jobs():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(timetable.run)
@@ -449,6 +315,15 @@ class Partitioner(Holder):
 
     async def count(self):
         return await self.count_children(f"{self.path}/party")
+
+
+class StickyPartitioner(Partitioner):
+    def make(self):
+        arguments = self.pick("name", items=["item"], identifier="b", settle=0)
+        return self.api.Partitioner(self.zk, self.path, sticky=True, **arguments)
+
+    async def visit(self):
+        await self.api.Partitioner(self.zk, self.path, ["item"], "z", sticky=True).run(self.work)
 
 
 class Barrier(Adapter):
@@ -541,6 +416,19 @@ class Discovery(Adapter):
 
     async def count(self):
         return len(await self.make().instances("web"))
+
+
+class ServiceProvider(Adapter):
+    recipe = "ServiceProvider"
+    invalid = (("strategy", "first"), ("avoid_for", -1), ("name", "a/b"))
+
+    def make(self):
+        return self.api.ServiceProvider(self.zk, self.path, **self.pick("strategy", "avoid_for", name="web"))
+
+    async def use(self):
+        async with self.make() as provider:
+            self.actor.states.append(provider.pick())
+            await self.body(provider)
 
 
 class BrokerRegistry(Adapter):

@@ -419,10 +419,12 @@ def _meet(scene, neighbor, options):
         scene.peer("allow")
     _outcome(scene, actor)
     if actor.entries:
+        assert not neighbor.conflicts, "expected LayoutConflict"
         scene.wait(lambda: neighbor.is_seen(scene, actor, options), "the neighbor's effect")
     else:
         assert isinstance(actor.error, LayoutConflict), actor
-        assert options.get("layout", neighbor.layout) is not neighbor.layout, "the layouts are the same"
+        layout = options.get("layout", neighbor.layout)
+        assert neighbor.conflicts or layout is not neighbor.layout, "the layouts are the same"
         general.assert_nothing_is_left(scene)
 
 

@@ -30,7 +30,7 @@ import coord
 import recipes
 from coord import aio, blocking
 from coord.testing.scene import TIMEOUT_SECONDS
-from tests.conformance import adapters
+from tests.conformance import adapters, base_adapters
 from tests.support.waiting import WAIT_SECONDS
 
 current_actor = ContextVar("current_actor", default=None)
@@ -147,7 +147,11 @@ class TrioActor(Actor):
 
 class Trio(Flavor):
     name = "trio"
-    api = SimpleNamespace(connect=coord.connect, **{name: getattr(recipes, name) for name in recipes.__all__})
+    api = SimpleNamespace(
+        connect=coord.connect,
+        LazyClient=coord.LazyClient,
+        **{name: getattr(recipes, name) for name in recipes.__all__},
+    )
     Actor = TrioActor
     Event = trio.Event
 
@@ -240,10 +244,12 @@ class Asyncio(Flavor):
 @cache
 def _blocking_adapters():
     """The adapters as a user would write them for threads: the same source without `async` and `await`."""
-    source = Path(adapters.__file__).read_text(encoding="utf-8")
-    source = re.sub(r"\b(async |await |a(?=next\()|async(?=contextmanager\b))", "", source)
     module = ModuleType(f"{adapters.__name__}_for_threads")
-    exec(compile(source, adapters.__file__, "exec", dont_inherit=True), vars(module))
+    for file in (base_adapters.__file__, adapters.__file__):
+        source = Path(file).read_text(encoding="utf-8")
+        source = re.sub(rf"from {base_adapters.__name__} import .*", "", source)  # they share one namespace
+        source = re.sub(r"\b(async |await |a(?=next\()|async(?=contextmanager\b))", "", source)
+        exec(compile(source, file, "exec", dont_inherit=True), vars(module))
     return module
 
 

@@ -33,7 +33,7 @@ class Neighbor:
 
     A subject that interoperates waits until the neighbor has left if the neighbor `excludes` it. Otherwise
     it enters at once, and `is_seen(scene, actor, options)` becomes true. A subject with a different `layout`
-    may raise `LayoutConflict` instead.
+    may raise `LayoutConflict` instead, and every subject must raise it if the neighbor `conflicts`.
     """
 
     name: str
@@ -41,6 +41,7 @@ class Neighbor:
     arrive: Callable[[Any, str], object]
     layout: Layout | None
     excludes: bool = False
+    conflicts: bool = False
     is_seen: Callable[[Any, Any, Mapping[str, Any]], bool] = _enters
     options: Mapping[str, Any] = field(default_factory=dict)
 
@@ -140,6 +141,13 @@ NEIGHBORS = (
         options={"items": range(8, 12)},
     ),
     Neighbor(
+        "a member of kazoo's SetPartitioner, which has no sticky allocation",
+        ("StickyPartitioner",),
+        lambda kazoo, path: kazoo.ShallowParty(f"{path}/party", "a").join(),
+        KAZOO,
+        conflicts=True,
+    ),
+    Neighbor(
         "kazoo's Barrier",
         ("Barrier",),
         lambda kazoo, path: kazoo.Barrier(path).create(),
@@ -165,6 +173,13 @@ NEIGHBORS = (
         _znode(f"/web/{GUID}", json.dumps(_INSTANCE).encode()),
         CURATOR,
         is_seen=_count_is(2),
+    ),
+    Neighbor(
+        "Curator's x-discovery",
+        ("ServiceProvider",),
+        _znode(f"/web/{GUID}", json.dumps(_INSTANCE).encode()),
+        CURATOR,
+        is_seen=lambda scene, actor, options: actor.states[0].address == "java",
     ),
     Neighbor(
         "kazoo's Counter",

@@ -34,7 +34,7 @@ from coord.testing.scene import (
     STEP_SECONDS,
     RequestProxy,
 )
-from tests.conformance.adapters import Adapter
+from tests.conformance.base_adapters import Adapter
 from tests.conformance.flavors import FLAVORS
 from tests.support.extent import NIGHTLY
 from tests.support.waiting import wait_until

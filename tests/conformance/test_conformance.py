@@ -76,6 +76,32 @@ def test_grants_are_held_or_lost_at_interpreter_exit(world, flavor):
     assert [name for name in released if is_held[name]] == []
 
 
+@pytest.mark.parametrize("flavor", FLAVORS)
+def test_every_recipe_can_be_constructed_on_a_lazy_client_at_module_level(world, flavor):
+    """Like a module's code, this thread runs no event loop. One client serves all recipes."""
+    driver = world.flavors[flavor]
+    zk, sessions = driver.api.LazyClient(world.hosts), world.portal.call_sync(world.server.sessions)
+    with ExitStack() as stack:
+        subjects = {}
+        for adapter in adapters.ADAPTERS:
+            scene = stack.enter_context(Scene(world, adapter, flavor))
+            own = getattr(driver.adapters, adapter.__name__)
+            subjects[scene] = subject = own(driver.api, zk, scene.path, None, {"clock": world.now})
+            if adapter.recipe != "watch_config":  # a function, which has no object to construct
+                recipe = subject.make()
+                subject.make = lambda recipe=recipe: recipe
+        world.settle(driver)
+        assert set(world.portal.call_sync(world.server.sessions)) <= set(sessions), "a constructor connected"
+        for scene, subject in subjects.items():
+            scene.peer("allow")
+            scene.actors.append(driver.Actor(driver, subject.use_as))
+            scene.entered(scene.actors[-1])
+            scene.actors[-1].leave()
+        closer = driver.start(adapters.Adapter, "close_client", zk, "", {})
+        world.wait(driver, lambda: closer.done, "the end of the client")
+        assert closer.error is None
+
+
 def test_every_exported_name_is_a_recipe_with_an_adapter_or_is_classified():
     others = [name for names in NOT_RECIPES.values() for name in names.split()]
     assert sorted({adapter.recipe for adapter in adapters.ADAPTERS}) == RECIPES

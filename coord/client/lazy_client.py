@@ -34,9 +34,8 @@ class LazyClient(Client):
         checked = connect(hosts, **options)  # validates the arguments without connecting
         self.hosts: str = checked.hosts
         self._chroot = checked._chroot
-        self._running = trio.lowlevel.RunVar[tuple[Client, trio.Event] | None](
-            "client", None
-        )  # the event closes it
+        self._running = trio.lowlevel.RunVar[tuple[Client, trio.Event] | None]("client", None)
+        """The client of the current trio run, and the event that closes it."""
 
     def __repr__(self) -> str:
         return f"<LazyClient {self.hosts}>"

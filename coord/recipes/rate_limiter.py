@@ -26,7 +26,7 @@ from coord.recipes.lock import check_options
 from coord.retry import Retry
 
 BUCKETS: Final = 50  # small grants share an entry until it has `limit / BUCKETS` permits
-_Role = Literal["arrive", "overtake", "front", "refund"]
+_Attempt = Literal["initial", "no_wait", "queued", "refund"]  # "queued" is made by the first waiter
 
 
 class _Entry(NamedTuple):
@@ -37,7 +37,7 @@ class _Entry(NamedTuple):
     server_ms: int
     wall_ms: int
 
-    def before(self, write: Stat) -> _Entry:
+    def comparable_with(self, write: Stat) -> _Entry:
         """Return this entry with a timestamp that can be compared with that of a later `write`."""
         epoch = write.mzxid >> 32
         server_ms = min(self.server_ms, write.mtime) if epoch == self.epoch else write.mtime
@@ -60,7 +60,8 @@ class RateLimiter:
         self._state_path = f"{path.rstrip('/')}/state"
         self._mutex = trio.Lock()  # guards the fields below, and avoids conflicts between our own tasks
         self._expiry: dict[str, float] = {}  # by entry id, on trio's clock
-        self._dated: set[str] = set()  # the entries whose expiry the leader's clock cannot improve
+        self._estimated: set[str] = set()  # the ids that `_estimate_ages` can skip
+        self._clock: trio.abc.Clock | None = None  # the clock of the trio run that these fields belong to
 
     async def acquire(self, permits: int = 1, *, wait: bool = True, timeout: float | None = None) -> None:
         """Take `permits`, in order of arrival. This is a plain call, because there is nothing to release.
@@ -72,6 +73,8 @@ class RateLimiter:
         if type(permits) is not int or not 1 <= permits <= self._limit:
             raise ValueError(f"permits must be an integer from 1 to the limit {self._limit}, got {permits!r}")
         check_options(timeout)
+        if self._clock is not (clock := trio.lowlevel.current_clock()):  # a `LazyClient` outlives a trio run
+            self._clock, self._mutex, self._expiry, self._estimated = clock, trio.Lock(), {}, set()
         sent: set[str] = set()  # the ids of the entries that this call may have written
         try:
             async with timeout_with_reason(self._zk, self.path, "gave no permit", timeout=timeout, wait=wait):
@@ -84,18 +87,18 @@ class RateLimiter:
     async def _take(self, permits: int, sent: set[str], wait: bool) -> None:
         while not wait:
             with Retry(BadVersion):
-                if await self._update(permits, sent, "overtake") is None:
+                if await self._update(permits, sent, "no_wait") is None:
                     return
                 raise trio.WouldBlock(f"{self.path} has too few free permits")
         with Retry(BadVersion):
-            if await self._update(permits, sent, "arrive") is None:
+            if await self._update(permits, sent, "initial") is None:
                 return
         long_wait = LongWait(f"a permit of the rate limiter {self.path}", expected=True)
         own_znode = await self._queue.reach_front(b"%d" % permits, long_wait=long_wait)
         try:
             while True:
                 with Retry(BadVersion):
-                    if (next_expiry := await self._update(permits, sent, "front")) is None:
+                    if (next_expiry := await self._update(permits, sent, "queued")) is None:
                         return
                     await long_wait.wait(partial(trio.sleep_until, next_expiry))
         finally:
@@ -108,16 +111,17 @@ class RateLimiter:
                 await self._update(permits, sent, "refund")
                 return
 
-    async def _update(self, permits: int, sent: set[str], role: _Role) -> float | None:
+    async def _update(self, permits: int, sent: set[str], attempt: _Attempt) -> float | None:
         """Refund the entries in `sent`. Then take `permits` and return None, or return the next expiry."""
         async with self._mutex:
             stored, version, waiters = await self._read()
             log = [_Entry(e.id + "r", e.permits - permits, *e[2:]) if e.id in sent else e for e in stored]
-            needed = permits if role == "front" or (role != "refund" and not waiters) else math.inf
-            if role == "overtake" and 0 < waiters < self._limit:  # leave enough permits for the waiters
+            is_our_turn = attempt == "queued" or (attempt != "refund" and not waiters)
+            needed = permits if is_our_turn else math.inf  # the number of permits that must be free
+            if attempt == "no_wait" and 0 < waiters < self._limit:  # leave enough permits for the waiters
                 needed = permits + sum(int(other.data) for other in await self._queue.contenders())
             if self._prune(log) < needed <= self._limit and not self._settings["monotonic_only"]:
-                await self._date(log)
+                await self._estimate_ages(log)
             if self._prune(log) < needed:
                 if log != stored:
                     await self._write(log, version)
@@ -129,7 +133,7 @@ class RateLimiter:
             sent.add(new.id)
             await self._write([*log, new], version)
             self._expiry[new.id] = trio.current_time() + self._period
-            self._dated.add(new.id)
+            self._estimated.add(new.id)
             return None
 
     def _prune(self, log: list[_Entry]) -> int:
@@ -138,18 +142,18 @@ class RateLimiter:
         log[:] = [e for e in log if e.permits and self._expiry.setdefault(e.id, now + self._period) > now]
         return min([self._limit, *(entry.limit for entry in log)]) - sum(entry.permits for entry in log)
 
-    async def _date(self, log: list[_Entry]) -> None:
-        """Advance the expiry of new entries by the age on which the leader and the clients agree."""
-        if all(entry.id in self._dated for entry in log):
+    async def _estimate_ages(self, log: list[_Entry]) -> None:
+        """Let other clients' entries expire earlier if both the leader's clock and ours show their age."""
+        if all(entry.id in self._estimated for entry in log):
             return
-        write = await self._zk.set(self._queue.path, b"")
+        write = await self._zk.set(self._queue.path, b"")  # its `mtime` is the leader's current time
         now_ms = int(time.time() * 1000)
         for index, entry in enumerate(log):
-            if entry.id not in self._dated:
-                log[index] = dated = entry.before(write)._replace(wall_ms=min(entry.wall_ms, now_ms))
-                age = (min(write.mtime - dated.server_ms, now_ms - dated.wall_ms) - 1) / 1000  # rounded down
+            if entry.id not in self._estimated:
+                log[index] = entry = entry.comparable_with(write)._replace(wall_ms=min(entry.wall_ms, now_ms))
+                age = (min(write.mtime - entry.server_ms, now_ms - entry.wall_ms) - 1) / 1000  # rounded down
                 self._expiry[entry.id] = min(self._expiry[entry.id], trio.current_time() + self._period - age)
-                self._dated.add(entry.id)
+                self._estimated.add(entry.id)
 
     async def _read(self) -> tuple[list[_Entry], int, int]:
         """Return the log, its version and the number of waiters."""
@@ -160,14 +164,17 @@ class RateLimiter:
         state, waiters = nodes
         try:
             fields: Any = parse_json(state.data) if state.data else {**self._settings, "log": []}
-            log = [_Entry(str(name), *map(int, rest)).before(state.stat) for name, *rest in fields["log"]]
+            log = [
+                _Entry(str(name), *map(int, rest)).comparable_with(state.stat)
+                for name, *rest in fields["log"]
+            ]
         except (ValueError, TypeError, KeyError, OverflowError):
             fields = {}
         if not self._settings.items() <= fields.items():
             why = f"expected a rate limiter with {self._settings}, got {state.data[:60]!r}: use another path"
             raise LayoutConflict(why, path=self.path)
         self._expiry = {entry.id: self._expiry[entry.id] for entry in log if entry.id in self._expiry}
-        self._dated.intersection_update(self._expiry)
+        self._estimated.intersection_update(self._expiry)
         return log, state.stat.version, waiters.stat.num_children
 
     async def _write(self, log: list[_Entry], version: int) -> None:

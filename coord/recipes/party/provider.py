@@ -64,6 +64,7 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
         self._views: dict[ServiceChanges, tuple[ServiceInstance, ...]] = {}
         """The last view of each open block, sorted by id. `pick` uses that of the oldest block."""
         self._avoided_until: dict[str, float] = {}
+        self._clock: trio.abc.Clock | None = None  # the clock of the trio run that these times belong to
         self._last_id: str | None = None
 
     def __repr__(self) -> str:
@@ -101,6 +102,8 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
             async for instances in changes:
                 self._views[changes] = instances
 
+        if self._clock is not (clock := trio.lowlevel.current_clock()):  # a `LazyClient` outlives a trio run
+            self._clock, self._avoided_until = clock, {}
         async with self._discovery.watch(self._name) as changes:
             self._views[changes] = await changes.receive()
             try:

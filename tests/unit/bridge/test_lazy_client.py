@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import copy
 import threading
+from functools import partial
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 import coord
 import recipes
@@ -63,6 +65,36 @@ def test_each_trio_run_opens_and_closes_its_own_session(coord_server):
 
     assert trio.run(session) != trio.run(session)
     assert coord_server.sessions() == ()
+
+
+def run_at(start, function):
+    """Run `function` on a clock that begins at `start`. trio's own clock begins at a random time."""
+    clock = MockClock(rate=1)
+    clock.jump(start)
+    return trio.run(function, clock=clock)
+
+
+@pytest.mark.parametrize("monotonic_only", [False, True])
+def test_a_rate_limit_holds_in_the_next_trio_run(coord_server, monotonic_only):
+    zk = coord.LazyClient(coord_server.connect_string)
+    limiter = recipes.RateLimiter(zk, "/rate", 1, 3600, monotonic_only=monotonic_only)
+    run_at(0, limiter.acquire)
+    with pytest.raises(trio.WouldBlock):
+        run_at(100_000, partial(limiter.acquire, wait=False))
+
+
+def test_a_provider_does_not_avoid_an_instance_for_hours_in_the_next_trio_run(coord_server):
+    zk = coord.LazyClient(coord_server.connect_string)
+    provider, discovery = recipes.ServiceProvider(zk, "/services", "web"), recipes.Discovery(zk, "/services")
+    a, b = (recipes.ServiceInstance("web", id=key) for key in "ab")
+
+    async def pick_twice_and_report():
+        async with discovery.register(a), discovery.register(b), provider:
+            picked = {provider.pick().id, provider.pick().id}
+            provider.report_failure(a)
+            return picked
+
+    assert [run_at(start, pick_twice_and_report) for start in (100_000, 0)] == [{"a", "b"}] * 2
 
 
 @pytest.mark.trio

@@ -16,7 +16,7 @@ from typing import Any, TypeVar, cast
 from uuid import UUID
 
 from coord import Client, check_path
-from coord.callbacks import check_synchronous, not_synchronous
+from coord.callbacks import check_synchronous
 from coord.recipes.lock import Lock
 from coord.recipes.semaphore.semaphore import Semaphore
 from coord.znode_names import znode_name
@@ -45,11 +45,12 @@ def with_semaphore(
 def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, Any]) -> Callable[[F], F]:
     if not hasattr(type(zk), "session"):
         raise TypeError(f"{api} requires a client as its first argument, got {zk!r}")
-    if (module := type(zk).__module__) in ("coord.aio", "coord.blocking"):
+    modules = (cls.__module__ for cls in type(zk).__mro__)
+    if module := next((name for name in modules if name in ("coord.aio", "coord.blocking")), None):
         recipe = getattr(sys.modules[module], recipe.__name__)
-    parameters = inspect.signature(recipe.acquire).parameters
-    acquire_options = {name: value for name, value in options.items() if name in parameters}
-    construct = functools.partial(recipe, zk, **{k: v for k, v in options.items() if k not in parameters})
+    for_acquire = inspect.signature(recipe.acquire).parameters.keys() - inspect.signature(recipe).parameters
+    acquire_options = {name: value for name, value in options.items() if name in for_acquire}
+    construct = functools.partial(recipe, zk, **{k: v for k, v in options.items() if k not in for_acquire})
     construct("/path")  # invalid options raise at import time
 
     def decorate(fn: F) -> F:
@@ -58,6 +59,8 @@ def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, 
         _check_path(path, signature, api)
 
         def acquire(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+            if isinstance(path, str) and "{" not in path and "}" not in path:  # it needs no arguments
+                return construct(path).acquire(**acquire_options)
             call = signature.bind(*args, **kwargs)
             call.apply_defaults()
             if callable(path):
@@ -66,14 +69,11 @@ def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, 
 
         def guarded(*args: Any, **kwargs: Any) -> Any:
             with acquire(args, kwargs):
-                if inspect.iscoroutine(result := fn(*args, **kwargs)):  # it would run after the release
-                    result.close()
-                    raise not_synchronous(fn, f"{api} with a blocking client")
-                return result
+                return _checked_result(fn(*args, **kwargs), api)
 
         async def guarded_async(*args: Any, **kwargs: Any) -> Any:
             async with acquire(args, kwargs):
-                return await fn(*args, **kwargs)
+                return _checked_result(await fn(*args, **kwargs), api)
 
         return cast(F, functools.wraps(fn)(guarded if module == "coord.blocking" else guarded_async))
 
@@ -88,6 +88,15 @@ def _check_function(fn: Callable[..., Any], api: str, *, for_threads: bool) -> N
         check_synchronous(fn, f"{api} with a blocking client")
     elif not any(map(inspect.iscoroutinefunction, layers)):
         raise TypeError(f"{api} requires an `async def` function, got {fn!r}: use a blocking client")
+
+
+def _checked_result(result: object, api: str) -> object:
+    """Reject a generator or coroutine that another decorator has hidden from `_check_function`."""
+    if inspect.iscoroutine(result):
+        result.close()  # avoids the warning that it was never awaited
+    elif not inspect.isgenerator(result) and not inspect.isasyncgen(result):
+        return result
+    raise TypeError(f"{api} cannot guard {result!r}, which would run after the release: return its result")
 
 
 def _check_path(path: object, signature: inspect.Signature, api: str) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import inspect
 from contextlib import contextmanager
 from datetime import UTC, date, datetime
+from functools import wraps
 from types import SimpleNamespace
 from uuid import UUID
 
@@ -123,6 +124,7 @@ def test_mistakes_raise_at_decoration():
         (coord.BadArguments, "with_lock", lambda: blocking.with_lock(zk, "{order}")(plain)),
         (TypeError, "not a string", lambda: blocking.with_lock(zk, b"/x")(plain)),
         (TypeError, "timeuot", lambda: blocking.with_lock(zk, "/x", timeuot=1)),
+        (ValueError, "timeout must be", lambda: blocking.with_lock(zk, "/x", timeout=-5)),
         (TypeError, "requires a client", lambda: recipes.with_lock(UNUSED, "/x")),
         (TypeError, "is asynchronous", lambda: blocking.with_lock(zk, "/x")(coroutine)),
         (TypeError, "async def", lambda: aio.with_lock(aio_zk, "/x")(plain)),
@@ -134,9 +136,53 @@ def test_mistakes_raise_at_decoration():
             decorate()
 
 
-def test_a_hidden_coroutine_does_not_run_after_the_release(zk):
-    with pytest.raises(TypeError, match="is asynchronous"):
-        blocking.with_lock(zk, "/lock")(lambda: asyncio.sleep(0))()
+def generate():
+    yield
+
+
+async def generate_async():
+    yield
+
+
+@pytest.mark.parametrize("hidden", [generate, generate_async, lambda: asyncio.sleep(0)], ids=range(3))
+def test_a_hidden_generator_or_coroutine_does_not_run_after_the_release(world, zk, hidden):
+    """Another decorator that does not use `functools.wraps` hides the kind of a function."""
+
+    def wrapper():
+        return hidden()
+
+    async def async_wrapper():
+        return hidden()
+
+    with pytest.raises(TypeError, match="would run after the release"):
+        blocking.with_lock(zk, "/lock")(wrapper)()
+    with pytest.raises(TypeError, match="would run after the release"):
+        asyncio.run(aio.with_lock(aio.LazyClient(world.hosts), "/lock")(async_wrapper)())
+
+
+@pytest.mark.parametrize("timeout", [-1, 0])
+def test_timeout_means_the_same_as_in_the_constructor(world, timeout):
+    @aio.with_lock(aio.LazyClient(world.hosts), "/x", timeout=timeout)
+    async def work():
+        return "done"
+
+    assert asyncio.run(work()) == "done"
+
+
+def test_a_constant_path_allows_another_decorator_to_supply_arguments(zk):
+    def work(database):
+        return database, held(zk)
+
+    with_database = wraps(work)(lambda: work("main"))
+    assert blocking.with_lock(zk, "/lock")(with_database)() == ("main", ["/lock"])
+
+
+def test_a_subclass_of_a_client_keeps_its_flavor(world):
+    class ApplicationClient(blocking.LazyClient):
+        pass
+
+    zk = ApplicationClient(world.hosts)
+    assert blocking.with_lock(zk, "/lock")(held)(zk) == ["/lock"]
 
 
 @pytest.mark.parametrize(

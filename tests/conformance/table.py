@@ -29,18 +29,21 @@ RECIPES = sorted(set(recipes.__all__) - {name for names in NOT_RECIPES.values() 
 NOT_APPLICABLE = {
     Rule.GRANTS: {
         "It gives out nothing that excludes others.": """Barrier BrokerRegistry Cache Counter Discovery Party
-            EphemeralNode Topics watch_config""",
+            EphemeralNode ServiceProvider Topics watch_config""",
+        "A permit is consumed when it is granted, so it cannot be lost.": "RateLimiter",
         "A lease ends at a time of day, and does not depend on a session or a block.": "Lease MultiLease",
     },
     Rule.RESTART: {
-        "It has no participants.": "Barrier Cache Counter Topics watch_config",
+        "It has no participants.": "Barrier Cache Counter ServiceProvider Topics watch_config",
         "It does not count its participants. A restarted one waits until its old grant has expired.": """
-            ContenderQueue Controller Election Lock MultiLock Once Queue ReadWriteLock Semaphore Timetable""",
+            ContenderQueue Controller Election Lock MultiLock Once Queue RateLimiter ReadWriteLock Semaphore
+            Timetable""",
     },
     Rule.LAYOUTS: {
         "It reads any znodes, and has no layout.": "Cache watch_config",
         "Its caller chooses the name of its znode.": "EphemeralNode",
-        "kazoo and Curator have no such recipe.": "BrokerRegistry Controller Once Timetable Topics",
+        "kazoo and Curator have no such recipe.": """BrokerRegistry Controller Once RateLimiter Timetable
+            Topics""",
     },
 }
 """For each rule, the reasons why it cannot apply, and the recipes that each reason covers."""

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from coord.public_names import check_path as check_path  # for recipes
     from coord.public_names import create_and_list as create_and_list  # for recipes
     from coord.public_names import filter_persistent as filter_persistent  # for recipes and commands
+    from coord.public_names import first_children as first_children  # for recipes
     from coord.public_names import get_many as get_many  # for recipes and commands
     from coord.public_names import in_hex as in_hex  # for recipes and commands
     from coord.public_names import read_many as read_many  # for recipes and commands

@@ -5,6 +5,7 @@ from coord.client.compound_operations import create_and_list as create_and_list 
 from coord.client.compound_operations import (
     filter_persistent as filter_persistent,  # for recipes and commands
 )
+from coord.client.compound_operations import first_children as first_children  # for recipes
 from coord.client.compound_operations import get_many as get_many  # for recipes and commands
 from coord.client.compound_operations import read_many as read_many  # for recipes and commands
 from coord.client.compound_operations import read_or_watch as read_or_watch  # for recipes and commands

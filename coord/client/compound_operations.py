@@ -163,6 +163,17 @@ async def select_children(
     return _decode_selection(await zk._send_read(call, linearizable=linearizable))
 
 
+async def first_children(
+    zk: Operations, counts: Sequence[tuple[str, int]], watch: Watch | None = None
+) -> list[tuple[list[str], Stat]]:
+    """Like `select_children` with the selector `FIRST`, for several (path, count) pairs in one round trip."""
+    calls = [_selection_call(zk, path, ChildSelector.FIRST, count, "", watch) for path, count in counts]
+    requests = [SingleRequest(zk._connector, call, _decode_selection) for call in calls]
+    listings: list[tuple[list[str], Stat]] = []
+    await _pipeline(requests, listings.append, keep=())
+    return listings
+
+
 def _selection_call(
     zk: Operations, path: str, selector: ChildSelector, count: int, name: str, watch: Watch | None
 ) -> Call:

@@ -51,7 +51,7 @@ class Proxy:
         """The opcodes of all forwarded requests."""
         self.events = 0
         """The number of forwarded watch events."""
-        self.bytes_to_client = 0
+        self.reply_bytes = 0
         """The total size of the replies and events."""
 
     def swallow_reply(self, op: int, *, then_closed: bool = False) -> None:
@@ -166,7 +166,7 @@ class Proxy:
     def _answered(self, connection: _Connection, frame: bytes) -> bool:
         (xid,) = struct.unpack_from(">i", frame)
         self.events += xid == Xid.NOTIFICATION
-        self.bytes_to_client += len(frame)
+        self.reply_bytes += len(frame)
         if xid != connection.drop_xid:
             return True
         if self._block_after_drop:

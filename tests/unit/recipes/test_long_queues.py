@@ -65,7 +65,7 @@ async def traffic(hosts, recipe, others):
                 await until(lambda number=number: proxy.requests.count(Op.EXISTS) > number)
             await add_contenders(behind, parent, others)
         await until(lambda: len(granted) == WAITERS)
-    return Counter(op for op in proxy.requests if op != Op.PING), proxy.bytes_to_client
+    return Counter(op for op in proxy.requests if op != Op.PING), proxy.reply_bytes
 
 
 @pytest.mark.parametrize("recipe", RECIPES)

@@ -62,6 +62,8 @@ class Transaction:
         self._committed = False
         self.results: list[Result] = []
         """After a successful commit, the result of each operation, in order."""
+        self.stats: dict[str, Stat] = {}
+        """After a successful commit, the Stat of each created znode for which the server has sent one."""
 
     def __len__(self) -> int:
         return len(self._operations)
@@ -82,10 +84,12 @@ class Transaction:
         sequential: bool = False,
         container: bool = False,
         ttl: float | None = None,
+        with_stat: bool = False,
     ) -> None:
-        """Like `Client.create`. The result is the path."""
+        """Like `Client.create`. The result is the path. `with_stat` asks for the new znode's Stat in `stats`,
+        which some versions of Apache ZooKeeper do not send."""
         options = CreateOptions(acl, ephemeral, sequential, container, ttl)
-        op, request = create_request(self._chroot, path, data, options)
+        op, request = create_request(self._chroot, path, data, options, with_stat=with_stat)
         self._add("create", path, op, request)
 
     def set(self, path: str, data: bytes | None, *, version: int = -1) -> None:
@@ -136,7 +140,10 @@ class Transaction:
 
     def _result(self, reply: Any) -> Result:
         if isinstance(reply, (PathReply, PathStatReply)):
-            return self._chroot.to_client_path(reply.path)
+            path = self._chroot.to_client_path(reply.path)
+            if isinstance(reply, PathStatReply):
+                self.stats[path] = reply.stat
+            return path
         return reply.stat if isinstance(reply, StatReply) else None
 
     def _failure(self, codes: list[int]) -> CoordError:

@@ -21,6 +21,10 @@ _KAZOO_NAME: Final = re.compile(r"[0-9a-f]{32}(__lock__-?[0-9]+)?")
 _CURATOR_NAME: Final = re.compile(r"_c_[-0-9a-f]{36}-(lock|lease)--?[0-9]+")
 
 
+def is_named_like_permit(name: str) -> bool:
+    return bool(_KAZOO_NAME.fullmatch(name) or _CURATOR_NAME.fullmatch(name))
+
+
 @dataclass(frozen=True, slots=True)
 class SemaphorePaths:
     """The paths of one semaphore; `limit` is None if the limit is not stored."""

@@ -32,6 +32,7 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from operator import attrgetter
+from typing import Final
 from uuid import UUID, uuid4
 
 import trio
@@ -66,8 +67,11 @@ from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LayoutConflict, PermitLost, SemaphoreMismatch
 from coord.recipes.lock import OnLoss, QueuedRecipe, check_options
-from coord.recipes.semaphore.layout import semaphore_paths, whole_number
+from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths, whole_number
 from coord.retry import Retry
+
+BRIEF_WAIT_SECONDS: Final = 0.05
+"""How long the head of the queue waits before it watches the limit and checks that permits are ephemeral."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +81,7 @@ class _Limit:
     value: int
     version: int = -1
     data: bytes = b""
+    mzxid: int = -1
 
 
 class Semaphore(QueuedRecipe):
@@ -118,6 +123,7 @@ class Semaphore(QueuedRecipe):
             self._paths.encode(limit)
         self._limit = limit
         self._is_limit_verified = False
+        self._last_read: _Limit | None = None
         self._known_permits: frozenset[str] = frozenset()
         """The names of the permits that are known to be ephemeral."""
 
@@ -189,25 +195,37 @@ class Semaphore(QueuedRecipe):
         return await self._holders()
 
     async def _holders(self, watch: Watch | None = None) -> tuple[Contender, ...]:
-        kinds = dict.fromkeys(await self._permit_names(watch), Kind.PERMIT)
+        names = await read_or_watch(self._zk, self._zk.children, self._paths.permits, watch)
+        kinds = dict.fromkeys(names or (), Kind.PERMIT)
         children = await read_contenders(self._zk, self._paths.permits, kinds, watch)
         holders = sorted(
             (holder for holder in children if holder.session_id), key=attrgetter("czxid", "path")
         )
         return tuple(replace(holder, order=order) for order, holder in enumerate(holders))
 
-    async def _permit_names(self, watch: Watch | None = None) -> list[str]:
-        return await read_or_watch(self._zk, self._zk.children, self._paths.permits, watch) or []
-
-    async def _is_full(self, limit: int, permits: int, wait: bool, watch: Watch | None = None) -> bool:
-        """Whether there are too few free permits. `watch` fires when that may have changed. If `wait` is
-        false, this raises `trio.WouldBlock` instead of returning True."""
-        names = await self._permit_names(watch)
+    async def _permits_and_limit(self, watch: Watch | None = None) -> tuple[list[str], _Limit]:
+        """Return the children that may be permits, and the limit. `watch` fires when the children change."""
+        zk, limit = self._zk, self._last_read
+        names, stat = await read_or_watch(zk, zk.children_with_stat, self._paths.permits, watch) or ([], None)
+        # kazoo stores the limit in the parent of the permits, whose Stat shows whether it has changed.
+        if limit is None or stat is None or self._layout is not KAZOO or stat.mzxid != limit.mzxid:
+            limit = await self._current_limit()
         # In kazoo's layout, `names` shows whether Curator's parent znodes exist, which saves a request.
         if self._layout is not KAZOO or "locks" in names or "leases" in names:
             await self._refuse_other_layout()
+        return names, limit
+
+    async def _is_full(
+        self, names: list[str], limit: int, permits: int, wait: bool, *, trust_names: bool = False
+    ) -> bool:
+        """Whether the children `names` leave too few free permits. If `wait` is false, this raises
+        `trio.WouldBlock` instead of returning True. With `trust_names`, a persistent child may be counted."""
+        if limit > 0:  # with a limit of 0, wait until it is raised
+            self._refuse_too_many(permits, limit)
         if len(names) + permits <= limit:
             return False
+        if trust_names and all(map(is_named_like_permit, names)):
+            return True
         new = [name for name in names if name not in self._known_permits]
         self._known_permits = frozenset(names) - await filter_persistent(self._zk, self._paths.permits, new)
         is_full = len(self._known_permits) + permits > limit
@@ -243,7 +261,7 @@ class Semaphore(QueuedRecipe):
                 "change it with `set_limit`",
                 path=self.path,
             )
-        self._limit, self._is_limit_verified = stored.value, True
+        self._limit, self._is_limit_verified, self._last_read = stored.value, True, stored
         return stored
 
     async def _stored_limit(self, path: str, initial: int | None, watch: Watch | None = None) -> _Limit:
@@ -252,7 +270,7 @@ class Semaphore(QueuedRecipe):
             try:
                 data, stat = await self._zk.get(path, watch=watch)
                 if data:
-                    return _Limit(self._paths.decode(data), stat.version, data)
+                    return _Limit(self._paths.decode(data), stat.version, data, stat.mzxid)
                 version: int | None = stat.version
             except ValueError as error:
                 raise SemaphoreMismatch(f"the stored limit cannot be read ({error})", path=path) from error
@@ -277,10 +295,10 @@ class Semaphore(QueuedRecipe):
             await self._zk.sync(self._paths.permits)  # permits released before this call count as free
         needed = claim.permits + sum(held.permits for held in claim.enclosing)  # plus those that we hold
         if not wait or not self._is_limit_verified or needed > (self._limit or 0):
-            limit = (await self._current_limit()).value
-            self._refuse_too_many(claim.permits, max(limit, 1))
+            names, limit = ([], await self._current_limit()) if wait else await self._permits_and_limit()
+            self._refuse_too_many(claim.permits, max(limit.value, 1))
             if not wait:
-                await self._is_full(limit, claim.permits, wait)
+                await self._is_full(names, limit.value, claim.permits, wait)
         if wait and self._limit:  # a limit of 0 only pauses the semaphore
             claim.check_deadlock(timeout, self._limit)
 
@@ -296,25 +314,46 @@ class Semaphore(QueuedRecipe):
         guids = [uuid4() for _ in range(permits)]
         must_withdraw = False
         try:
-            while not (queue_znode.deletion_watch and queue_znode.deletion_watch.deleted):
-                with self._zk.watch() as watch:
-                    limit = await self._current_limit(watch)
-                    if limit.value > 0:  # with a limit of 0, wait until it is raised
-                        self._refuse_too_many(permits, limit.value)
-                    if await self._is_full(limit.value, permits, wait, watch):
-                        queue_znode = await wait_while_queued(queue_znode, watch, self._zk, long_wait)
-                        continue
-                must_withdraw = True
-                if len(znodes := await self._create_permits(queue_znode, limit, guids, data)) == permits:
-                    must_withdraw = False  # the caller releases them
-                    return znodes
-                if await self._zk.exists(queue_znode.path, linearizable=True) is None:
-                    break
+            with self._zk.watch() as watch:  # our transaction triggers it, so it need not be removed
+                while limit := await self._wait_for_permits(queue_znode, permits, wait, watch, long_wait):
+                    must_withdraw = True
+                    if len(znodes := await self._create_permits(queue_znode, limit, guids, data)) == permits:
+                        must_withdraw = False  # the caller releases them
+                        return znodes
+                    if await self._zk.exists(queue_znode.path, linearizable=True) is None:
+                        break
             return None
         finally:
             if must_withdraw:  # delete, in the background, any permits that we may have created
                 for guid in guids:
                     self._zk.janitor.delete_matching(self._paths.permits, self._layout.guid(guid))
+
+    async def _wait_for_permits(
+        self, queue_znode: OwnZnode, permits: int, wait: bool, watch: Watch, long_wait: LongWait
+    ) -> _Limit | None:
+        """Wait until enough permits are free. Returns the limit, or None if `queue_znode` was lost."""
+        zk, brief_until = self._zk, trio.current_time() + BRIEF_WAIT_SECONDS
+        should_watch = queue_znode.deletion_watch is not None  # a contender that had to queue expects to wait
+        while not queue_znode.is_deleted and queue_znode.session_id == zk.session.id:
+            watch.clear()
+            names, limit = await self._permits_and_limit(watch if should_watch else None)
+            if not await self._is_full(names, limit.value, permits, wait, trust_names=wait):
+                return limit
+            if not should_watch:
+                should_watch = True
+                continue
+            if queue_znode.deletion_watch is None:  # set here, because the brief wait may be cancelled
+                deletion_watch = DeletionWatch(zk, queue_znode.path, queue_znode.czxid)
+                queue_znode = replace(queue_znode, deletion_watch=deletion_watch)
+            with trio.move_on_at(brief_until) as brief_wait:
+                await wait_while_queued(queue_znode, watch, zk, None)
+            if brief_wait.cancelled_caught:
+                limit = await self._current_limit(watch)
+                if not await self._is_full(names, limit.value, permits, wait):
+                    return limit  # only the head creates permits, so `names` still includes all of them
+                await wait_while_queued(queue_znode, watch, zk, long_wait)
+            should_watch = len(names) + permits > limit.value + 1  # one released permit will not be enough
+        return None
 
     async def _create_permits(
         self, queue_znode: OwnZnode, limit: _Limit, guids: list[UUID], data: bytes
@@ -327,7 +366,9 @@ class Semaphore(QueuedRecipe):
         for guid in guids:
             path = f"{self._paths.permits}/{self._layout.prefix(guid, Kind.PERMIT)}"
             sequential = self._layout.marker(Kind.PERMIT) != ""
-            transaction.create(path, data, ephemeral=True, sequential=sequential, acl=self._acl)
+            transaction.create(
+                path, data, ephemeral=True, sequential=sequential, acl=self._acl, with_stat=True
+            )
         paths: list[str] | None = None
         try:
             with Retry(new_session=False):
@@ -342,6 +383,8 @@ class Semaphore(QueuedRecipe):
             paths = await find_created(self._zk, self._paths.permits, [*map(self._layout.guid, guids)])
         if len(paths) != len(guids):
             return []
+        if stats := transaction.stats:
+            return [OwnZnode(path, stat.czxid, stat.ephemeral_owner) for path, stat in stats.items()]
         znodes = []
         for deletion_watch in [
             DeletionWatch(self._zk, path) for path in paths

@@ -20,8 +20,6 @@ from typing import Final
 
 from coord.recipes.base.contender_names import CURATOR, KAZOO, Layout
 
-SEQUENCE_DIGITS: Final = 10
-
 KAZOO_PRIORITY: Final = 100
 KAZOO_PRIORITY_MAX: Final = 999
 INT32_MAX: Final = 0x7FFF_FFFF
@@ -154,4 +152,5 @@ def front_entries(names: Sequence[str], count: int) -> list[str]:
     Competing consumers choose among these, so that no entry is taken before one with a higher priority.
     """
     front = names[:count]
-    return [name for name in front if name[:-SEQUENCE_DIGITS] == front[0][:-SEQUENCE_DIGITS]]
+    rank = rank_of(front[0])
+    return [name for name in front if rank_of(name) == rank]

@@ -17,11 +17,10 @@ handles items that keep failing.
 - An item that has failed several times is delayed, and later items are taken first. Other libraries ignore
   the delay. An item that reaches the queue's limit of tries is moved to the dead letters (`aside` in the
   API), by its last consumer or the next.
-- Every attempt lists the entries again, so an item with a higher priority is never overtaken. A consumer that
-  loses the race for the first item chooses at random among a growing number of items of the same priority.
+- Every attempt lists the first entries again (`queues.front`), so an item with a higher priority is never
+  overtaken. Competing consumers choose at random among the first items of the same priority.
 - A waiting consumer watches the entries and the locks, and lists both again after any change or a new
-  session. As in other libraries, this limits a queue to a few thousand items. If many consumers are idle,
-  only a few of them watch (`_IdleConsumer`).
+  session. If many consumers are idle, only a few of them watch (`_IdleConsumer`).
 
 Synopsis::
 
@@ -36,7 +35,6 @@ from __future__ import annotations
 
 import logging
 import math
-import random
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
@@ -60,6 +58,7 @@ from coord import (
     SessionState,
     Stat,
     Watch,
+    first_children,
     read_or_watch,
 )
 from coord.recipes.base.acquire import acquire_method
@@ -70,15 +69,22 @@ from coord.recipes.base.grant import RELEASE_SECONDS, OwnZnode, hold_grant, rele
 from coord.recipes.base.reentrancy import Caller, current_owner
 from coord.recipes.base.timeouts import LongWait, timeout_with_reason
 from coord.recipes.errors import ItemLost, LayoutConflict, OutcomeUnknown
+from coord.recipes.queues.front import Listing, QueueFront
 from coord.recipes.queues.item import LOCK_VERSION, Item, ItemClaim
-from coord.recipes.queues.layout import child_path, front_entries, queue_layout, unclaimed_entries
+from coord.recipes.queues.layout import (
+    INT32_MAX,
+    KazooQueueLayout,
+    child_path,
+    queue_layout,
+    unclaimed_entries,
+)
 from coord.recipes.queues.retries import DeadLetters, RetryBackoff, tries_of
 from coord.retry import Retry
 
 logger = logging.getLogger("recipes")
 
-CHOICE_MAX: Final = 64
-"""The largest number of items among which competing consumers choose at random."""
+SIZE_SAMPLE: Final = 100
+"""If this many first children are all entries, `size` assumes that the others are entries, too."""
 CLAIM_SECONDS: Final = 1.0
 """How long after its timeout `take` may still finish the requests that claim an available item."""
 LAYOUT_SECONDS: Final = 1.0
@@ -120,6 +126,7 @@ class Queue:
         self._acl = acl and tuple(acl)  # it may be an iterator
         self._tries = tries
         self._backoff = RetryBackoff(longest_delay)
+        self._front = QueueFront(zk, self._layout.entries, self._backoff)
         self._dead_letters = DeadLetters(zk, self._layout, self._acl)
         self._layout_checked = -math.inf
 
@@ -187,8 +194,20 @@ class Queue:
         while True:
             with Retry():
                 await self._check_layout()
-                names = await read_or_watch(self._zk, self._zk.children, self._layout.entries, None)
-                return len(unclaimed_entries(names or (), ()))
+                # Curator's entries may share their parent with other znodes, such as the lock path.
+                is_dedicated = isinstance(self._layout, KazooQueueLayout)
+                return await self._count_entries(SIZE_SAMPLE if is_dedicated else INT32_MAX)
+
+    async def _count_entries(self, sample: int) -> int:
+        """Count the entries. All children are listed only if the first `sample` include another znode."""
+        try:
+            ((names, stat),) = await first_children(self._zk, [(self._layout.entries, sample)])
+        except NoNode:
+            return 0
+        others = len(names) - len(unclaimed_entries(names, ()))
+        if others and len(names) < stat.num_children:
+            return await self._count_entries(INT32_MAX)
+        return stat.num_children - others
 
     # -- dead letters -------------------------------------------------------------------------------
 
@@ -283,34 +302,34 @@ class Queue:
         taken, idle_path = self._layout.taken, self._layout.idle_queues
         if taken is None or idle_path is None:
             raise ValueError(f"lock_path is required to take items from the queue {self.path}")
-        races_lost, long_wait = 0, LongWait(f"an item in the queue {self.path}", expected=True)
+        long_wait = LongWait(f"an item in the queue {self.path}", expected=True)
         with closing(_IdleConsumer(self._zk, idle_path, self._acl)) as consumer:
             while True:
                 with Retry():
                     await self._check_layout()
                     ready, ignore_delay = list[str](), False
                     if consumer.unbeaten:  # otherwise a faster consumer has probably emptied the queue
-                        # After a lost race, read from the leader: the list before was out of date.
-                        unclaimed = await self._list_unclaimed(taken, linearizable=races_lost > 0)
-                        ready = self._backoff.due(unclaimed)
+                        ready = (await self._list_unclaimed(taken)).ready
                     if not ready and wait:
-                        ready = await self._wait_for_items(
-                            taken, consumer, long_wait, deadline, linearizable=races_lost > 0
-                        )
+                        ready = await self._wait_for_items(taken, consumer, long_wait, deadline)
                     elif not ready:
                         ready, ignore_delay = await self._available_now(taken)
                     if len(ready) > 1:
                         consumer.close()  # there is more work, so let the next idle consumer watch
-                    name = random.choice(front_entries(ready, min(2 ** min(races_lost, 9), CHOICE_MAX)))
-                    if name.partition("-")[0] != self._layout.prefix(None).partition("-")[0]:
-                        raise self._conflict(name)  # such as an item of kazoo's Queue, which has no locks
-                    path = child_path(self._layout.entries, name)
-                    node = await read_or_watch(self._zk, self._zk.get, path, None)
-                    if node is not None and await self._should_skip(name, *node, ignore_delay=ignore_delay):
-                        continue
-                    if node is not None and (claim := await self._claim(name, taken, *node)):
-                        return claim
-                    races_lost += 1
+                    with self._front.choose(ready) as name:
+                        if claim := await self._read_and_claim(name, taken, ignore_delay=ignore_delay):
+                            return claim
+
+    async def _read_and_claim(self, name: str, taken: str, *, ignore_delay: bool) -> ItemClaim | None:
+        """Returns None if the item has to be skipped, or if another consumer was faster."""
+        if name.partition("-")[0] != self._layout.prefix(None).partition("-")[0]:
+            raise self._conflict(name)  # such as an item of kazoo's Queue, which has no locks
+        node = await read_or_watch(self._zk, self._zk.get, child_path(self._layout.entries, name), None)
+        if node is not None and await self._should_skip(name, *node, ignore_delay=ignore_delay):
+            return None
+        claim = None if node is None else await self._claim(name, taken, *node)
+        self._front.note_race(won=claim is not None)
+        return claim
 
     async def _should_skip(self, name: str, raw: bytes, stat: Stat, *, ignore_delay: bool) -> bool:
         """Whether to skip this item because it is delayed or has no tries left, which dead-letters it."""
@@ -320,15 +339,16 @@ class Queue:
         return self._backoff.note(name, stat) and not ignore_delay
 
     async def _wait_for_items(
-        self, taken: str, consumer: _IdleConsumer, long_wait: LongWait, deadline: float, *, linearizable: bool
+        self, taken: str, consumer: _IdleConsumer, long_wait: LongWait, deadline: float
     ) -> list[str]:
         """Wait until there are items to take; returns their names. Raises `trio.TooSlowError`."""
         while True:
             with self._zk.watch() as watch:
-                unclaimed = await self._list_unclaimed(taken, watch, linearizable=linearizable)
-                if ready := self._backoff.due(unclaimed):
+                should_watch = consumer.should_watch
+                unclaimed, ready = await self._list_unclaimed(taken, watch if should_watch else None)
+                if ready:
                     return ready
-                if consumer.should_watch:
+                if should_watch:
                     due = self._backoff.earliest(unclaimed)[1] if unclaimed else math.inf
                     with trio.fail_at(deadline), trio.move_on_at(due):
                         await long_wait.wait(partial(self._until_changed, watch))
@@ -347,27 +367,19 @@ class Queue:
     async def _available_now(self, taken: str) -> tuple[list[str], bool]:
         """The items that can be taken now, and whether they are delayed ones. Raises `trio.WouldBlock` if
         there is none."""
-        unclaimed = await self._list_unclaimed(taken, linearizable=True)
+        await self._zk.sync(self._layout.entries)
+        unclaimed, ready = await self._list_unclaimed(taken)
         if not unclaimed:
             raise trio.WouldBlock(f"{self.path} has no item")
-        ready = self._backoff.due(unclaimed)
         return (ready, False) if ready else ([self._backoff.earliest(unclaimed)[0]], True)
 
-    async def _list_unclaimed(
-        self, taken: str, watch: Watch | None = None, *, linearizable: bool = False
-    ) -> list[str]:
-        """Return the unclaimed entries in order. `watch` fires when there may be others."""
-        try:
-            names = await self._zk.children(self._layout.entries, watch=watch, linearizable=linearizable)
-            # Without entries, the locks are irrelevant.
-            return (
-                unclaimed_entries(names, await self._zk.children(taken, watch=watch))
-                if unclaimed_entries(names, ())
-                else []
-            )
-        except NoNode:
-            await self._make_parents()
-            return await self._list_unclaimed(taken, watch, linearizable=linearizable)
+    async def _list_unclaimed(self, taken: str, watch: Watch | None = None) -> Listing:
+        """Return the first unclaimed entries. `watch` fires when there may be others."""
+        while True:
+            try:
+                return await self._front.read(taken, watch)
+            except NoNode:
+                await self._make_parents()
 
     async def _claim(self, name: str, taken: str, raw: bytes, stat: Stat) -> ItemClaim | None:
         """Claim the entry that was read. Returns None if another consumer was faster."""

@@ -71,14 +71,16 @@ class RetryBackoff:
     def note_failure(self, name: str, tries: int) -> None:
         self._known[name] = tries, trio.current_time() + retry_delay(tries, self._longest)
 
-    def due(self, names: Collection[str]) -> list[str]:
-        """Return the `names` that are not known to be delayed, in order. Forgets items not in `names`."""
+    def due(self, names: Collection[str], last: str | None = None) -> list[str]:
+        """Return the `names` that are not known to be delayed, in order. Forgets items not in `names`, except
+        those after `last`, at which an incomplete listing has ended."""
         if not self._known:
             return list(names)
-        known_names = self._known.keys() & set(names)
-        self._known = {name: known for name, known in self._known.items() if name in known_names}
-        now = trio.current_time()
-        return [name for name in names if name not in known_names or self._known[name][1] <= now]
+        listed, now = set(names), trio.current_time()
+        self._known = {
+            name: known for name, known in self._known.items() if name in listed or (last and name > last)
+        }
+        return [name for name in names if name not in self._known or self._known[name][1] <= now]
 
     def earliest(self, names: Iterable[str]) -> tuple[str, float]:
         """Return the item among `names` whose delay ends first, and that time on trio's clock."""

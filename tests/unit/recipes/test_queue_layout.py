@@ -46,6 +46,16 @@ def test_the_first_entries_have_one_priority() -> None:
     assert [front_entries(waiting, count) for count in (1, 2, 64)] == [waiting[:1], waiting[:2], waiting[:2]]
 
 
+def test_numbers_after_an_overflow_do_not_split_a_priority():
+    waiting = [
+        "entry-001--000000005",
+        "entry-001--2147483648",
+        "entry-001-2147483647",
+        "entry-002--000000001",
+    ]
+    assert front_entries(waiting, 64) == waiting[:3]
+
+
 @given(st.binary())
 def test_framed_data_are_unframed(data: bytes) -> None:
     assert curator.unpack(curator.pack(data)) == (data,)

@@ -21,6 +21,7 @@ from tests.unit.recipes.contenders import until_waiting
 
 PATH = "/line"
 WAITERS, CLIENTS = 500 if NIGHTLY else 200, 5
+IDLE_LISTS = 3
 
 
 @dataclass
@@ -123,8 +124,8 @@ async def test_pitfall_28_releasing_a_permit_wakes_one_of_many(hosts: str, zk: C
             await second.enter_async_context(Semaphore(zk, PATH, 2).acquire())
             await join_queue(nursery, everybody, contend)
             await until_waiting(zk, f"{PATH}-__lock__", WAITERS)
-            await everybody.until_asked(Op.GET_DATA, WAITERS - 1)
-            await everybody.until_asked(Op.GET_CHILDREN, 1)  # the head has read the leases
+            # Each contender has read the limit, and the head reads it again when it starts a long wait.
+            await everybody.until_asked(Op.GET_DATA, 2 * WAITERS)
             assert everybody.events == 0
             await second.aclose()
             await turns.reach(1)
@@ -176,9 +177,9 @@ async def test_pitfall_9_a_writer_that_leaves_wakes_only_the_readers_behind_it(
 
 
 async def create_queue(zk: Client) -> None:
-    """Then each idle consumer reads the entries just twice, the second time with a watch. The tests count
-    on it."""
+    """Then each new consumer sends exactly `IDLE_LISTS` requests for children before it waits."""
     await zk.ensure_path(f"{PATH}/entries")
+    await zk.ensure_path(f"{PATH}/taken")
 
 
 async def until_in_line(zk: Client, count: int) -> None:
@@ -210,7 +211,7 @@ async def test_an_item_wakes_a_few_of_many_consumers(hosts: str, zk: Client) -> 
     await create_queue(zk)
     async with crowd(hosts) as everybody, trio.open_nursery() as nursery:
         await join_queue(nursery, everybody, consume)
-        await everybody.until_asked(Op.GET_CHILDREN, 2 * WAITERS)
+        await everybody.until_asked(Op.GET_CHILDREN2, IDLE_LISTS * WAITERS)
         for count in (1, 2):
             await Queue(zk, PATH).put(b"they get to know each other")
             await turns.reach(count)
@@ -239,7 +240,7 @@ async def test_a_process_that_hangs_does_not_keep_items_from_others(hosts: str, 
         several = [ids.index(line) for line in range(IDLE_QUEUES)]
         for index in several * 3:
             nursery.start_soon(consume, everybody.clients[index])
-        await everybody.until_asked(Op.GET_CHILDREN, 2 * 3 * IDLE_QUEUES)
+        await everybody.until_asked(Op.GET_CHILDREN2, IDLE_LISTS * 3 * IDLE_QUEUES)
         for count in (1, 2):
             await Queue(zk, PATH).put(b"they get to know each other")
             await turns.reach(count)

@@ -105,6 +105,20 @@ async def test_an_item_held_by_one_is_not_given_to_the_other(server: ServerProce
 
 
 @pytest.mark.trio
+async def test_kazoo_gets_a_delayed_item_only_after_it_was_moved(server: ServerProcess, path: str) -> None:
+    async with coord.connect(server.hosts) as zk:
+        queue = Queue(zk, path)
+        await queue.put(b"tomorrow", 1, delay=86_400)
+        await queue.put_all([b"ours", b"theirs"], delay=0.05)
+        with kazoo_client(server.hosts) as client:
+            theirs = client.LockingQueue(path)
+            assert await trio.to_thread.run_sync(theirs.get, 0.1) is None
+            async with queue.take(timeout=WAIT_SECONDS) as item:
+                assert item.data == b"ours"
+                assert await trio.to_thread.run_sync(theirs.get, WAIT_SECONDS) == b"theirs"
+
+
+@pytest.mark.trio
 async def test_a_waiting_kazoo_gets_the_item_that_coord_gives_back(server: ServerProcess, path: str) -> None:
     got: list[bytes] = []
     looked = threading.Event()

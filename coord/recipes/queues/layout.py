@@ -28,6 +28,7 @@ INT32_MAX: Final = 0x7FFF_FFFF
 _ENTRY: Final = re.compile(
     r"(?:entry-[0-9]{3}-|queue-(?:[01][0-9A-F]{8})?)(?P<number>[0-9]{10}|-[0-9]{9,10})\Z"
 )
+_DELAYED: Final = re.compile(rf"(?P<due_ms>[0-9]{{15}})-(?P<entry>{_ENTRY.pattern})")
 
 _VERSION: Final = 0x0001_0001
 _MESSAGE: Final = 0x01
@@ -46,6 +47,8 @@ class QueueLayout(ABC):
     """The parent of the entries."""
     other_layout_entries: str
     """Where Curator keeps the entries if this layout is kazoo's, and vice versa. It reveals a mismatch."""
+    delayed: str
+    """The parent of the items that were put with a delay. kazoo and Curator ignore this path."""
     taken: str | None = None
     """The parent of the consumers' lock znodes, or None for a Curator queue without a lock path."""
     dead_letters: str | None = None
@@ -119,12 +122,16 @@ def queue_layout(layout: Layout, path: str, lock_path: str | None) -> QueueLayou
                 "lock_path is supported only in Curator's layout; kazoo's layout keeps its locks in "
                 f"{path}/taken"
             )
-        return KazooQueueLayout(entries, root, f"{path}/taken", f"{path}/aside", f"{root}-waiting")
+        return KazooQueueLayout(
+            entries, root, f"{path}/delayed", f"{path}/taken", f"{path}/aside", f"{root}-waiting"
+        )
     if layout == CURATOR:
         if lock_path is None:
-            return CuratorQueueLayout(root, entries)
+            return CuratorQueueLayout(root, entries, f"{root}-delayed")
         taken = lock_path.rstrip("/") or "/"
-        return CuratorQueueLayout(root, entries, taken, f"{taken}-aside", f"{taken}-waiting")
+        return CuratorQueueLayout(
+            root, entries, f"{root}-delayed", taken, f"{taken}-aside", f"{taken}-waiting"
+        )
     raise ValueError(f"a queue's layout must be KAZOO or CURATOR, got {layout}")
 
 
@@ -144,6 +151,12 @@ def unclaimed_entries(names: Iterable[str], taken: Collection[str]) -> list[str]
     """Return the entries without a lock znode in `taken`, sorted."""
     locked = frozenset(taken)
     return sorted(name for name in names if name not in locked and _ENTRY.match(name))
+
+
+def parse_delayed(names: Iterable[str]) -> list[tuple[int, str, str]]:
+    """Return the due time in milliseconds, the name and the rank of each delayed item, the earliest first."""
+    matches = filter(None, map(_DELAYED.match, sorted(names)))
+    return [(int(match["due_ms"]), match[0], rank_of(match["entry"])) for match in matches]
 
 
 def front_entries(names: Sequence[str], count: int) -> list[str]:

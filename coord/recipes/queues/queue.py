@@ -1,7 +1,7 @@
 """A distributed work queue. An item is consumed if the block that processes it succeeds, and put back if not.
 
 An item is stored in an *entry* znode (`queues.layout`). `queues.item` consumes an item, and `queues.retries`
-handles items that keep failing.
+handles items that keep failing. `queues.delays` keeps the items that were put with a delay.
 
 - A consumer claims an item by creating an ephemeral *lock* znode with the entry's name below the path
   `taken`, in a transaction that checks the entry. Other consumers reuse that name, so the lock's data is a
@@ -69,6 +69,7 @@ from coord.recipes.base.grant import RELEASE_SECONDS, OwnZnode, hold_grant, rele
 from coord.recipes.base.reentrancy import Caller, current_owner
 from coord.recipes.base.timeouts import LongWait, timeout_with_reason
 from coord.recipes.errors import ItemLost, LayoutConflict, OutcomeUnknown
+from coord.recipes.queues.delays import DELAY_MAX, DelayedItems
 from coord.recipes.queues.front import Listing, QueueFront
 from coord.recipes.queues.item import LOCK_VERSION, Item, ItemClaim
 from coord.recipes.queues.layout import (
@@ -127,6 +128,7 @@ class Queue:
         self._tries = tries
         self._backoff = RetryBackoff(longest_delay)
         self._front = QueueFront(zk, self._layout.entries, self._backoff)
+        self._delayed = DelayedItems(zk, self._layout, self._acl)
         self._dead_letters = DeadLetters(zk, self._layout, self._acl)
         self._layout_checked = -math.inf
 
@@ -135,36 +137,57 @@ class Queue:
 
     # -- putting ------------------------------------------------------------------------------------
 
-    async def put(self, data: bytes, priority: int | None = None, *, at_least_once: bool = False) -> str:
+    async def put(
+        self, data: bytes, priority: int | None = None, *, at_least_once: bool = False, delay: float = 0
+    ) -> str:
         """Put one item; returns its name. Items with a lower `priority` are taken first: 0 to 999, 100 if
         None. In Curator's layout it is any 32-bit number, or None for a queue without priorities.
+
+        With a `delay`, the item joins the queue after that many seconds, under a new name.
 
         Raises `OutcomeUnknown` if the reply was lost: the item may or may not be in the queue, as after a
         cancellation. With `at_least_once` it is put again instead. Raises ValueError for a priority out of
         range, and `LayoutConflict` if the path has items of the other layout, as do `take` and `size`.
         """
-        (name,) = await self.put_all([data], priority, at_least_once=at_least_once)
+        (name,) = await self.put_all([data], priority, at_least_once=at_least_once, delay=delay)
         return name
 
     async def put_all(
-        self, items: Iterable[bytes], priority: int | None = None, *, at_least_once: bool = False
+        self,
+        items: Iterable[bytes],
+        priority: int | None = None,
+        *,
+        at_least_once: bool = False,
+        delay: float = 0,
     ) -> list[str]:
         """Like `put`, for several items: all of them or none, in this order."""
         if isinstance(items, (bytes, bytearray, str)):
             raise TypeError(f"put_all expects several items, got {type(items).__name__}: use `put` for one")
-        prefix = child_path(self._layout.entries, self._layout.prefix(priority))
+        if not 0 <= delay <= DELAY_MAX:
+            raise ValueError(
+                f"delay must be from 0 to {DELAY_MAX:g} seconds, got {delay} (queue {self.path})"
+            )
+        rank, parent = self._layout.prefix(priority), self._layout.entries
         entries, retry = [self._layout.pack(data) for data in items], Retry()
         while entries:
-            transaction = self._zk.transaction()
-            for raw in entries:
-                transaction.create(prefix, raw, acl=self._acl, sequential=True)
-            with retry:  # suppresses transient errors; after `SessionExpired`, nothing was put
+            with Retry():  # suppresses transient errors; after `SessionExpired`, nothing was put
                 await self._check_layout()
                 try:
-                    return [str(path).rpartition("/")[2] for path in await transaction.commit()]
+                    prefix = await self._delayed.prefix(rank, delay) if delay else child_path(parent, rank)
+                    transaction = self._zk.transaction()
+                    for raw in entries:
+                        transaction.create(prefix, raw, acl=self._acl, sequential=True)
+                    if delay:  # idle consumers watch only the entries
+                        transaction.create(child_path(parent, "wake"))
+                        transaction.delete(child_path(parent, "wake"))
+                    with retry:
+                        paths = (await transaction.commit())[: len(entries)]
+                        return [str(path).rpartition("/")[2] for path in paths]
                 except NoNode:
                     # Create them on demand, because the server may delete an empty container at any time.
                     await self._make_parents()
+                    if delay:
+                        await self._zk.ensure_path(self._layout.delayed, acl=self._acl)
             if retry.maybe_applied and not at_least_once:
                 raise OutcomeUnknown(path=self.path, operation="put")
         return []
@@ -190,13 +213,15 @@ class Queue:
                 await self._zk.ensure_path(path, acl=self._acl)
 
     async def size(self) -> int:
-        """The number of items, including those that are taken."""
+        """The number of items, including those that are taken or delayed."""
         while True:
             with Retry():
                 await self._check_layout()
                 # Curator's entries may share their parent with other znodes, such as the lock path.
                 is_dedicated = isinstance(self._layout, KazooQueueLayout)
-                return await self._count_entries(SIZE_SAMPLE if is_dedicated else INT32_MAX)
+                parent = await self._zk.exists(self._layout.delayed)  # first, so that no move hides an item
+                delayed = parent.num_children if parent else 0
+                return delayed + await self._count_entries(SIZE_SAMPLE if is_dedicated else INT32_MAX)
 
     async def _count_entries(self, sample: int) -> int:
         """Count the entries. All children are listed only if the first `sample` include another znode."""
@@ -235,11 +260,11 @@ class Queue:
         """Hold the next item for the block, which consumes it by ending normally or exiting with status 0.
 
         `timeout` (in seconds; None for no limit) bounds the wait for an item, not the block, and raises
-        `trio.TooSlowError`. An available item is taken even with a timeout of 0. With `wait` False it takes a
-        delayed item if there is no other, raises `trio.WouldBlock` if there is none at all, and
-        `ConnectionLost` if no server answers within the session's timeout. When the item can no longer be
-        guaranteed, the block is cancelled and raises `ItemLost`: another consumer then gets the item, unless
-        our request to consume it was applied.
+        `trio.TooSlowError`. An available item is taken even with a timeout of 0. With `wait` False it ignores
+        the backoff of a failed item if there is no other, but never the `delay` of `put`. It then raises
+        `trio.WouldBlock` if there is no item, and `ConnectionLost` if no server answers within the session's
+        timeout. When the item can no longer be guaranteed, the block is cancelled and raises `ItemLost`:
+        another consumer then gets the item, unless our request to consume it was applied.
         """
         if timeout is not None and not timeout >= 0:
             raise ValueError(f"timeout must be at least 0 seconds, got {timeout} (queue {self.path})")
@@ -350,6 +375,7 @@ class Queue:
                     return ready
                 if should_watch:
                     due = self._backoff.earliest(unclaimed)[1] if unclaimed else math.inf
+                    due = min(due, await self._delayed.move_due(force=True))  # after the watch is set
                     with trio.fail_at(deadline), trio.move_on_at(due):
                         await long_wait.wait(partial(self._until_changed, watch))
                     consumer.note_change()
@@ -368,14 +394,19 @@ class Queue:
         """The items that can be taken now, and whether they are delayed ones. Raises `trio.WouldBlock` if
         there is none."""
         await self._zk.sync(self._layout.entries)
-        unclaimed, ready = await self._list_unclaimed(taken)
-        if not unclaimed:
-            raise trio.WouldBlock(f"{self.path} has no item")
+        while True:
+            more_are_due = await self._delayed.move_due(force=True) <= trio.current_time()
+            unclaimed, ready = await self._list_unclaimed(taken)
+            if unclaimed:
+                break
+            if not more_are_due:
+                raise trio.WouldBlock(f"{self.path} has no item")
         return (ready, False) if ready else ([self._backoff.earliest(unclaimed)[0]], True)
 
     async def _list_unclaimed(self, taken: str, watch: Watch | None = None) -> Listing:
         """Return the first unclaimed entries. `watch` fires when there may be others."""
         while True:
+            await self._delayed.move_due()
             try:
                 return await self._front.read(taken, watch)
             except NoNode:

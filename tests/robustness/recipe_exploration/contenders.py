@@ -101,14 +101,20 @@ async def queue(zk: Client, number: int, section: CriticalSection) -> None:
                 others = {name: 1 for name in section.inside if name != item.name}
                 with section.entered(item.name, others):
                     async with item.consume() as writes:
-                        writes.create(f"{DONE}/{item.name}")
+                        writes.create(f"{DONE}/{item.data.decode()}")
         except trio.TooSlowError:
             pass  # another contender may have consumed the last item
 
 
-async def put_items(zk: Client) -> None:
+async def put_items(zk: Client, delay: float = 0) -> None:
     await zk.create(DONE)
-    await Queue(zk, PATH).put_all([b"an item"] * ITEMS)
+    await Queue(zk, PATH).put_all([b"%d" % number for number in range(ITEMS)], delay=delay)
+
+
+async def put_due_items(zk: Client) -> None:
+    """The consumers race to move these items into the queue."""
+    await put_items(zk, SHORT_SECONDS)
+    await trio.sleep(LONG_SECONDS)
 
 
 async def nothing(zk: Client) -> None:
@@ -131,4 +137,5 @@ CONTENDERS: Final = {
     "semaphore": Scenario(semaphore),
     "election": Scenario(election),
     "queue": Scenario(queue, put_items),
+    "delayed queue": Scenario(queue, put_due_items),
 }

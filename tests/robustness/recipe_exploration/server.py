@@ -42,7 +42,8 @@ class MemoryServer(ReplicaMember):
         self.lead()
 
     def _collect_output(self) -> None:
-        self.replica.context.begin_iteration(1 + int(trio.current_time() * 1000), NOW_MS)
+        elapsed_ms = int(trio.current_time() * 1000)
+        self.replica.context.begin_iteration(1 + elapsed_ms, NOW_MS + elapsed_ms)
         super()._collect_output()
         if self.writes is not None:
             self.written()

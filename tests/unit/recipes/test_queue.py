@@ -588,7 +588,7 @@ async def test_pitfall_43_after_an_interruption_a_waiting_consumer_sees_new_item
 
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(consume)
-                await until(lambda: proxy.requests.count(Op.GET_CHILDREN2) >= 3)  # it reads again
+                await until(lambda: proxy.requests.count(Op.GET_CHILDREN2) >= 5)  # it reads again
                 proxy.close()
                 await client.session.state.wait_value(coord.SessionState.SUSPENDED)
                 await Queue(zk, PATH).put(b"one")

@@ -84,7 +84,13 @@ def test_garbage_raises_bad_entry(data: bytes) -> None:
 def test_a_queue_may_be_at_the_root() -> None:
     """With a chroot, this is a common path."""
     for entries in (queue_layout(KAZOO, "/", None), queue_layout(CURATOR, "/", "/")):
-        for path in (entries.entries, entries.taken, entries.dead_letters, entries.idle_queues):
+        for path in (
+            entries.entries,
+            entries.delayed,
+            entries.taken,
+            entries.dead_letters,
+            entries.idle_queues,
+        ):
             assert path is not None
             assert path.startswith("/")
             assert "//" not in path

@@ -1,4 +1,4 @@
-"""A queue with crashes, lost sessions and lost replies: no item is lost, and no consumed one comes back."""
+"""A queue with crashes, lost sessions and lost replies: no item is lost, taken early or consumed twice."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from recipes import CURATOR, KAZOO, Item, ItemLost, Layout, OutcomeUnknown, Queu
 from tests.unit.recipes.faults import EXPIRE, FAULTS, LOSABLE, TIMEOUT, Member, Step, World, stateful
 
 PATH, LOCKS = "/queue", "/locks"
+DELAYS = (0.5, 2.0, 5.0, 14.0)
 
 
 class Failed(Exception):
@@ -36,28 +37,35 @@ class History:
     layout: Layout
     overlapping: bool
     """whether two blocks may overlap for a moment, because another client has closed a session"""
-    put: dict[str, bytes] = field(default_factory=dict)
+    put: set[bytes] = field(default_factory=set)
+    names: dict[bytes, str] = field(default_factory=dict)
+    """the name of each item's entry, which a delayed item gets when it is moved"""
     maybe_put: set[bytes] = field(default_factory=set)
     holds: list[Hold] = field(default_factory=list)
     tokens: dict[str, int] = field(default_factory=dict)
     consumed: set[str] = field(default_factory=set)
     maybe_consumed: set[str] = field(default_factory=set)
+    due: dict[bytes, float] = field(default_factory=dict)
+    """the earliest time at which each item may be taken"""
     count: int = 0
     scopes: list[trio.CancelScope] = field(default_factory=list)
 
     def queue(self, zk: coord.Client) -> Queue:
         return Queue(zk, PATH, layout=self.layout, lock_path=LOCKS if self.layout == CURATOR else None)
 
-    async def produce(self, member: Member, priority: int) -> None:
+    async def produce(self, member: Member, priority: int, delay: float = 0) -> None:
         self.count += 1
         data = str(self.count).encode()
         self.maybe_put.add(data)
+        self.due[data] = trio.current_time() + delay
         try:
-            name = await self.queue(member.zk).put(data, priority)
+            name = await self.queue(member.zk).put(data, priority, delay=delay)
         except OutcomeUnknown:
             return
         self.maybe_put.discard(data)
-        self.put[name] = data
+        self.put.add(data)
+        if not delay:
+            assert self.names.setdefault(data, name) == name
 
     async def consume(self, member: Member) -> None:
         with trio.CancelScope() as scope:
@@ -73,6 +81,8 @@ class History:
     async def work(self, hold: Hold) -> None:
         name = hold.item.name
         assert name not in self.consumed, "a consumed item came back"
+        assert trio.current_time() >= self.due[hold.item.data], "an item was taken early"
+        assert self.names.setdefault(hold.item.data, name) == name, "an item was duplicated"
         others = [hold for hold in self.holds if hold.item.name == name and not hold.item.lost]
         assert self.overlapping or not others
         assert hold.item.token > self.tokens.get(name, 0)
@@ -93,6 +103,8 @@ class History:
     def act(self, step: Step, member: Member) -> None:
         if step.action == "put":
             member.start(self.produce, member, step.number % 3)
+        elif step.action == "put_delayed":
+            member.start(self.produce, member, step.number % 3, DELAYS[step.number % len(DELAYS)])
         elif step.action == "take":
             member.start(self.consume, member)
         else:
@@ -109,13 +121,14 @@ class History:
             try:
                 async with self.queue(world.zk).take(wait=False) as item:
                     left[item.name] = item.data
+                    assert self.names.setdefault(item.data, item.name) == item.name, "an item was duplicated"
             except trio.WouldBlock:
                 break
-        for name, data in self.put.items():
-            assert left.get(name, data) == data
+        assert await self.queue(world.zk).size() == 0
+        for name in map(self.names.get, self.put):
             assert (name in left) or name in self.consumed | self.maybe_consumed, "an item was lost"
         assert not left.keys() & self.consumed, "a consumed item came back"
-        strays = [data for name, data in left.items() if name not in self.put]
+        strays = [data for data in left.values() if data not in self.put]
         assert len(strays) == len(set(strays))
         assert set(strays) <= self.maybe_put
         done = set(await world.zk.children("/done"))
@@ -126,14 +139,15 @@ class History:
 async def play(world: World, steps: list[Step], history: History) -> None:
     await world.zk.create("/done")
     for member in world.members:
-        for action in ("put", "take", "take"):
+        for action in ("put", "put_delayed", "take", "take"):
             history.act(Step(action, member.index, 0), member)
     await world.settle()
     for step in steps:
         member = world.members[step.member]
         if step.action.startswith("lose_reply"):
-            # The requests of a queue: putting, taking and consuming (MULTI), and putting back (DELETE).
-            op = Op.DELETE if step.number > 5 else Op.MULTI
+            # The requests of a queue: putting, taking and consuming (MULTI), putting back (DELETE), and
+            # reading the clock (SET_DATA).
+            op = {5: Op.SET_DATA, 6: Op.DELETE, 7: Op.DELETE}.get(step.number, Op.MULTI)
             await world.inflict(step._replace(number=LOSABLE.index(op)))
         elif step.action == "stall":
             member.proxy.close()
@@ -144,6 +158,7 @@ async def play(world: World, steps: list[Step], history: History) -> None:
             history.act(step, member)
         await world.settle()
     await world.heal()
+    await trio.sleep(max(DELAYS))  # a put may have waited for a connection until now
     for scope in history.scopes:
         scope.cancel()  # cancels all waiting and working tasks: their items are put back
     for member in world.members:
@@ -152,7 +167,19 @@ async def play(world: World, steps: list[Step], history: History) -> None:
     await history.check_the_end(world)
 
 
-ACTIONS = ("put", "put", "take", "finish", "finish", "write", "write", "fail", "stall", *FAULTS)
+ACTIONS = (
+    "put",
+    "put",
+    "put_delayed",
+    "take",
+    "finish",
+    "finish",
+    "write",
+    "write",
+    "fail",
+    "stall",
+    *FAULTS,
+)
 
 
 @stateful(*ACTIONS, examples=14)

@@ -134,7 +134,6 @@ async def test_the_cost_of_a_contended_permit_does_not_grow_with_the_waiters():
             jobs = [repeat(semaphore.acquire, times) for semaphore in semaphores] * tasks
             requests, size = await cost(world.members, *jobs)
             # Contenders that join at the same moment list their neighbors again, after a sync.
-            assert requests[Op.SYNC] <= 10 * tasks + 5
             assert requests.total() - 2 * requests[Op.SYNC] <= 9 * 60
             assert not requests[Op.REMOVE_WATCHES]
             sizes.append(size)

@@ -21,7 +21,7 @@ from tests.unit.recipes.contenders import until_waiting
 
 PATH = "/line"
 WAITERS, CLIENTS = 500 if NIGHTLY else 200, 5
-IDLE_LISTS = 3
+IDLE_LISTS = 5
 
 
 @dataclass

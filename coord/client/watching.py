@@ -434,7 +434,7 @@ class Events(trio.abc.ReceiveChannel[WatchEvent | Resynced]):
 
     # -- as a WatchReceiver ---------------------------------------------------------------------------------
 
-    def fired(self, event: WatchEvent, _siblings: bytes, /) -> None:
+    def fired(self, event: WatchEvent, _siblings: bytes = b"") -> None:
         if len(self._events) >= EVENTS_MAX:
             self._events.clear()
             self._events.put(Resynced())

@@ -141,7 +141,7 @@ class OnceExecutor(BaseExecutor):
         self._max_workers = max_workers
         self._remember = remember
         self._time_limit = time_limit
-        self._options = options
+        self._options = {"end_with_process": False, **options}  # a job's subprocess may outlive us
         self._jobs: dict[str, _JobState] = {}
         self._ended: Future[None] | None = None
 

@@ -306,7 +306,7 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
     @acquire_method
     @asynccontextmanager
     async def acquire(
-        self, *, wait: bool = True, timeout: float | None = None
+        self, *, wait: bool = True, timeout: float | None = DEFAULT_TIMEOUT
     ) -> AsyncIterator[tuple[Grant, ...]]:
         """Hold all locks during the block.
 
@@ -320,7 +320,9 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
         grants: dict[Lock, Grant] = {}
         async with AsyncExitStack() as stack:
             for lock in self._in_order:
-                remaining = DEFAULT_TIMEOUT if timeout is None else max(0.0, deadline - trio.current_time())
+                remaining = (
+                    timeout if timeout is DEFAULT_TIMEOUT else max(0.0, deadline - trio.current_time())
+                )
                 grants[lock] = await stack.enter_async_context(lock.acquire(wait=wait, timeout=remaining))
             for grant in grants.values():
                 grant.ensure()  # a lost lock cancels this task only at its next await

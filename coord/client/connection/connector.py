@@ -76,7 +76,7 @@ class Connector:
         connect_timeout: float,
         open_stream: OpenStream,
     ) -> None:
-        self.process_file = ProcessFile(core.id)
+        self.process_file = ProcessFile(core.password)
         self.session = LiveSession(core, lambda: self._wake.set(), self.process_file.opt_out)
         self._core = core
         self._addresses = addresses
@@ -367,7 +367,7 @@ class Connector:
         self._close()
         try:
             await self.wait(call)
-            self.process_file.session_closed(self._core.id)
+            self.process_file.session_closed(self._core.password)
         except CoordError as error:
             logger.debug("could not close the session: %s", error)
 
@@ -410,7 +410,8 @@ class Connector:
             with trio.fail_after(self._connect_timeout):
                 transport = transport_of(await self._open_stream(address))
                 await self._handshake(transport)
-            self.process_file.opt_in(core.id, address.host.name if address.host.port == LOCAL_PORT else None)
+            directory = address.host.name if address.host.port == LOCAL_PORT else None
+            self.process_file.opt_in(core.id, core.password, directory)
             self._addresses.succeeded()
             self._outage.reset()
             self.session.outage = ""

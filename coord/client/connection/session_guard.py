@@ -226,9 +226,11 @@ class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
     expires, `id` changes and `generation` is incremented."""
 
-    def __init__(self, core: Session, wake: Callable[[], object], on_reveal: Callable[[int], object]) -> None:
-        """`wake` causes the session's `tick` to be called soon. `on_reveal` is called with a session's id
-        before the program gets its password."""
+    def __init__(
+        self, core: Session, wake: Callable[[], object], on_reveal: Callable[[bytes], object]
+    ) -> None:
+        """`wake` causes the session's `tick` to be called soon. `on_reveal` is called with a session's
+        password before the program gets it."""
         self._on_reveal = on_reveal
         self._core = core
         self._wake = wake
@@ -255,8 +257,8 @@ class LiveSession:
     @property
     def password(self) -> bytes:
         """The session's password. Reading it has the same effect as reading `handle`."""
-        password = self._core.password  # before the id, in case the trio thread is opening a new session
-        self._on_reveal(self._core.id)
+        password = self._core.password
+        self._on_reveal(password)
         return password
 
     @property

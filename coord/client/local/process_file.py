@@ -17,12 +17,13 @@ from coord.signal_safe import call_locked
 
 
 class ProcessFile:
-    """The process file of a client's current session. `resumed_id` is the session that the client was given,
-    or 0. That session gets no file, because its password is known elsewhere."""
+    """The process file of a client's current session. The session that the client was given, if any, has the
+    `resumed_password` and gets no file. Sessions are identified by their passwords, because a new data
+    directory reuses session ids."""
 
-    def __init__(self, resumed_id: int) -> None:
+    def __init__(self, resumed_password: bytes) -> None:
         self.enabled = False
-        self._decided = {resumed_id}  # the sessions that have opted in or out
+        self._decided = {bytes(resumed_password)}  # the sessions that have opted in or out
         self._path: Path | None = None
         self._locks: dict[int, RLock] = {}
 
@@ -32,16 +33,16 @@ class ProcessFile:
         because a fork may copy one that is held."""
         return self._locks.setdefault(os.getpid(), RLock())
 
-    def opt_in(self, session_id: int, directory: str | None) -> None:
+    def opt_in(self, session_id: int, password: bytes, directory: str | None) -> None:
         """Create the file if the session is new and has not opted out. `directory` is that of the ``local:``
         server, or None for another server. After a failure, the session keeps its timeout."""
         with suppress(OSError):
-            call_locked(self._lock, self._create, session_id, directory)
+            call_locked(self._lock, self._create, session_id, password, directory)
 
-    def _create(self, session_id: int, directory: str | None) -> None:
-        if session_id in self._decided:
+    def _create(self, session_id: int, password: bytes, directory: str | None) -> None:
+        if password in self._decided:
             return
-        self._decided.add(session_id)
+        self._decided.add(password)
         self._path = None
         if self.enabled and directory is not None:
             name = ProcessFileName(pid_namespace(), os.getpid(), session_id)
@@ -50,17 +51,17 @@ class ProcessFile:
             path.touch(0o600)
             self._path = path
 
-    def opt_out(self, session_id: int) -> None:
+    def opt_out(self, password: bytes) -> None:
         """Delete the file, and never create one for this session. Any thread may call this. Raises `OSError`
         if the file remains."""
-        call_locked(self._lock, self._delete, session_id)
+        call_locked(self._lock, self._delete, bytes(password))
 
-    def _delete(self, session_id: int) -> None:
-        self._decided.add(session_id)
+    def _delete(self, password: bytes) -> None:
+        self._decided.add(password)
         if self._path is not None:
             self._path.unlink(missing_ok=True)
             self._path = None
 
-    def session_closed(self, session_id: int) -> None:
+    def session_closed(self, password: bytes) -> None:
         with suppress(OSError):  # the server deletes the file later
-            self.opt_out(session_id)
+            self.opt_out(password)

@@ -15,12 +15,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 from apscheduler.triggers.combining import OrTrigger
 from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
 from coord import ConfigError, blocking
-from coord.testing import ServerHandle
+from coord.testing import ServerHandle, embedded_server
 from tests.support.waiting import WAIT_SECONDS, until, wait_until
 
 
@@ -74,6 +75,27 @@ def is_idle(scheduler: Any) -> bool:
     """Whether it has done with all due times, whoever did the jobs."""
     running = scheduler._lookup_executor("default")._instances
     return not scheduler.get_jobs() and not any(running.values())
+
+
+@pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="sessions always keep their timeout")
+@pytest.mark.trio
+@pytest.mark.parametrize(("options", "files"), [({}, 0), ({"end_with_process": True}, 1)])
+async def test_a_local_session_keeps_its_timeout_for_subprocesses(tmp_path: Path, options, files) -> None:
+    from apscheduler.schedulers.background import BackgroundScheduler
+
+    from coord.contrib.apscheduler import OnceExecutor
+
+    ran = threading.Event()
+    async with embedded_server(data_dir=tmp_path):
+        executor = OnceExecutor("/jobs", f"local:{tmp_path}", **options)
+        scheduler = BackgroundScheduler(timezone=UTC, executors={"default": executor})
+        scheduler.add_job(ran.set, "date", run_date=now(), id="report", misfire_grace_time=100)
+        await trio.to_thread.run_sync(scheduler.start)
+        try:
+            await until(ran.is_set)
+            assert len(os.listdir(tmp_path / "coord" / "processes")) == files
+        finally:
+            await trio.to_thread.run_sync(scheduler.shutdown)
 
 
 def test_one_scheduler_does_the_job(make_scheduler: Callable[..., Any], job: Job) -> None:

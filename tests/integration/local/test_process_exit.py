@@ -20,6 +20,7 @@ import pytest
 import trio
 
 import coord
+from coord.client.local.process_file import ProcessFile
 from coord.local_directory import PROCESSES, ProcessFileName, connect_in, pid_namespace
 from coord.server import client_processes
 from coord.storage.files import has_data
@@ -282,6 +283,17 @@ async def test_each_new_session_opts_in_again(tmp_path: Path) -> None:
         await server.expire_session(first)
         (name,) = await until(lambda: files_in(tmp_path))
         assert ProcessFileName.parse(name) == (pid_namespace(), os.getpid(), zk.session.id)
+
+
+async def test_a_session_id_that_a_new_directory_reuses_opts_in_again(tmp_path: Path) -> None:
+    (tmp_path / "coord" / PROCESSES).mkdir(parents=True)
+    process_file = ProcessFile(bytes(16))
+    process_file.enabled = True
+    process_file.opt_out(b"first")
+    process_file.opt_in(7, b"first", str(tmp_path))
+    assert files_in(tmp_path) == []
+    process_file.opt_in(7, b"second", str(tmp_path))
+    assert len(files_in(tmp_path)) == 1
 
 
 async def test_the_password_is_withheld_if_the_file_remains(tmp_path: Path) -> None:

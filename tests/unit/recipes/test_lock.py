@@ -215,7 +215,8 @@ async def test_the_constructor_sets_a_default_timeout(hosts: str, zk: Client) ->
                 await enter(block)
         with pytest.raises(trio.WouldBlock):
             await enter(Lock(zk, PATH, timeout=0))
-        for block in (lock.acquire(timeout=None), Lock(zk, PATH, timeout=-1)):
+        unlimited = lock.acquire(timeout=None), MultiLock(lock).acquire(timeout=None)
+        for block in (*unlimited, Lock(zk, PATH, timeout=-1)):
             with trio.move_on_after(0.5) as waiting:
                 await enter(block)
             assert waiting.cancelled_caught

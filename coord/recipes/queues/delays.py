@@ -13,7 +13,18 @@ from typing import Final
 
 import trio
 
-from coord import ACL, Client, NoNode, RequestFailed, RequestTooLarge, first_children, get_many
+from coord import (
+    ACL,
+    Client,
+    CoordError,
+    GetData,
+    NoAuth,
+    NoNode,
+    RequestFailed,
+    RequestTooLarge,
+    first_children,
+    read_many,
+)
 from coord.recipes.queues.layout import QueueLayout, child_path, parse_delayed
 
 logger = logging.getLogger("recipes")
@@ -22,19 +33,22 @@ DELAY_MAX: Final = 1e10  # seconds; the due time has to fit into its 15 digits
 MOVE_ITEMS: Final = 32
 MOVE_BYTES: Final = 64 * 1024  # the limit for a transaction that moves more than one item
 LIST_SECONDS: Final = 1.0  # how often a busy consumer looks for new delayed items
-REFUSED_SECONDS: Final = 60.0
+REFUSED_SECONDS: Final = 60.0  # how long a consumer leaves the items that it may not move
+CLOCK_SECONDS: Final = 60.0  # how often it rereads the leader's clock while items are waiting
 
 
 class DelayedItems:
     def __init__(self, zk: Client, layout: QueueLayout, acl: Sequence[ACL] | None) -> None:
         self._zk, self._layout, self._acl = zk, layout, acl
         self._clock_offset = math.inf  # the leader's clock minus trio's; until it is known, items look due
-        self._next_list = -math.inf
+        self._next_list = self._clock_read_at = self._refused_until = -math.inf
+        self._unreadable: set[str] = set()
 
     async def _read_clock(self) -> int:
         """Return the leader's time in milliseconds. Raises `NoNode` if the parent is missing."""
         now_ms = (await self._zk.set(self._layout.delayed, b"")).mtime
-        self._clock_offset = now_ms / 1000 - trio.current_time()
+        self._clock_read_at = trio.current_time()
+        self._clock_offset = now_ms / 1000 - self._clock_read_at
         return now_ms
 
     async def prefix(self, rank: str, delay: float) -> str:
@@ -47,37 +61,62 @@ class DelayedItems:
         `force`, this does nothing if a recent listing had no item that is due by now."""
         if not force and trio.current_time() < self._next_list:
             return self._next_list
+        if trio.current_time() >= self._refused_until:
+            self._unreadable.clear()
         try:
             due = await self._move_first()
         except (RequestFailed, RequestTooLarge) as error:
-            logger.warning("could not move the delayed items of %s: %s", self._layout.delayed, error)
-            self._next_list = trio.current_time() + REFUSED_SECONDS
+            self._note_refusal(error)
+            self._next_list = self._refused_until
             return self._next_list
         self._next_list = min(due, trio.current_time() + LIST_SECONDS)
-        return due
+        return min(due, self._refused_until) if self._unreadable else due
+
+    def _note_refusal(self, error: Exception) -> None:
+        if trio.current_time() >= self._refused_until:
+            logger.warning("could not move the delayed items of %s: %s", self._layout.delayed, error)
+            self._refused_until = trio.current_time() + REFUSED_SECONDS
 
     async def _move_first(self) -> float:
-        parent = self._layout.delayed
         try:
-            ((names, _),) = await first_children(self._zk, [(parent, MOVE_ITEMS)])
+            listing = self._layout.delayed, MOVE_ITEMS + len(self._unreadable)
+            ((names, parent),) = await first_children(self._zk, [listing])
         except NoNode:
             return math.inf
-        items = parse_delayed(names)[:MOVE_ITEMS]
+        items = parse_delayed([name for name in names if name not in self._unreadable])[:MOVE_ITEMS]
+        if not items:
+            return math.inf
+        # The last write to the parent shows whether the leader's clock has jumped ahead.
+        self._clock_offset = max(self._clock_offset, parent.mtime / 1000 - trio.current_time())
+        check_at = min(items[0][0] / 1000 - self._clock_offset, self._clock_read_at + CLOCK_SECONDS)
+        if check_at > trio.current_time():
+            return check_at
         with suppress(NoNode):  # another consumer was faster, or a parent was deleted
-            looks_due = items and items[0][0] / 1000 - self._clock_offset <= trio.current_time()
-            now_ms = await self._read_clock() if looks_due else -1
-            if not (due := {child_path(parent, name): rank for ms, name, rank in items if ms <= now_ms}):
-                return items[0][0] / 1000 - self._clock_offset if items else math.inf
-            transaction, size = self._zk.transaction(), 0
-            for (path, rank), node in zip(due.items(), await get_many(self._zk, [*due]), strict=True):
-                raw = b"" if node is None else node.data  # if it is gone, the delete fails
-                if size and size + len(raw) > MOVE_BYTES:
-                    await transaction.commit()
-                    transaction, size = self._zk.transaction(), 0
-                size += len(raw)
-                transaction.delete(path)
-                transaction.create(
-                    child_path(self._layout.entries, rank), raw, acl=self._acl, sequential=True
-                )
-            await transaction.commit()
+            now_ms = await self._read_clock()
+            if items[0][0] > now_ms:
+                return self._clock_read_at + min((items[0][0] - now_ms) / 1000, CLOCK_SECONDS)
+            await self._move({name: rank for due_ms, name, rank in items if due_ms <= now_ms})
         return -math.inf  # more items may be due
+
+    async def _move(self, ranks: dict[str, str]) -> None:
+        """Move the items with these names, except those that this client may not read."""
+        reads = [GetData(child_path(self._layout.delayed, name)) for name in ranks]
+        transaction, size = self._zk.transaction(), 0
+        for name, read, result in zip(ranks, reads, await read_many(self._zk, reads), strict=True):
+            if isinstance(result, NoAuth):
+                self._note_refusal(result)
+                self._unreadable.add(name)
+                continue
+            if isinstance(result, CoordError):
+                raise result
+            raw = result[0]
+            assert isinstance(raw, bytes)
+            if size and size + len(raw) > MOVE_BYTES:
+                await transaction.commit()
+                transaction, size = self._zk.transaction(), 0
+            size += len(raw)
+            transaction.delete(read.path)
+            entry = child_path(self._layout.entries, ranks[name])
+            transaction.create(entry, raw, acl=self._acl, sequential=True)
+        if transaction:
+            await transaction.commit()

@@ -123,14 +123,14 @@ def queue_layout(layout: Layout, path: str, lock_path: str | None) -> QueueLayou
                 f"{path}/taken"
             )
         return KazooQueueLayout(
-            entries, root, f"{path}/delayed", f"{path}/taken", f"{path}/aside", f"{root}-waiting"
+            entries, root, f"{path}/__delayed__", f"{path}/taken", f"{path}/aside", f"{root}-waiting"
         )
     if layout == CURATOR:
         if lock_path is None:
-            return CuratorQueueLayout(root, entries, f"{root}-delayed")
+            return CuratorQueueLayout(root, entries, f"{root}-__delayed__")
         taken = lock_path.rstrip("/") or "/"
         return CuratorQueueLayout(
-            root, entries, f"{root}-delayed", taken, f"{taken}-aside", f"{taken}-waiting"
+            root, entries, f"{root}-__delayed__", taken, f"{taken}-aside", f"{taken}-waiting"
         )
     raise ValueError(f"a queue's layout must be KAZOO or CURATOR, got {layout}")
 

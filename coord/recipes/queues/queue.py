@@ -126,10 +126,16 @@ class Queue:
         self._policy = policy
         self._acl = acl and tuple(acl)  # it may be an iterator
         self._tries = tries
-        self._backoff = RetryBackoff(longest_delay)
-        self._front = QueueFront(zk, self._layout.entries, self._backoff)
-        self._delayed = DelayedItems(zk, self._layout, self._acl)
+        self._longest_delay = longest_delay
         self._dead_letters = DeadLetters(zk, self._layout, self._acl)
+        self._reset_times(None)
+
+    def _reset_times(self, clock: trio.abc.Clock | None) -> None:
+        """Create the state that depends on trio's clock. With a `LazyClient`, a queue outlives a trio run."""
+        self._clock = clock
+        self._backoff = RetryBackoff(self._longest_delay)
+        self._front = QueueFront(self._zk, self._layout.entries, self._backoff)
+        self._delayed = DelayedItems(self._zk, self._layout, self._acl)
         self._layout_checked = -math.inf
 
     def __repr__(self) -> str:
@@ -195,6 +201,8 @@ class Queue:
     async def _check_layout(self, watch: Watch | None = None) -> None:
         """Raise `LayoutConflict` if the path has items that we would never see. `watch` fires when some may
         have arrived."""
+        if self._clock is not (clock := trio.lowlevel.current_clock()):  # every operation starts here
+            self._reset_times(clock)
         if watch is None and trio.current_time() < self._layout_checked + LAYOUT_SECONDS:
             return
         with suppress(NoAuth):  # a producer may lack the permission to read
@@ -376,6 +384,8 @@ class Queue:
                 if should_watch:
                     due = self._backoff.earliest(unclaimed)[1] if unclaimed else math.inf
                     due = min(due, await self._delayed.move_due(force=True))  # after the watch is set
+                    if due == -math.inf:  # items were moved
+                        continue
                     with trio.fail_at(deadline), trio.move_on_at(due):
                         await long_wait.wait(partial(self._until_changed, watch))
                     consumer.note_change()

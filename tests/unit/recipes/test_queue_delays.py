@@ -7,6 +7,7 @@ import time
 
 import pytest
 import trio
+import trio.testing
 
 import coord
 from coord.recipes.queues.delays import LIST_SECONDS, MOVE_ITEMS, REFUSED_SECONDS
@@ -36,9 +37,9 @@ async def test_items_join_the_queue_when_they_are_due(layout):
 async def test_the_stored_format():
     async with open_world(0) as world:
         name = await Queue(world.zk, PATH).put(b"data", 7, delay=60)
-        now_ms = (await world.zk.exists(f"{PATH}/delayed")).mtime
+        now_ms = (await world.zk.exists(f"{PATH}/__delayed__")).mtime
         assert name == f"{now_ms + 60_001:015d}-entry-007-0000000000"
-        assert (await world.zk.get(f"{PATH}/delayed/{name}"))[0] == b"data"
+        assert (await world.zk.get(f"{PATH}/__delayed__/{name}"))[0] == b"data"
         assert await world.zk.children(f"{PATH}/entries") == []
 
 
@@ -141,7 +142,8 @@ async def test_a_consumer_that_may_not_move_items_takes_the_others(caplog):
         await queue.put(b"delayed", delay=1)
         await queue.put(b"plain")
         await world.zk.set_acl(
-            f"{PATH}/delayed", [coord.ACL(coord.Perms.READ | coord.Perms.ADMIN, coord.Id("world", "anyone"))]
+            f"{PATH}/__delayed__",
+            [coord.ACL(coord.Perms.READ | coord.Perms.ADMIN, coord.Id("world", "anyone"))],
         )
         await trio.sleep(2)
         assert await take_all(queue) == [b"plain"]
@@ -149,7 +151,7 @@ async def test_a_consumer_that_may_not_move_items_takes_the_others(caplog):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(repeat(lambda: queue.take(timeout=REFUSED_SECONDS + 1), 1))
             await trio.sleep(1)
-            await world.zk.set_acl(f"{PATH}/delayed", coord.OPEN_ACL)
+            await world.zk.set_acl(f"{PATH}/__delayed__", coord.OPEN_ACL)
         assert await queue.size() == 0
 
 
@@ -159,3 +161,51 @@ async def test_an_invalid_delay_is_refused():
             with pytest.raises(ValueError, match="delay must be from 0"):
                 await a_queue(world.zk).put(b"", delay=delay)
         assert await world.zk.exists(PATH) is None
+
+
+async def test_a_consumer_follows_a_jump_of_the_leaders_clock():
+    async with open_world(0) as world:
+        consumer = a_queue(world.zk)
+        await a_queue(world.zk).put(b"first", delay=0.05)
+        await trio.sleep(0.1)
+        assert await take_one(consumer) == b"first"
+        world.server.put_clock_forward(20)
+        await a_queue(world.zk).put(b"second", delay=0.05)
+        async with consumer.take(timeout=5) as item:
+            assert item.data == b"second"
+
+
+async def test_an_unreadable_item_does_not_block_the_others(caplog):
+    async with open_world(0) as world:
+        queue = a_queue(world.zk)
+        secret = await queue.put(b"secret", delay=0.1)
+        await queue.put(b"readable", delay=0.2)
+        only_admin = [coord.ACL(coord.Perms.ADMIN, coord.Id("world", "anyone"))]
+        await world.zk.set_acl(f"{PATH}/__delayed__/{secret}", only_admin)
+        await trio.sleep(1)
+        assert [await take_all(queue), await take_all(queue)] == [[b"readable"], []]
+        assert caplog.text.count("could not move the delayed items") == 1
+        await world.zk.set_acl(f"{PATH}/__delayed__/{secret}", coord.OPEN_ACL)
+        async with queue.take(timeout=REFUSED_SECONDS + 1) as item:
+            assert item.data == b"secret"
+
+
+async def test_a_due_item_is_taken_with_a_timeout_of_zero():
+    async with open_world(0) as world:
+        queue = a_queue(world.zk)
+        assert await take_all(queue) == []
+        await queue.put(b"due", delay=0.05)
+        await trio.sleep(0.2)
+        async with queue.take(timeout=0) as item:
+            assert item.data == b"due"
+
+
+async def test_a_queue_does_not_use_the_times_of_an_earlier_trio_run():
+    async with open_world(0) as world:
+        queue = a_queue(world.zk)
+        await queue.put(b"data", delay=0.05)
+        queue._clock, queue._delayed._next_list = trio.testing.MockClock(), math.inf
+        await queue.put(b"plain")
+        await trio.sleep(0.2)
+        assert await take_one(queue) == b"plain"
+        assert len(await world.zk.children(f"{PATH}/entries")) == 1

@@ -11,6 +11,8 @@ from coord.client.compound_operations import read_many as read_many  # for recip
 from coord.client.compound_operations import read_or_watch as read_or_watch  # for recipes and commands
 from coord.client.compound_operations import select_children as select_children  # for recipes
 from coord.client.compound_operations import siblings_at_deletion as siblings_at_deletion  # for recipes
+from coord.client.connection.hosts import Hosts as Hosts  # for plugins
+from coord.client.connection.hosts import connect_string as connect_string  # for plugins
 from coord.client.connection.session_guard import Guard, LiveSession, Loss
 from coord.client.deletion_watch import DeletionWatch as DeletionWatch  # for recipes
 from coord.client.janitor import Janitor
@@ -67,6 +69,9 @@ from coord.errors import (
     UnknownSession,
 )
 from coord.security.tls_settings import TlsSettings
+from coord.wire.paths import is_valid as is_valid  # for recipes
+from coord.wire.paths import is_valid_name as is_valid_name  # for recipes
+from coord.wire.paths import validation_error as validation_error  # for recipes
 from coord.wire.records import ACL, CreateMode, EventType, Id, Perms, Stat
 from coord.wire.records import ChildSelector as ChildSelector  # for recipes
 from coord.wire.records import in_hex as in_hex  # for recipes and commands

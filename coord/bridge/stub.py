@@ -42,6 +42,7 @@ from trio import WouldBlock as WouldBlock
 from coord.bridge.thread_deadlines import fail_after as fail_after
 from coord.bridge.thread_deadlines import move_on_after as move_on_after
 from coord.bridge.calls import TooSlowError as TooSlowError
+from coord.client.connection.hosts import Hosts
 from coord.client.operations import ReadResult
 from coord.client.transaction import Result
 from coord.recipes.caches.cache import Event
@@ -50,6 +51,7 @@ from coord.recipes.base.grant import OwnZnode
 from coord.recipes.kafka.records import Replicas
 from coord.recipes.lock import OnLoss
 from coord.recipes.caches.tree import Change
+from coord.values import Duration
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -59,8 +61,8 @@ Worker = Callable[[str, Grant], object]
 def wrap_recipe(recipe: type) -> type: ...
 
 class Channel(Generic[T]):
-    def receive(self, *, timeout: float | None = ...) -> T: ...
-    def close(self, *, timeout: float | None = ...) -> None: ...
+    def receive(self, *, timeout: Duration | None = ...) -> T: ...
+    def close(self, *, timeout: Duration | None = ...) -> None: ...
     def __iter__(self) -> Self: ...
     def __next__(self) -> T: ...
     def __enter__(self) -> Self: ...
@@ -72,10 +74,10 @@ class AsyncValue(Generic[T]):
     @property
     def value(self) -> T: ...
     def wait_value(
-        self, wanted: T | Callable[[T], bool], *, held_for: float = ..., timeout: float | None = ...
+        self, wanted: T | Callable[[T], bool], *, held_for: float = ..., timeout: Duration | None = ...
     ) -> T: ...
     def wait_transition(
-        self, wanted: T | Callable[[T, T], bool] = ..., *, timeout: float | None = ...
+        self, wanted: T | Callable[[T, T], bool] = ..., *, timeout: Duration | None = ...
     ) -> tuple[T, T]: ...
     def eventual_values(
         self, wanted: T | Callable[[T], bool] = ..., *, held_for: float = ...
@@ -108,7 +110,9 @@ ATTRIBUTES: Final = {
     "Term": {"broker_id": "int", "epoch": "int", "zk_version": "int", "chroot": "str"},
     "Item": {"name": "str", "raw": "bytes", "token": "int"},
     "ReadWriteLock": {"read": "ReadLock", "write": "WriteLock"},
-    "DoubleBarrier": {"path": "str"},
+    "DoubleBarrier": {"path": "str", "data": "bytes"},
+    **{name: {"path": "str"} for name in ("Barrier", "Cache", "Counter")},
+    **{name: {"data": "bytes"} for name in ("Lock", "Semaphore")},
     "Once": {"path": "str"},
     "Timetable": {"path": "str", "identifier": "str"},
     "Run": {"job": "str", "due": "datetime", "attempt": "int", "token": "int", "timed_out": "bool"},
@@ -135,7 +139,7 @@ THREAD_ONLY_MEMBERS: Final = {
 REPLACED_MEMBERS: Final = {
     ("Grant", "ensure"): "def ensure(self, *, even_if_ending: bool=...) -> None: ...",
     ("Grant", "verify"): (
-        "def verify(self, *, even_if_ending: bool=..., timeout: float | None=...) -> None: ..."
+        "def verify(self, *, even_if_ending: bool=..., timeout: Duration | None=...) -> None: ..."
     ),
 }
 """The methods that take additional arguments in `coord.blocking`."""
@@ -274,7 +278,7 @@ def _function(node: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[str]:
     args.kw_defaults = [default and ellipsis for default in args.kw_defaults]
     is_context_manager = bool(decorators & {"asynccontextmanager", "contextmanager"})
     if isinstance(node, ast.AsyncFunctionDef) and not is_context_manager:
-        _add_keyword(args, "timeout", "float | None")
+        _add_keyword(args, "timeout", "Duration | None")
     returns = _annotation(node.returns) if node.returns else "None"
     if is_context_manager:
         returns = re.sub(r"^Iterator\[", "AbstractContextManager[", returns)

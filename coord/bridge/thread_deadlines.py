@@ -18,6 +18,7 @@ import trio
 
 from coord.bridge.calls import TooSlowError
 from coord.bridge.portal import Portal, default_portal
+from coord.values import Duration, seconds_of
 
 
 class Cancelled(BaseException):
@@ -86,7 +87,7 @@ def _timeouts() -> list[Timeout]:
     return _local.timeouts
 
 
-def fail_after(seconds: float) -> AbstractContextManager[Timeout]:
+def fail_after(seconds: Duration) -> AbstractContextManager[Timeout]:
     """Set a deadline for the calls in the block. After `seconds`, the current or next blocking call is
     cancelled, and the block raises `TooSlowError` (a `TimeoutError`)::
 
@@ -95,12 +96,12 @@ def fail_after(seconds: float) -> AbstractContextManager[Timeout]:
 
     It applies only to calls to coord in this thread, not to other code in the block.
     """
-    return Timeout(seconds, fails=True)
+    return Timeout(seconds_of(seconds), fails=True)
 
 
-def move_on_after(seconds: float) -> Timeout:
+def move_on_after(seconds: Duration) -> Timeout:
     """Like `fail_after`, but the block ends without an error, and sets `cancelled_caught` on the result."""
-    return Timeout(seconds, fails=False)
+    return Timeout(seconds_of(seconds), fails=False)
 
 
 def has_deadline() -> bool:

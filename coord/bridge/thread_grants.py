@@ -38,6 +38,7 @@ from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, ex
 from coord.errors import ClientClosed
 from coord.proxy_markers import is_grant_method
 from coord.recipes import GrantLost
+from coord.values import seconds_of
 
 logger = logging.getLogger("coord.bridge")
 
@@ -66,7 +67,7 @@ class ThreadSideWithGrants(ThreadSide):
             if name == "acquire":
                 args, kwargs = _from_threading_style(args, kwargs)
             real_args, real_kwargs = self._factory.unwrap_arguments(self._portal, original, args, kwargs)
-            is_nonblocking = "wait" in signature.parameters and kwargs.get("timeout") == 0
+            is_nonblocking = "wait" in signature.parameters and seconds_of(kwargs.get("timeout")) == 0
             if is_nonblocking:  # do not wait for other holders, but do wait for the server's reply
                 real_kwargs |= {"timeout": None, "wait": False}
             open_manager = functools.partial(getattr(self._real, name), *real_args, **real_kwargs)

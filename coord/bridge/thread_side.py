@@ -64,6 +64,7 @@ from coord.recipes.base.background_task import background_task
 from coord.recipes.base.reentrancy import runs_event_loop
 from coord.recipes.timetables.run import RunTransaction
 from coord.urgent_warning import warn
+from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 
@@ -349,10 +350,10 @@ class ThreadSide(Side):
             if next_event and _only_ctrl_c_interrupts():
                 event = next_event(self._real, *real_args, **real_kwargs)
                 # The fast path has no timer, so a timeout is allowed only if the event is ready.
-                if timeout is None or (timeout > 0 and event.is_decided()):
+                if timeout is None or (seconds_of(timeout) > 0 and event.is_decided()):
                     return receive_event(self._portal, event, name, _blocked_loop_hook(name))
             fn = partial(getattr(self._real, name), *real_args, **real_kwargs)
-            seconds = inf if timeout is None else timeout
+            seconds = inf if timeout is None else seconds_of(timeout)
             result = call(self._portal, fn, name, seconds, target=self._real, channel=channel)
             return self._factory.wrap(self._portal, result)
 
@@ -374,7 +375,7 @@ class ThreadSide(Side):
 
 def _with_timeout(signature: inspect.Signature) -> inspect.Signature:
     timeout = inspect.Parameter(
-        "timeout", inspect.Parameter.KEYWORD_ONLY, default=None, annotation="float | None"
+        "timeout", inspect.Parameter.KEYWORD_ONLY, default=None, annotation="Duration | None"
     )
     parameters = list(signature.parameters.values())
     index = len(parameters) - (parameters[-1].kind is inspect.Parameter.VAR_KEYWORD)
@@ -466,7 +467,7 @@ class StoppableGrant(Proxy):
         if stopped and not even_if_ending:
             raise self._factory.call_in_trio(self._portal, self._real.loss, "the function was asked to stop")
 
-    def verify(self, *, even_if_ending: bool = False, timeout: float | None = None) -> None:
+    def verify(self, *, even_if_ending: bool = False, timeout: Duration | None = None) -> None:
         """Like `ensure`, but also ask the server whether the grant's znode still exists and is ours."""
         self.ensure(even_if_ending=even_if_ending)
 
@@ -480,11 +481,11 @@ class StoppableGrant(Proxy):
                     async with background_task(partial(_cancel_after, wait_for_stop, scope)):
                         await self._real.verify()
 
-        seconds = inf if timeout is None else timeout
+        seconds = inf if timeout is None else seconds_of(timeout)
         call(self._portal, verify, "verify", seconds, target=self._real, result_notifies=True)
         self.ensure(even_if_ending=even_if_ending)
 
-    def wait_lost(self, timeout: float | None = None) -> bool:
+    def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Wait until the grant is `lost` (returns True), or until its block has ended normally or `timeout`
         seconds have passed (returns False)."""
 
@@ -499,7 +500,7 @@ class StoppableGrant(Proxy):
             return self._record_notification(lost or self._stop_requested)
 
         try:
-            seconds = inf if timeout is None else timeout
+            seconds = inf if timeout is None else seconds_of(timeout)
             return call(self._portal, wait, "wait_lost", seconds, result_notifies=True)
         except TooSlowError:
             return self.lost

@@ -33,6 +33,7 @@ from coord.client.connection.connector import Connector
 from coord.client.connection.hosts import (
     Host,
     HostProvider,
+    Hosts,
     OpenStream,
     connect_string,
     ensure_local_server,
@@ -56,6 +57,7 @@ from coord.client.protocol.session import Session
 from coord.client.watching import Events, Node, States, Watch
 from coord.errors import AuthFailed, BadArguments
 from coord.security.tls_settings import TlsSettings
+from coord.values import Duration, bytes_of, seconds_of
 from coord.wire.records import (
     ACL,
     GetACLReply,
@@ -193,7 +195,7 @@ class Client(Operations):
             self._connector.detach()
         return handle
 
-    def set_hosts(self, hosts: str | bytes | Iterable[str]) -> None:
+    def set_hosts(self, hosts: Hosts) -> None:
         """Use these servers from now on, in the same session. `hosts` has the same format as for `connect`.
         The chroot cannot change, and may be omitted.
 
@@ -238,7 +240,7 @@ class Client(Operations):
         """
         await trio.lowlevel.checkpoint_if_cancelled()
         call = Call(Op.AUTH, b"", operation="add_auth")
-        await self._connector.wait(self._connector.submit_auth(scheme, _to_bytes(credentials), call))
+        await self._connector.wait(self._connector.submit_auth(scheme, bytes_of(credentials), call))
 
     async def who_am_i(self) -> list[Id]:
         """Return the identities that this client is authenticated as."""
@@ -321,7 +323,7 @@ class Client(Operations):
 def _authenticate(core: Session, scheme: str, credentials: bytes | str) -> Call:
     """Add credentials, and return the call that waits for their acceptance."""
     call = Call(Op.AUTH, b"", operation="connect")
-    core.add_auth(scheme, _to_bytes(credentials), call)
+    core.add_auth(scheme, bytes_of(credentials), call)
     return call
 
 
@@ -337,7 +339,7 @@ def _create_session(
     packets: list[tuple[str, bytes | str]] = []
     for scheme, credentials in auth:
         if scheme == "sasl":
-            user, _, password = _to_bytes(credentials).decode(errors="replace").partition(":")
+            user, _, password = bytes_of(credentials).decode(errors="replace").partition(":")
             sasl = user, password
         else:
             packets.append((scheme, credentials))
@@ -367,10 +369,6 @@ def client_with_opener(open_stream: OpenStream, hosts: list[Host], start_timeout
     return Client(connector, core, Chroot(""), calls, start_timeout, ",".join(map(str, hosts)))
 
 
-def _to_bytes(credentials: bytes | str) -> bytes:
-    return credentials.encode() if isinstance(credentials, str) else credentials
-
-
 def _choose_start_timeout(start_timeout: float | None, patience: float | None) -> float:
     if start_timeout is None:
         return inf if patience is None else patience
@@ -380,11 +378,11 @@ def _choose_start_timeout(start_timeout: float | None, patience: float | None) -
 
 
 def connect(
-    hosts: str | bytes | Iterable[str],
+    hosts: Hosts,
     *,
-    timeout: float = 10.0,
-    connect_timeout: float | None = None,
-    start_timeout: float | None = None,
+    timeout: Duration = 10.0,
+    connect_timeout: Duration | None = None,
+    start_timeout: Duration | None = None,
     read_only: bool = False,
     auth: Iterable[tuple[str, bytes | str]] = (),
     sasl: tuple[str, str] | None = None,
@@ -392,10 +390,10 @@ def connect(
     tls: bool | TlsSettings | ssl.SSLContext | None = None,
     observer: Observer | None = None,
     end_with_process: bool = True,
-    patience: float | None = None,  # the former name of `start_timeout`
+    patience: Duration | None = None,  # the former name of `start_timeout`
 ) -> Client:
     """Return a client for `hosts`: ``"host:port,host:port/chroot"``, or a list. The default port is 2181.
-    ``"local:"`` and ``"local:/directory"`` name servers on this machine that start and stop automatically.
+    ``"local:"``, ``"local:./directory"`` and a `Path` name local servers that start and stop automatically.
     On Linux, a ``local:`` session ends as soon as this process exits, unless its handle has been read. Pass
     `end_with_process=False` to keep the timeout, if subprocesses work under this client's locks.
 
@@ -419,12 +417,12 @@ def connect(
     Raises `BadArguments` if `hosts` is invalid, and `ConfigError` if a file for `tls` is unusable. Entering
     raises `AuthFailed`, `LocalServerFailed` or `trio.TooSlowError`.
     """
-    start_timeout = _choose_start_timeout(start_timeout, patience)
-    hosts = connect_string(hosts)
+    start_timeout = _choose_start_timeout(seconds_of(start_timeout), seconds_of(patience))
+    hosts, timeout = connect_string(hosts), seconds_of(timeout)
     addresses, chroot = parse_connect_string(hosts)
     core, calls = _create_session(auth, sasl, timeout, read_only=read_only, handle=session)
     make_connector = Connector if observer is None else partial(ObservedConnector, observer)
-    seconds = connect_timeout or max(1.0, timeout / 6)
+    seconds = seconds_of(connect_timeout) or max(1.0, timeout / 6)
     provider = HostProvider(addresses, Random())
     connector = make_connector(core, provider, connect_timeout=seconds, open_stream=_stream_opener(tls))
     connector.process_file.enabled = end_with_process

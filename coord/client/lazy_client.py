@@ -6,14 +6,13 @@ system task. That client is never replaced within a run, so a recipe cannot move
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Self
 
 import trio
 
 from coord.client.client import LOCAL_START_SECONDS, Client, connect
-from coord.client.connection.hosts import ensure_local_server
+from coord.client.connection.hosts import Hosts, ensure_local_server
 
 
 class LazyClient(Client):
@@ -25,7 +24,7 @@ class LazyClient(Client):
     `connect`, except for `start_timeout` and `session`.
     """
 
-    def __init__(self, hosts: str | bytes | Iterable[str], **options: Any) -> None:
+    def __init__(self, hosts: Hosts, **options: Any) -> None:
         for name in ("session", "start_timeout", "patience"):
             if options.get(name) is not None:
                 raise TypeError(f"LazyClient does not accept {name}=: remove it, or use `connect`")

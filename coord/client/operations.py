@@ -39,6 +39,7 @@ from coord.errors import (
     NotReadOnly,
     error_of,
 )
+from coord.values import Duration
 from coord.wire.fast_client import pack_path_watch, pack_set_data, read_data_stat, read_stat
 from coord.wire.jute import Reader, pack_buffer, pack_int
 from coord.wire.paths import join, parent_of
@@ -167,17 +168,18 @@ class Operations:
     async def create(
         self,
         path: str,
-        data: bytes | None = b"",
+        data: bytes | str | None = b"",
         *,
         acl: Sequence[ACL] | None = None,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         make_parents: bool = False,
     ) -> str:
         """Create a znode, and return its path (with the number that `sequential` appends).
 
+        Text is stored as UTF-8, here and in `set`, and is read back as bytes.
         `acl` defaults to `OPEN_ACL`. An `ephemeral` znode is deleted when the session ends. A `container` is
         deleted after its last child. A znode with a `ttl` is deleted when it has had no changes and no
         children for that many seconds. `make_parents` first creates the missing ancestors, with the same ACL.
@@ -195,13 +197,13 @@ class Operations:
     def _create(
         self,
         path: str,
-        data: bytes | None = b"",
+        data: bytes | str | None = b"",
         *,
         acl: Sequence[ACL] | None = None,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
     ) -> SingleRequest[str]:
         call = self._create_call(path, data, CreateOptions(acl, ephemeral, sequential, container, ttl))
         record = PathReply if call.op == Op.CREATE else PathStatReply
@@ -214,13 +216,13 @@ class Operations:
     async def create_with_stat(
         self,
         path: str,
-        data: bytes | None = b"",
+        data: bytes | str | None = b"",
         *,
         acl: Sequence[ACL] | None = None,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         make_parents: bool = False,
     ) -> tuple[str, Stat]:
         """Like `create`, but also return the new znode's Stat. Its czxid can be used as a fencing token."""
@@ -232,7 +234,7 @@ class Operations:
         return self._chroot.to_client_path(reply.path), reply.stat
 
     def _create_call(
-        self, path: str, data: bytes | None, options: CreateOptions, *, with_stat: bool = False
+        self, path: str, data: bytes | str | None, options: CreateOptions, *, with_stat: bool = False
     ) -> Call:
         op, request = create_request(self._chroot, path, data, options, with_stat=with_stat)
         return Call(op, request.encode(), path=path, operation="create")
@@ -441,13 +443,13 @@ class Operations:
 
     # -- change ---------------------------------------------------------------------------------------
 
-    async def set(self, path: str, data: bytes | None, *, version: int = -1) -> Stat:
+    async def set(self, path: str, data: bytes | str | None, *, version: int = -1) -> Stat:
         """Replace the znode's data, and return its new Stat. Raises `BadVersion` unless `version` is -1 or
         the znode's version. Also raises `NoNode` and `NoAuth`."""
         single = self._set(path, data, version=version)
         return single.decode(await self._connector.request(single.call))
 
-    def _set(self, path: str, data: bytes | None, *, version: int = -1) -> SingleRequest[Stat]:
+    def _set(self, path: str, data: bytes | str | None, *, version: int = -1) -> SingleRequest[Stat]:
         server_path = checked_server_path(self._chroot, path, "set")
         check_version(version, path, "set")
         if data.__class__ is not bytes and data is not None:

@@ -31,7 +31,7 @@ from apscheduler.executors.base import BaseExecutor, MaxInstancesReachedError
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.util import iscoroutinefunction_partial
 
-from coord import CoordError, Loss, aio
+from coord import CoordError, Hosts, Loss, aio, connect_string
 from coord.contrib.configured_server import configured_server
 from coord.contrib.due_times import DATES, DueTime, JobTimes, check_trigger, interval_of
 from coord.contrib.job_runs import (
@@ -46,6 +46,7 @@ from coord.contrib.job_runs import (
 )
 from coord.contrib.run_history import INTERRUPTED, SHORT_DELAY_SECONDS, Record
 from coord.retry import Retry, is_transient
+from coord.values import Duration, seconds_of
 
 DAY_SECONDS: Final = 86400.0
 BACKLOG_MAX: Final = 100
@@ -123,21 +124,22 @@ class OnceExecutor(BaseExecutor):
     def __init__(
         self,
         path: str,
-        server: str | None = None,
+        server: Hosts | None = None,
         *,
         max_workers: int = 10,
-        remember: float = DAY_SECONDS,
-        time_limit: float | None = None,
+        remember: Duration = DAY_SECONDS,
+        time_limit: Duration | None = None,
         **options: Any,
     ) -> None:
         super().__init__()
         if path and not path.startswith("/"):
             raise ValueError(f"path must start with '/', got {path!r}")
+        remember, time_limit = seconds_of(remember), seconds_of(time_limit)
         for name, seconds in (("remember", remember), ("time_limit", time_limit)):
             if seconds is not None and not seconds > 0:
                 raise ValueError(f"{name} must be greater than 0 seconds, got {seconds}")
         self._path = path.rstrip("/")
-        self._server = server
+        self._server = server and connect_string(server)
         self._max_workers = max_workers
         self._remember = remember
         self._time_limit = time_limit

@@ -26,6 +26,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from functools import cached_property
 from typing import Any, Final
 from uuid import NAMESPACE_URL, uuid5
 
@@ -135,7 +136,7 @@ class Scheduler(beat.Scheduler):
 
     # -- configuration --------------------------------------------------------------------------------
 
-    @property
+    @cached_property
     def _server(self) -> str:
         return configured_server(self.app.conf.get("coord_server"), "coord_server in Celery's configuration")
 

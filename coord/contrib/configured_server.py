@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import os
 
-from coord import ConfigError
+from coord import ConfigError, Hosts, connect_string
 
 
-def configured_server(given: str | None, setting: str) -> str:
+def configured_server(given: Hosts | None, setting: str) -> str:
     """Return `given` or `COORD_SERVER`. If both are missing, raise a `ConfigError` that names `setting`."""
     server = given or os.environ.get("COORD_SERVER")
     if not server:
         raise ConfigError(
             f"no coord server is configured: set {setting}, or the environment variable COORD_SERVER"
         )
-    return server
+    return connect_string(server)

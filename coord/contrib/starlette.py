@@ -30,8 +30,9 @@ from typing import Any, Final
 from starlette.exceptions import HTTPException
 from starlette.requests import HTTPConnection
 
-from coord import aio, blocking
+from coord import Hosts, aio, blocking, connect_string
 from coord.contrib.configured_server import configured_server
+from coord.values import Duration, seconds_of
 
 THREAD_SECONDS: Final = 10.0
 """How long the first threaded endpoint waits for its own client, once the asyncio client is connected."""
@@ -85,7 +86,7 @@ class Clients:
 
 
 def lifespan(
-    server: str | None = None, *, startup_wait: float = 3.0, **options: Any
+    server: Hosts | None = None, *, startup_wait: Duration = 3.0, **options: Any
 ) -> Callable[[Any], AbstractAsyncContextManager[dict[str, Clients]]]:
     """Return a lifespan for an application.
 
@@ -93,6 +94,7 @@ def lifespan(
     `coord.connect`. The application starts as soon as it is connected, or without a connection after
     `startup_wait` seconds.
     """
+    server, startup_wait = server and connect_string(server), seconds_of(startup_wait)
     if not startup_wait >= 0:
         raise ValueError(f"startup_wait must not be negative, got {startup_wait}")
 

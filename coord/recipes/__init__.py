@@ -61,6 +61,11 @@ To read the source, start with `lock`. Each recipe is a module or a package, and
 that they share. A package's `layout` module defines the names and data of its znodes, and does no I/O.
 """
 
+from typing import Final
+
+import trio
+
+from coord import CoordError
 from coord.recipes.barrier import Barrier
 from coord.recipes.base.contender_names import CURATOR, CURATOR_LATCH, KAZOO, KAZOO_SHALLOW, Kind, Layout
 from coord.recipes.base.contender_queue import Contender
@@ -73,6 +78,7 @@ from coord.recipes.decorators import with_lock, with_semaphore
 from coord.recipes.double_barrier import DoubleBarrier
 from coord.recipes.election import Election
 from coord.recipes.errors import (
+    BadRecord,
     BarrierLost,
     BrokerIdTaken,
     ControllerMoved,
@@ -116,6 +122,12 @@ from coord.recipes.timetables.timetable import JobStatus, Timetable
 from coord.retry import Retry
 from coord.znode_names import znode_name
 
+RECIPE_ERRORS: Final = (
+    *(CoordError, BadEntry, BadRecord),
+    *(trio.TooSlowError, trio.WouldBlock, trio.ClosedResourceError, trio.EndOfChannel),
+)
+"""The exceptions that recipes raise at run time, for ``except RECIPE_ERRORS:``. They include `LockLost`."""
+
 __all__ = [
     "CURATOR",
     "CURATOR_LATCH",
@@ -123,6 +135,7 @@ __all__ = [
     "INT64",
     "KAZOO",
     "KAZOO_SHALLOW",
+    "RECIPE_ERRORS",
     "TEXT",
     "Added",
     "BadEntry",

@@ -23,6 +23,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from coord import ACL, Client, NoAuth, NodeExists, NoNode, NotReadOnly
+from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.retry import Retry
 
@@ -32,7 +33,7 @@ class Barrier:
 
     def __init__(self, zk: Client, path: str, *, acl: Sequence[ACL] | None = None) -> None:
         self._zk = zk
-        self.path = path
+        self.path = checked_path(path)
         self._acl = None if acl is None else tuple(acl)
 
     def __repr__(self) -> str:

@@ -33,7 +33,9 @@ from coord.callbacks import check_synchronous
 from coord.errors import NOT_PICKLABLE
 from coord.proxy_markers import internal_members
 from coord.recipes.base.background_task import background_task
+from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
+from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 
@@ -72,10 +74,10 @@ class LiveConfig(Generic[T]):
     def value(self) -> T:
         return self._values.value
 
-    async def wait_value(self, holds: Callable[[T], bool], *, held_for: float = 0.0) -> T:
+    async def wait_value(self, holds: Callable[[T], bool], *, held_for: Duration = 0.0) -> T:
         """Return the first value, from now on, for which ``holds(value)`` is true (and stays true for
         `held_for` seconds)."""
-        wait = partial(_wait_until, partial(self._values.wait_value, held_for=held_for), holds)
+        wait = partial(_wait_until, partial(self._values.wait_value, held_for=seconds_of(held_for)), holds)
         if held_for:  # `LongWait` restarts its wait once, which would reset `held_for`
             return await wait()
         return await LongWait(f"a matching value of {self.path}", expected=True).wait(wait)
@@ -154,7 +156,7 @@ async def watch_config(
     keeps the last value. Read errors such as `NoAuth` and `BadArguments` are raised.
     """
     check_synchronous(parse, "watch_config")
-    config: LiveConfig[T] = LiveConfig(path, default)
+    config: LiveConfig[T] = LiveConfig(checked_path(path), default)
     ready = trio.Event()
 
     def take(node: Node | None) -> None:

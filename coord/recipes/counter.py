@@ -31,6 +31,7 @@ import trio
 
 from coord import BadVersion, Client, NodeExists, NoNode, SessionExpired, Stat, States, Watch, read_or_watch
 from coord.callbacks import check_synchronous
+from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LayoutConflict, OutcomeUnknown
 from coord.retry import Retry
@@ -117,7 +118,7 @@ class Counter(Generic[N]):
     def __init__(self, zk: Client, path: str, default: float = 0, *, codec: Codec = TEXT) -> None:
         """Raises TypeError or OverflowError for a default that `codec` cannot store."""
         self._zk = zk
-        self.path = path
+        self.path = checked_path(path)
         self.default = default
         self._kind: type[float] = float if isinstance(default, float) else int
         self._codec = codec

@@ -15,8 +15,9 @@ from string import Formatter
 from typing import Any, TypeVar, cast
 from uuid import UUID
 
-from coord import Client, check_path
+from coord import Client
 from coord.callbacks import check_synchronous
+from coord.recipes.base.names import checked_path
 from coord.recipes.lock import Lock
 from coord.recipes.semaphore.semaphore import Semaphore
 from coord.znode_names import znode_name
@@ -104,7 +105,7 @@ def _check_path(path: object, signature: inspect.Signature, api: str) -> None:
         check_synchronous(path, f"a path of {api} that is not a string")
         return
     parts = list(Formatter().parse(path))
-    check_path("".join(text if field is None else f"{text}{{}}" for text, field, _, _ in parts), api)
+    checked_path("".join(text if field is None else f"{text}{{}}" for text, field, _, _ in parts))
     for _, field, _, _ in parts:
         if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
             raise ValueError(f"{{{field}}} in {path!r} must name one of the parameters {signature}")

@@ -68,10 +68,12 @@ from coord.proxy_markers import returns_grant
 from coord.recipes.base.acquire import SharedContextManager, acquire_method
 from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant
+from coord.recipes.base.names import checked_name, stripped_path
 from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait, timeout_with_reason
 from coord.recipes.errors import BarrierLost, MemberNameTaken
 from coord.retry import Retry
+from coord.values import Duration, bytes_of, seconds_of
 
 READY: Final = "ready"
 
@@ -173,7 +175,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
         zk: Client,
         path: str,
         count: int,
-        data: bytes = b"",
+        data: bytes | str = b"",
         *,
         name: str | None = None,
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
@@ -184,17 +186,13 @@ class DoubleBarrier(SharedContextManager[Grant]):
             raise TypeError(f"count must be an integer, got {count!r} (double barrier {path})")
         if (count := index(count)) < 1:
             raise ValueError(f"count must be at least 1, got {count} (double barrier {path})")
-        if name is not None and (not name or "/" in name):
-            raise ValueError(
-                f"name must be non-empty and have no slash, got {name!r} (double barrier {path})"
-            )
         super().__init__()
         self._zk = zk
-        self.path = path.rstrip("/") or "/"
+        self.path = stripped_path(path or "/") or "/"
         self.count = count
-        self.data = data
+        self.data = bytes_of(data)
         self._policy = policy
-        self._name = name
+        self._name = None if name is None else checked_name(name, "member name")
         self._acl = None if acl is None else tuple(acl)
         self._below = path.rstrip("/") + "/"
         self._ready = self._below + READY
@@ -206,7 +204,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
     @acquire_method
     @asynccontextmanager
     async def enter(
-        self, *, timeout: float | None = math.inf, data: bytes | None = None
+        self, *, timeout: Duration | None = math.inf, data: bytes | str | None = None
     ) -> AsyncIterator[Grant]:
         """Wait until `count` members have arrived, run the block, and leave together with the others.
 
@@ -221,9 +219,9 @@ class DoubleBarrier(SharedContextManager[Grant]):
             raise RuntimeError(f"this task is already inside {self!r}")
         claim.check_deadlock(None)  # through a second object, leaving would wait for the outer block
         with claim:
-            failure = f"did not reach {self.count} members"
+            failure, timeout = f"did not reach {self.count} members", seconds_of(timeout)
             async with timeout_with_reason(self._zk, self.path, failure, timeout=timeout, wait=True):
-                own_znode, horizon = await self._enter(self.data if data is None else data)
+                own_znode, horizon = await self._enter(bytes_of(self.data if data is None else data))
             what = f"place in the double barrier {self.path}"
             async with hold_grant(
                 self._zk,

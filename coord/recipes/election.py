@@ -47,6 +47,7 @@ from coord.recipes.base.grant import REVOKE, Grant
 from coord.recipes.errors import GrantLost, LeadershipLost
 from coord.recipes.lock import Lock, OnLoss
 from coord.retry import is_transient
+from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 
@@ -78,7 +79,7 @@ class _Candidacy(Lock):
     _what = "leadership of"
     _expects_long_waits = True
 
-    def __init__(self, zk: Client, path: str, data: bytes, policy: Loss, queue: ContenderQueue) -> None:
+    def __init__(self, zk: Client, path: str, data: bytes | str, policy: Loss, queue: ContenderQueue) -> None:
         super().__init__(zk, path, data, policy=policy)
         self._queue = queue
 
@@ -97,7 +98,7 @@ class Election:
         self,
         zk: Client,
         path: str,
-        data: bytes = b"",
+        data: bytes | str = b"",
         *,
         layout: Layout = KAZOO,
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
@@ -118,8 +119,8 @@ class Election:
         self,
         *,
         wait: bool = True,
-        timeout: float | None = math.inf,
-        data: bytes | None = None,
+        timeout: Duration | None = math.inf,
+        data: bytes | str | None = None,
         on_loss: OnLoss = "raise",
     ) -> AbstractAsyncContextManager[Grant]:
         """Wait until this candidate is elected, and lead during the block. If the term ends first, the block
@@ -134,7 +135,7 @@ class Election:
 
     @async_callbacks("fn")
     async def run(
-        self, fn: Callable[[Grant], Awaitable[T]], *, pause: float = PAUSE_SECONDS, again: bool = False
+        self, fn: Callable[[Grant], Awaitable[T]], *, pause: Duration = PAUSE_SECONDS, again: bool = False
     ) -> T:
         """Call `fn(term)` when elected and return its result; campaign again if the term is lost.
 
@@ -146,7 +147,7 @@ class Election:
         - With `again`: `ConnectionLost` or `SessionExpired`, even if the term was not lost.
         - With `again`: the loss of a lock or similar recipe that `fn` held, if the term was also lost.
         """
-        fn = AsyncFunction(fn, "Election.run")
+        fn, pause = AsyncFunction(fn, "Election.run"), seconds_of(pause)
         if not 0 <= pause < math.inf:
             raise ValueError(f"pause must be a finite number of seconds, at least 0, got {pause}")
         while True:

@@ -1,11 +1,15 @@
 """The exceptions that recipes raise beyond those of `coord.errors`.
 
-All of them derive from `coord.errors.CoordError`, so one `except` can catch every error of coord.
+`except CoordError` misses timeouts and invalid stored data. `RECIPE_ERRORS` catches those, too.
 """
 
 from __future__ import annotations
 
 from coord.errors import ConnectionLost, CoordError
+
+
+class BadRecord(ValueError):
+    """A znode's data does not have the format that the recipe expects. The message has the reason."""
 
 
 class GrantLost(CoordError):

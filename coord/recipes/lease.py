@@ -29,9 +29,11 @@ from typing import Final, NamedTuple, TypeVar
 from coord import BadVersion, Client, NodeExists, NoNode, Stat
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.json_data import parse_json
-from coord.recipes.errors import LockLost
+from coord.recipes.base.names import stripped_path
+from coord.recipes.errors import BadRecord, LockLost
 from coord.recipes.lock import Lock
 from coord.retry import Retry
+from coord.values import Duration, seconds_of
 
 VERSION: Final = 1
 HOLDER: Final = "lease_holder"
@@ -82,13 +84,13 @@ class Lease:
         self,
         zk: Client,
         path: str,
-        seconds: float,
+        seconds: Duration,
         holder: str = "",
         *,
         clock: Callable[[], datetime] = _now,
     ) -> None:
         """Raises ValueError for `seconds` below 1, or beyond a hundred years."""
-        if not 1 <= seconds <= SECONDS_MAX:
+        if not 1 <= (seconds := seconds_of(seconds)) <= SECONDS_MAX:
             raise ValueError(f"a lease must last from 1 to {SECONDS_MAX} seconds, got {seconds}")
         if holder and not isinstance(holder, str):
             raise TypeError(f"holder must be a string, got {holder!r}")
@@ -97,7 +99,7 @@ class Lease:
         self.holder = holder or socket.gethostname()
         self._duration = timedelta(seconds=seconds)
         self._clock = clock
-        self._record = f"{path.rstrip('/')}/{HOLDER}"
+        self._record = f"{stripped_path(path or '/')}/{HOLDER}"
         self._lock = Lock(zk, path, self.holder.encode())
 
     def __repr__(self) -> str:
@@ -161,7 +163,7 @@ class Lease:
         except NoNode:
             return None, None
         except ValueError as error:
-            raise ValueError(f"{self._record}: {error}") from error
+            raise BadRecord(f"{self._record}: {error}") from error
 
 
 class MultiLease:
@@ -172,7 +174,7 @@ class MultiLease:
         zk: Client,
         count: int,
         path: str,
-        seconds: float,
+        seconds: Duration,
         holder: str = "",
         *,
         clock: Callable[[], datetime] = _now,

@@ -42,6 +42,7 @@ from coord.recipes.base.grant import Grant, OwnZnode, hold_grant, release_znode
 from coord.recipes.base.reentrancy import Claim, is_grant_deadline, qualified_path
 from coord.recipes.base.timeouts import LongWait, timeout_with_reason
 from coord.recipes.errors import GrantLost, LockLost
+from coord.values import Duration, bytes_of, seconds_of
 
 OnLoss = Literal["raise", "move_on"]
 
@@ -68,7 +69,7 @@ def check_options(
     try:
         memoryview(b"" if data is None else data)
     except TypeError:
-        raise TypeError(f"data must be bytes, not {type(data).__name__}: encode it first") from None
+        raise TypeError(f"data must be bytes or str, not {type(data).__name__}") from None
 
 
 class QueuedRecipe(Acquirable[Grant]):
@@ -82,17 +83,17 @@ class QueuedRecipe(Acquirable[Grant]):
         self,
         zk: Client,
         path: str,
-        data: bytes,
+        data: bytes | str,
         policy: Loss,
         queue: ContenderQueue,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         super().__init__()
-        self._default_timeout = None if timeout == -1 else timeout
+        self._default_timeout = None if timeout == -1 else seconds_of(timeout)
         check_options(self._default_timeout)
         self._zk = zk
         self.path = path
-        self.data = data
+        self.data = bytes_of(data)
         self._policy = policy
         self._queue = queue
 
@@ -115,10 +116,10 @@ class QueuedRecipe(Acquirable[Grant]):
     async def _holders(self, watch: Watch | None = None) -> tuple[Contender, ...]:
         return await self._queue.holders(watch)
 
-    def _with_default(self, wait: bool, timeout: float | None) -> tuple[bool, float | None]:
+    def _with_default(self, wait: bool, timeout: Duration | None) -> tuple[bool, float | None]:
         """Apply the default timeout to `wait` and `timeout`. A default of 0 means one attempt."""
         if timeout is not DEFAULT_TIMEOUT:
-            return wait, timeout
+            return wait, seconds_of(timeout)
         return (False, None) if self._default_timeout == 0 else (wait, self._default_timeout)
 
     @asynccontextmanager
@@ -198,14 +199,14 @@ class Lock(QueuedRecipe):
         self,
         zk: Client,
         path: str,
-        data: bytes = b"",
+        data: bytes | str = b"",
         *,
         layout: Layout = KAZOO,
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
         strict: bool = False,
         acl: Sequence[ACL] | None = None,
         reentrant: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         queue = ContenderQueue(zk, path, layout, self._kind, strict=strict, acl=acl)
         super().__init__(zk, path, data, policy, queue, timeout)
@@ -219,10 +220,10 @@ class Lock(QueuedRecipe):
         self,
         *,
         wait: bool = True,
-        timeout: float | None = DEFAULT_TIMEOUT,
-        data: bytes | None = None,
+        timeout: Duration | None = DEFAULT_TIMEOUT,
+        data: bytes | str | None = None,
         on_loss: OnLoss = "raise",
-        hold_at_most: float = math.inf,
+        hold_at_most: Duration = math.inf,
     ) -> AbstractAsyncContextManager[Grant]:
         """Hold the lock during the block.
 
@@ -236,7 +237,7 @@ class Lock(QueuedRecipe):
         Raises `LayoutConflict`, RuntimeError if the task would wait for itself forever, and `NoAuth` at the
         end of the block if the server does not let us delete our znode.
         """
-        data = self.data if data is None else data
+        data, hold_at_most = bytes_of(self.data if data is None else data), seconds_of(hold_at_most)
         wait, timeout = self._with_default(wait, timeout)
         check_options(timeout, data, on_loss, hold_at_most)
         claim = Claim(self, self._zk, self.path, self._kind)
@@ -306,7 +307,7 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
     @acquire_method
     @asynccontextmanager
     async def acquire(
-        self, *, wait: bool = True, timeout: float | None = DEFAULT_TIMEOUT
+        self, *, wait: bool = True, timeout: Duration | None = DEFAULT_TIMEOUT
     ) -> AsyncIterator[tuple[Grant, ...]]:
         """Hold all locks during the block.
 
@@ -314,8 +315,9 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
         it raises `trio.WouldBlock` if one of the locks is not free. Locks acquired so far are then released.
         Without `timeout`, each lock's own default applies.
         """
+        timeout = seconds_of(timeout)
         for lock in self._locks:
-            check_options(timeout, lock.data)
+            check_options(timeout, bytes_of(lock.data))
         deadline = inf if timeout is None else trio.current_time() + timeout
         grants: dict[Lock, Grant] = {}
         async with AsyncExitStack() as stack:

@@ -37,15 +37,17 @@ from uuid import uuid4
 
 import trio
 
-from coord import Client, Loss, SessionExpired, SessionState, States, check_path
+from coord import Client, Loss, SessionExpired, SessionState, States, is_valid_name
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.background_task import unwrap_group
 from coord.recipes.base.contender_names import KAZOO, KAZOO_SHALLOW
 from coord.recipes.base.grant import Grant
+from coord.recipes.base.names import checked_name, invalid_name, stripped_path
 from coord.recipes.errors import LayoutConflict, LockLost
 from coord.recipes.lock import Lock
 from coord.recipes.party.party import Party
+from coord.values import Duration, seconds_of
 
 logger = logging.getLogger("recipes")
 
@@ -87,9 +89,10 @@ def _checked_items(path: str, items: Iterable[str] | Iterable[int]) -> frozenset
     checked = frozenset(items)
     if not all(isinstance(item, int) for item in checked):
         for item in checked:
-            if not isinstance(item, str) or not item or "/" in item or item in (".", ".."):
-                raise ValueError(f"items must all be znode names or all integers, got {item!r} {where}")
-            check_path(f"{path.rstrip('/')}/locks/{item}", "partition")
+            if not isinstance(item, str) or not is_valid_name(item):
+                raise invalid_name(
+                    "item name", item, f"items must all be znode names or all integers {where}"
+                )
     return checked
 
 
@@ -115,18 +118,18 @@ class Partitioner:
         *,
         name: str | None = None,
         sticky: bool = False,
-        settle: float = SETTLE_SECONDS,
+        settle: Duration = SETTLE_SECONDS,
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
     ) -> None:
         where = f"(partitioner {path})"
         self.items: frozenset[Any] = _checked_items(path, items)
         for label, text in (("identifier", identifier), ("name", name)):
-            if text is not None and (not text or "/" in text):
-                raise ValueError(f"{label} must be a non-empty string without a slash, got {text!r} {where}")
-        if not settle >= 0:
+            if text is not None:
+                checked_name(text, f"member {label}")
+        if not (settle := seconds_of(settle)) >= 0:
             raise ValueError(f"settle must be at least 0 seconds, got {settle} {where}")
         self._zk = zk
-        self.path = path.rstrip("/")
+        self.path = stripped_path(path or "/")
         self.identifier = identifier or name or f"{socket.gethostname()}-{os.getpid()}"
         self._name = name
         self._settle = settle

@@ -1,5 +1,7 @@
 """The public primitives for custom recipes. They are thin, so that the classes in `base` can still change."""
 
+from __future__ import annotations
+
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Self
@@ -12,6 +14,7 @@ from coord.recipes.base import ephemeral_node
 from coord.recipes.base.contender_queue import Contender
 from coord.recipes.base.grant import Grant
 from coord.recipes.read_write_lock import ReadWriteLock
+from coord.values import Duration, bytes_of
 
 
 class _Node(ephemeral_node.EphemeralNode):
@@ -25,9 +28,11 @@ class EphemeralNode:
     """An ephemeral znode that is restored after a session expiry or a deletion, like Curator's
     PersistentNode. `present.value` is true only while the znode is known to exist."""
 
-    def __init__(self, zk: Client, path: str, data: bytes = b"", *, acl: Sequence[ACL] | None = None) -> None:
+    def __init__(
+        self, zk: Client, path: str, data: bytes | str = b"", *, acl: Sequence[ACL] | None = None
+    ) -> None:
         self._zk = zk  # first, so that `pickle` raises the client's error, which says what to do
-        self._node, self._is_used = _Node(zk, path, data, acl=acl and tuple(acl)), False
+        self._node, self._is_used = _Node(zk, path, bytes_of(data), acl=acl and tuple(acl)), False
         self.path = path
         self.present: AsyncBool = self._node.present
 
@@ -41,11 +46,11 @@ class EphemeralNode:
         async with self._node.keep():
             yield self
 
-    async def update(self, data: bytes) -> None:
+    async def update(self, data: bytes | str) -> None:
         """Replace the data, also for later sessions. Raises `trio.ClosedResourceError` after the block."""
         if not self._is_used:
             raise RuntimeError(f"{self.path} does not exist yet: call update() inside the block of keep()")
-        await self._node.update(lambda _: data)
+        await self._node.update(lambda _: bytes_of(data))
 
 
 class ContenderQueue:
@@ -57,7 +62,12 @@ class ContenderQueue:
 
     @returns_grant
     def acquire(
-        self, *, data: bytes = b"", shared: bool = False, wait: bool = True, timeout: float | None = None
+        self,
+        *,
+        data: bytes | str = b"",
+        shared: bool = False,
+        wait: bool = True,
+        timeout: Duration | None = None,
     ) -> AbstractAsyncContextManager[Grant]:
         """Join the queue with `data`, and run the block at its front. `shared` contenders do not wait for
         each other. The other options and the errors, including `LockLost`, are those of `Lock.acquire`."""

@@ -20,10 +20,12 @@ from coord.recipes.base.contender_names import KAZOO
 from coord.recipes.base.contender_queue import ContenderQueue
 from coord.recipes.base.grant import release_znode
 from coord.recipes.base.json_data import encode_json, parse_json
+from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait, timeout_with_reason
 from coord.recipes.errors import LayoutConflict
 from coord.recipes.lock import check_options
 from coord.retry import Retry
+from coord.values import Duration, seconds_of
 
 BUCKETS: Final = 50  # small grants share an entry until it has `limit / BUCKETS` permits
 _Attempt = Literal["initial", "no_wait", "queued", "refund"]  # "queued" is made by the first waiter
@@ -51,19 +53,20 @@ class RateLimiter:
     `monotonic_only` it holds even then, but a new object may wait for a period although the limiter is idle.
     """
 
-    def __init__(self, zk: Client, path: str, limit: int, period: float, *, monotonic_only: bool = False):
+    def __init__(self, zk: Client, path: str, limit: int, period: Duration, *, monotonic_only: bool = False):
+        period = seconds_of(period)
         if type(limit) is not int or limit < 1 or not 0 < period < math.inf:
             raise ValueError(f"expected an integer limit and a period above 0, got {limit!r} and {period!r}")
         self._zk, self.path, self._limit, self._period = zk, path, limit, period
         self._settings = {"period": float(period), "monotonic_only": bool(monotonic_only)}
-        self._queue = ContenderQueue(zk, f"{path.rstrip('/')}/waiters", KAZOO)
+        self._queue = ContenderQueue(zk, f"{stripped_path(path)}/waiters", KAZOO)
         self._state_path = f"{path.rstrip('/')}/state"
         self._mutex = trio.Lock()  # guards the fields below, and avoids conflicts between our own tasks
         self._expiry: dict[str, float] = {}  # by entry id, on trio's clock
         self._estimated: set[str] = set()  # the ids that `_estimate_ages` can skip
         self._clock: trio.abc.Clock | None = None  # the clock of the trio run that these fields belong to
 
-    async def acquire(self, permits: int = 1, *, wait: bool = True, timeout: float | None = None) -> None:
+    async def acquire(self, permits: int = 1, *, wait: bool = True, timeout: Duration | None = None) -> None:
         """Take `permits`, in order of arrival. This is a plain call, because there is nothing to release.
 
         Raises `trio.TooSlowError` after `timeout` seconds, `trio.WouldBlock` instead of waiting if `wait` is
@@ -72,7 +75,7 @@ class RateLimiter:
         check_client(self._zk, "RateLimiter.acquire()")
         if type(permits) is not int or not 1 <= permits <= self._limit:
             raise ValueError(f"permits must be an integer from 1 to the limit {self._limit}, got {permits!r}")
-        check_options(timeout)
+        check_options(timeout := seconds_of(timeout))
         if self._clock is not (clock := trio.lowlevel.current_clock()):  # a `LazyClient` outlives a trio run
             self._clock, self._mutex, self._expiry, self._estimated = clock, trio.Lock(), {}, set()
         sent: set[str] = set()  # the ids of the entries that this call may have written

@@ -35,6 +35,7 @@ from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.reentrancy import Claim
 from coord.recipes.lock import Lock, OnLoss, check_options
 from coord.retry import Retry
+from coord.values import Duration
 
 
 class ReadLock(Lock):
@@ -64,13 +65,13 @@ class ReadWriteLock:
         self,
         zk: Client,
         path: str,
-        data: bytes = b"",
+        data: bytes | str = b"",
         *,
         layout: Layout = KAZOO,
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
         strict: bool = False,
         acl: Sequence[ACL] | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """`timeout` is as for `Lock`. Raises ValueError for a layout that has no read locks."""
         self._zk = zk

@@ -12,8 +12,10 @@ from math import inf
 import trio
 from trio.testing import MockClock
 
+from coord.values import Duration, seconds_of
 
-async def advance(seconds: float) -> None:
+
+async def advance(seconds: Duration) -> None:
     """Let `seconds` of virtual time pass for the tasks of this trio loop. Raises `RuntimeError` unless the
     loop runs on a `trio.testing.MockClock`."""
     clock = trio.lowlevel.current_clock()
@@ -29,7 +31,7 @@ async def advance(seconds: float) -> None:
     state.depth += 1
     clock.rate, clock.autojump_threshold = 0, 0  # no real time is added, so that every run is the same
     try:
-        await trio.sleep(seconds)
+        await trio.sleep(seconds_of(seconds))
     finally:
         state.depth -= 1
         if not state.depth:

@@ -35,6 +35,7 @@ from coord.server.server import Server
 from coord.storage.log import MemoryLog
 from coord.testing.clock import WallClock, advance
 from coord.testing.faults import HOST, Gate, GatedSocket, Partition, Port
+from coord.values import Duration, seconds_of
 
 EXPIRY_TICKS_LATE = 2
 """The server checks for expiry once per `expiry_tick_ms`, so a session may end this many checks late."""
@@ -208,20 +209,20 @@ class EmbeddedServer:
         """End the partition."""
         self._environment.gate.open()
 
-    def put_clock_forward(self, seconds: float) -> None:
+    def put_clock_forward(self, seconds: Duration) -> None:
         """Shift the server's wall clock, which provides the timestamps of znodes. `seconds` may be negative.
         No time passes, and no session expires."""
-        self._environment.put_clock_forward(seconds)
+        self._environment.put_clock_forward(seconds_of(seconds))
 
-    async def advance(self, seconds: float) -> None:
+    async def advance(self, seconds: Duration) -> None:
         """Let `seconds` of virtual time pass, plus the server's delay in detecting an expiry. A client that
         was silent for its whole session timeout has then expired. See `coord.testing.advance`."""
-        await advance(seconds + EXPIRY_TICKS_LATE * self.config.expiry_tick_ms / 1000)
+        await advance(seconds_of(seconds) + EXPIRY_TICKS_LATE * self.config.expiry_tick_ms / 1000)
 
 
 @asynccontextmanager
 async def embedded_server(
-    *, data_dir: Path | None = None, tick_time: float = 0.1, port: int = 0, **settings: Any
+    *, data_dir: Path | None = None, tick_time: Duration = 0.1, port: int = 0, **settings: Any
 ) -> AsyncIterator[EmbeddedServer]:
     """Run a server for the duration of the block. It is ready when the block begins.
 
@@ -253,12 +254,12 @@ async def server_nursery() -> AsyncIterator[trio.Nursery]:
         await nurseries.__aexit__(None, None, None)
 
 
-def make_config(*, tick_time: float, **settings: Any) -> Config:
+def make_config(*, tick_time: Duration, **settings: Any) -> Config:
     """Return the configuration of a test server, with all features enabled. Raises `ConfigError`, and
     `TypeError` for an unknown setting."""
     options: dict[str, Any] = {
         "client_port_address": HOST,
-        "tick_time_ms": max(1, round(tick_time * 1000)),
+        "tick_time_ms": max(1, round(seconds_of(tick_time) * 1000)),
         "min_session_timeout_ms": 50,
         "max_session_timeout_ms": 60_000,
         "max_client_cnxns": 0,
@@ -269,7 +270,7 @@ def make_config(*, tick_time: float, **settings: Any) -> Config:
         settings["data_dir"] = Path(settings["data_dir"])
     for name in ("min_session_timeout", "max_session_timeout"):
         if name in settings:
-            options[f"{name}_ms"] = max(1, round(settings.pop(name) * 1000))
+            options[f"{name}_ms"] = max(1, round(seconds_of(settings.pop(name)) * 1000))
     known = {field.name for field in dataclasses.fields(Config)}
     for name in settings:
         if name not in known:

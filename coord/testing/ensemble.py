@@ -28,6 +28,7 @@ from coord.testing.embedded import (
     session_id_of,
 )
 from coord.testing.faults import HOST, Gate, GatedStream, Partition, Port
+from coord.values import Duration
 
 POLL_SECONDS = 0.005
 TICK_SECONDS = 0.5
@@ -167,7 +168,7 @@ class EmbeddedEnsemble:
         for gate in self._gates.values():
             gate.open()
 
-    async def advance(self, seconds: float) -> None:
+    async def advance(self, seconds: Duration) -> None:
         """Let virtual time pass. An ensemble expires a silent session up to a sixth of its timeout plus two
         ticks late, because members report their clients' activity with a delay."""
         await advance(seconds)
@@ -175,7 +176,7 @@ class EmbeddedEnsemble:
 
 @asynccontextmanager
 async def embedded_ensemble(
-    size: int = 3, *, data_dir: Path | str | None = None, tick_time: float = TICK_SECONDS, **settings: Any
+    size: int = 3, *, data_dir: Path | str | None = None, tick_time: Duration = TICK_SECONDS, **settings: Any
 ) -> AsyncIterator[EmbeddedEnsemble]:
     """Run an ensemble for the duration of the block, which begins once a leader and its followers are ready.
 

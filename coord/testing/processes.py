@@ -21,6 +21,7 @@ from coord.operating.commands.ensemble import (
     status_of,
     stop_process,
 )
+from coord.values import Duration, seconds_of
 
 ENSEMBLE_START_SECONDS = 60.0
 POLL_SECONDS = 0.05
@@ -89,7 +90,7 @@ class LocalEnsemble:
 
 @asynccontextmanager
 async def local_ensemble(
-    size: int = 3, *, tick_time: float = 0.5, port: int = 0
+    size: int = 3, *, tick_time: Duration = 0.5, port: int = 0
 ) -> AsyncIterator[LocalEnsemble]:
     """Run an ensemble of processes on this machine. It is ready when the block begins, and its processes and
     data are removed when the block ends.
@@ -100,7 +101,7 @@ async def local_ensemble(
     `trio.TooSlowError` if no leader is elected in time.
     """
     with tempfile.TemporaryDirectory(prefix="coord-") as directory:
-        tick_time_ms = max(1, round(tick_time * 1000))
+        tick_time_ms = max(1, round(seconds_of(tick_time) * 1000))
         ensemble = LocalEnsemble(prepare(Path(directory), size, tick_time_ms=tick_time_ms, client_port=port))
         try:
             with trio.fail_after(ENSEMBLE_START_SECONDS):

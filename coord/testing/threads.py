@@ -22,6 +22,7 @@ from coord.bridge.portal import Portal, as_default
 from coord.testing.embedded import EmbeddedServer, embedded_server, session_id_of
 from coord.testing.ensemble import EmbeddedEnsemble, EmbeddedMember, embedded_ensemble
 from coord.testing.faults import HOST, Partition
+from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 
@@ -88,7 +89,7 @@ class _Controls:
         """Break all client connections. Clients can reconnect at once, and their sessions are kept."""
         self._call(self._inner.drop_connections)
 
-    def advance(self, seconds: float) -> None:
+    def advance(self, seconds: Duration) -> None:
         """Let `seconds` of virtual time pass, which takes milliseconds. The server and the clients of
         `coord.blocking` and `coord.aio` reach each of their deadlines exactly. A client that was disconnected
         for longer than its timeout has then expired, whereas a connected client has not.
@@ -174,19 +175,19 @@ class EnsembleHandle(_Controls):
         leader = self._call(lambda: self._inner.leader)
         return None if leader is None else self.members[leader.id - 1]
 
-    def wait_leader(self, timeout: float = LEADER_SECONDS) -> MemberHandle:
+    def wait_leader(self, timeout: Duration = LEADER_SECONDS) -> MemberHandle:
         """Wait for a leader whose followers are ready, and return it. Raises `TimeoutError` after `timeout`
         seconds, because without a majority there is no leader."""
-        return self.members[self._within(timeout, self._inner.wait_leader).id - 1]
+        return self.members[self._within(seconds_of(timeout), self._inner.wait_leader).id - 1]
 
     def expire_session(self, client: object) -> None:
         """Like `ServerHandle.expire_session`. On return, every member that is ready has applied it. Raises
         `TimeoutError` if there is no leader."""
         self._within(LEADER_SECONDS, partial(self._inner.expire_session, session_id_of(client)))
 
-    def kill_leader(self, timeout: float = LEADER_SECONDS) -> MemberHandle:
+    def kill_leader(self, timeout: Duration = LEADER_SECONDS) -> MemberHandle:
         """Kill and return the leader, which can be started again. Raises `TimeoutError` if there is none."""
-        return self.members[self._within(timeout, self._inner.kill_leader).id - 1]
+        return self.members[self._within(seconds_of(timeout), self._inner.kill_leader).id - 1]
 
     def partition(self, *members: MemberHandle | int) -> Partition:
         """Cut these members (given as objects or ids) off from the others until `heal`. Clients still reach

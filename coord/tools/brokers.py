@@ -10,10 +10,10 @@ from typing import Any
 
 from coord import Client, NoNode
 from coord.recipes import Broker, BrokerRegistry, Topics, TopicsView
+from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.records import (
     CONTROLLER,
     CONTROLLER_EPOCH,
-    BadRecord,
     decode_controller,
     decode_epoch,
 )

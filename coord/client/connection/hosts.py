@@ -74,21 +74,22 @@ class Address(NamedTuple):
 
 
 OpenStream = Callable[[Address], Awaitable[trio.abc.Stream]]
+Hosts = str | bytes | os.PathLike[str] | Iterable[str]
 
 
-def connect_string(hosts: str | bytes | Iterable[str]) -> str:
-    """Convert a string, bytes or a list of ``host:port`` to a connect string. Raises `BadArguments`."""
-    if isinstance(hosts, str):
-        return hosts
+def connect_string(hosts: Hosts) -> str:
+    """Convert `hosts` to a connect string in which a directory is absolute. Raises `BadArguments`."""
+    if isinstance(hosts, str | os.PathLike):
+        return local_server.resolve(hosts)
     if isinstance(hosts, bytes):
         with suppress(UnicodeDecodeError):
-            return hosts.decode()
+            return local_server.resolve(hosts.decode())
     elif isinstance(hosts, Iterable):
         items = list(hosts)
         if all(isinstance(item, str) for item in items):
-            return ",".join(items)
+            return local_server.resolve(",".join(items))
     raise BadArguments(
-        f"hosts must be a string such as 'host:2181,host:2181' or a list of strings, got {hosts!r}"
+        f"hosts must be a string such as 'host:2181,host:2181', a list of strings or a Path, got {hosts!r}"
     )
 
 
@@ -161,7 +162,7 @@ def _parse_host(part: str, text: str) -> Host:
     if match is None or not 0 < port < 65536:
         why = "must be host:port or [IPv6 address]:port"
         if part.startswith(local_server.PREFIX):
-            why += "; for an embedded server, use local:/directory with an absolute path"
+            why += "; for an embedded server, use local:/directory or local:./directory"
         raise BadArguments(f"{part!r} in the connection string {text!r} {why}")
     name = match["v6"] or match["name"]
     if "" in name.removesuffix(".").split("."):

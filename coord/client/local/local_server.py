@@ -6,6 +6,7 @@ If several programs connect at the same time, one of them starts the server, and
 from __future__ import annotations
 
 import os
+import re
 from typing import Final
 
 import trio
@@ -17,20 +18,34 @@ PREFIX: Final = "local:"
 POLL_SECONDS: Final = 0.02  # between connection attempts while another program starts the server
 
 
+def resolve(hosts: str | os.PathLike[str]) -> str:
+    """Convert a path object, ``local:./x`` or ``local:~/x`` to ``local:/directory``; return other strings."""
+    if not isinstance(hosts, str):
+        directory, chroot = os.fsdecode(hosts), ""
+    elif match := re.fullmatch(rf"{PREFIX}(\.[^#]*|~|~/[^#]*)(#.*|)", hosts.strip()):
+        directory, chroot = match.groups()
+    else:
+        return hosts
+    directory = os.path.abspath(_home() + directory[1:] if directory.split("/")[0] == "~" else directory)
+    if re.search(r"[#,]|\s\Z", directory):
+        raise BadArguments(f"a data directory cannot have '#', ',' or a trailing space, got {directory!r}")
+    return PREFIX + directory + chroot
+
+
 def parse_local(text: str) -> tuple[str, str] | None:
     """Split ``local:/directory#/chroot`` into the directory and the chroot, both of which are optional.
     Return None if `text` is not a ``local:`` connect string. Raises `BadArguments`."""
-    location = text.strip().removeprefix(PREFIX)
+    location = resolve(text).strip().removeprefix(PREFIX)
     if location == text.strip() or not (location == "" or location[0] in "/#"):
         return None
     directory, _, chroot = location.partition("#")
     if chroot[:1] not in ("", "/") or "," in directory or "\0" in directory:
         raise BadArguments(f"expected local:/directory or local:/directory#/chroot, got {text!r}")
-    return os.path.abspath(directory) if directory else default_directory(), chroot.rstrip("/")
+    return os.path.abspath(directory or os.path.join(_home(), ".local/share/coord")), chroot.rstrip("/")
 
 
-def default_directory() -> str:
-    """Return the directory for a plain ``local:``. Raises `BadArguments` if the user has no home directory.
+def _home() -> str:
+    """Return the user's home directory. Raises `BadArguments` if there is none.
 
     Environment variables are ignored, because cron, systemd and editors set them differently. Two programs of
     one user could otherwise reach different servers, and both hold the same lock.
@@ -42,10 +57,8 @@ def default_directory() -> str:
     except KeyError:  # as in many containers
         home = ""
     if not os.path.isdir(home):
-        raise BadArguments(
-            "`local:` has no default directory because this user has no home directory: use local:/directory"
-        )
-    return os.path.join(home, ".local/share/coord")
+        raise BadArguments("this user has no home directory for `local:` or `local:~`: use local:/directory")
+    return home
 
 
 async def open_stream(directory: str) -> trio.SocketStream:

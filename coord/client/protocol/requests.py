@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from coord.errors import BadArguments
 from coord.limits import TTL_MS_MAX
+from coord.values import Duration, seconds_of
 from coord.wire.paths import is_valid, validation_error
 from coord.wire.records import (
     ACL,
@@ -67,13 +68,13 @@ class Chroot:
 
 
 class CreateOptions(NamedTuple):
-    """The options of a create. `acl` None means `OPEN_ACL`; `ttl` is in seconds."""
+    """The options of a create. `acl` None means `OPEN_ACL`."""
 
     acl: Sequence[ACL] | None = None
     ephemeral: bool = False
     sequential: bool = False
     container: bool = False
-    ttl: float | None = None
+    ttl: Duration | None = None
 
 
 def checked_server_path(chroot: Chroot, path: str, operation: str) -> str:
@@ -89,14 +90,14 @@ def check_version(version: int, path: str, operation: str) -> None:
 
 
 def as_bytes(data: object, path: str, operation: str) -> bytes:
-    """Convert a bytes-like object to bytes. Raises `TypeError` for anything else. Callers skip this call if
-    they have `bytes` already, which saves time."""
+    """Convert text (to UTF-8) or a bytes-like object. Raises `TypeError` for anything else. Callers skip this
+    call if they have `bytes` already, which saves time."""
     if isinstance(data, str):
-        raise TypeError(f"{operation} {path}: data must be bytes, not str: use data.encode()")
+        return data.encode()
     try:
         return memoryview(data).tobytes()  # type: ignore[arg-type]  # the call is the type check
     except TypeError:
-        raise TypeError(f"{operation} {path}: data must be bytes, not {type(data).__name__}") from None
+        raise TypeError(f"{operation} {path}: data must be bytes or str, not {type(data).__name__}") from None
 
 
 def check_acl(acl: Sequence[ACL], path: str, operation: str) -> None:
@@ -108,7 +109,7 @@ def check_acl(acl: Sequence[ACL], path: str, operation: str) -> None:
 
 
 def create_request(
-    chroot: Chroot, path: str, data: bytes | None, options: CreateOptions, *, with_stat: bool = False
+    chroot: Chroot, path: str, data: bytes | str | None, options: CreateOptions, *, with_stat: bool = False
 ) -> tuple[Op, CreateRequest | CreateTTLRequest]:
     """Return the opcode and record of a create. Raises `BadArguments` for options that exclude each other."""
     check_path(path, "create", sequential=options.sequential)
@@ -118,9 +119,9 @@ def create_request(
     acl = list(OPEN_ACL if options.acl is None else options.acl)
     check_acl(acl, path, "create")
     server_path = chroot.to_server_path(path)
-    if options.ttl is not None:
+    if (ttl := seconds_of(options.ttl)) is not None:
         mode = CreateMode.PERSISTENT_WITH_TTL + options.sequential  # the sequential mode is one higher
-        return Op.CREATE_TTL, CreateTTLRequest(server_path, data, acl, mode, round(options.ttl * 1000))
+        return Op.CREATE_TTL, CreateTTLRequest(server_path, data, acl, mode, round(ttl * 1000))
     if options.container:
         return Op.CREATE_CONTAINER, CreateRequest(server_path, data, acl, CreateMode.CONTAINER)
     flags = CreateMode.EPHEMERAL * options.ephemeral + CreateMode.PERSISTENT_SEQUENTIAL * options.sequential
@@ -128,7 +129,7 @@ def create_request(
 
 
 def _check_options(path: str, options: CreateOptions) -> None:
-    ttl = options.ttl
+    ttl = seconds_of(options.ttl)
     rules = (
         (
             options.container and (options.ephemeral or options.sequential),

@@ -61,6 +61,7 @@ from coord.recipes.base.contender_names import (
     parse_contenders,
 )
 from coord.recipes.base.grant import REVOKE, OwnZnode
+from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LayoutConflict
 from coord.retry import Retry
@@ -95,11 +96,9 @@ class ContenderQueue:
         strict: bool = False,
         acl: Sequence[ACL] | None = None,
     ) -> None:
-        """Raises ValueError for a relative `path`, or if the layout has no names for this `kind`."""
-        if not path.startswith("/"):
-            raise ValueError(f"path must start with '/', got {path!r}")
+        """Raises ValueError for an invalid `path`, or if the layout has no names for this `kind`."""
         self._client = client
-        self.path = path.rstrip("/")
+        self.path = stripped_path(path)
         self._parent = self.path or "/"
         self._layout = layout
         self._kind = kind

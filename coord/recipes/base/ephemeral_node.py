@@ -39,7 +39,6 @@ from coord import (
     SessionExpired,
     SessionState,
     Stat,
-    check_path,
     in_hex,
 )
 from coord.recipes.base.background_task import background_task
@@ -50,6 +49,7 @@ from coord.recipes.base.grant import (
     release_shared_name,
     release_znode,
 )
+from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import MemberNameTaken
 from coord.retry import Retry
@@ -92,10 +92,9 @@ class EphemeralNode:
         unique: bool = False,
         attempt_id: bytes = b"",
     ) -> None:
-        check_path(path, "create")
         if not isinstance(data, bytes | bytearray | memoryview | None):
-            raise TypeError(f"create {path}: data must be bytes, not {type(data).__name__}")
-        self.path: Final = path
+            raise TypeError(f"create {path}: data must be bytes or str, not {type(data).__name__}")
+        self.path: Final = checked_path(path)
         self.data = data
         """The latest data that the server accepted."""
         self.takeover_seconds = takeover_seconds

@@ -32,11 +32,11 @@ class CollectedWrites(ABC):
         """As `Transaction.check`."""
         self._add(lambda transaction: transaction.check(path, version))
 
-    def create(self, path: str, data: bytes | None = b"", **options: Any) -> None:
+    def create(self, path: str, data: bytes | str | None = b"", **options: Any) -> None:
         """As `Transaction.create`."""
         self._add(lambda transaction: transaction.create(path, data, **options))
 
-    def set(self, path: str, data: bytes | None, *, version: int = -1) -> None:
+    def set(self, path: str, data: bytes | str | None, *, version: int = -1) -> None:
         """As `Transaction.set`."""
         self._add(lambda transaction: transaction.set(path, data, version=version))
 

@@ -61,6 +61,7 @@ from coord.callbacks import check_synchronous
 from coord.proxy_markers import internal_members
 from coord.recipes.base.acquire import SharedContextManager
 from coord.recipes.base.background_task import background_task
+from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.caches.tree import Change, TreeCopy, apply_changes, child_path, difference
 from coord.retry import Retry
@@ -261,7 +262,7 @@ class Cache(SharedContextManager[CachedTree]):
             raise ValueError(f"depth must be at least 0 or None, got {depth} (cache {path})")
         super().__init__()
         self._zk = zk
-        self.path = path
+        self.path = checked_path(path)
         self.depth = depth
 
     def __repr__(self) -> str:

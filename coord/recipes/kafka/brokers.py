@@ -35,6 +35,7 @@ from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import OwnZnode, new_attempt_id, release_znode
+from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait, timeout_with_reason
 from coord.recipes.errors import BrokerIdTaken, ControllerMoved, EndpointTaken
 from coord.recipes.kafka.controller_term import Term, as_controller
@@ -53,6 +54,7 @@ from coord.recipes.kafka.records import (
 )
 from coord.recipes.kafka.views import Broker, BrokerView, read_brokers, read_replicated
 from coord.retry import Retry
+from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 
@@ -107,13 +109,13 @@ class BrokerRegistry:
 
     def __init__(self, zk: Client, chroot: str = "") -> None:
         self._zk = zk
-        self.chroot = chroot.rstrip("/")
+        self.chroot = stripped_path(chroot or "/")
 
     # -- registering --------------------------------------------------------------------------------
 
     @asynccontextmanager
     async def register(
-        self, info: BrokerInfo, *, takeover_seconds: float | None = None
+        self, info: BrokerInfo, *, takeover_seconds: Duration | None = None
     ) -> AsyncIterator[Registration]:
         """Register the broker for the block, also in later sessions.
 
@@ -125,7 +127,7 @@ class BrokerRegistry:
         broker_id = await self._new_id() if info.id is None else info.id
         info = replace(info, id=broker_id)
         with new_attempt_id() as attempt_id:
-            node = _BrokerNode(self, self._path(broker_id), info, attempt_id, takeover_seconds)
+            node = _BrokerNode(self, self._path(broker_id), info, attempt_id, seconds_of(takeover_seconds))
             registration = Registration(
                 broker_id, info, node.czxid, node.sessions, _mark=attempt_id, present=node.present
             )
@@ -137,7 +139,7 @@ class BrokerRegistry:
                 if registration.request is not None:
                     await release_znode(self._zk, registration.request)
 
-    async def leave(self, me: Registration, *, timeout: float | None = None) -> None:
+    async def leave(self, me: Registration, *, timeout: Duration | None = None) -> None:
         """Request a *controlled shutdown*. Returns once the broker neither leads nor is in sync for any
         partition that has other replicas. Then end the block of `register`.
 
@@ -145,7 +147,7 @@ class BrokerRegistry:
         reason. After `timeout` seconds, it raises `trio.TooSlowError` with the reason. A timeout or a
         cancellation withdraws the request.
         """
-        me.request = await _request_shutdown(self._zk, self.chroot, me.id, me.epochs, timeout)
+        me.request = await _request_shutdown(self._zk, self.chroot, me.id, me.epochs, seconds_of(timeout))
 
     async def _new_id(self) -> int:
         """Generate a broker id from the version of a znode that every new broker writes to, as Kafka does."""

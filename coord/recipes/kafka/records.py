@@ -22,6 +22,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Final, NamedTuple, Self
 
 from coord.recipes.base.json_data import parse_json
+from coord.recipes.errors import BadRecord
 
 BROKERS: Final = "/brokers/ids"
 SEQUENCE_ID: Final = "/brokers/seqid"
@@ -39,10 +40,6 @@ INT_MAX: Final = 2**31 - 1
 _ENDPOINT: Final = re.compile(
     r"(?P<name>[^:/]+)://(?:\[(?P<v6>[^\]]*)\]|(?P<host>[^:\[\]]*)):(?P<port>-?[0-9]+)\Z"
 )
-
-
-class BadRecord(ValueError):
-    """A znode's data is not in Kafka's format. The message has the path and the reason."""
 
 
 class _ListenerFields(NamedTuple):

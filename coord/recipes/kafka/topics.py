@@ -31,6 +31,7 @@ from typing import TypeVar
 
 from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, States, Watch, read_or_watch
 from coord.recipes.base.json_data import parse_json_object
+from coord.recipes.base.names import stripped_path
 from coord.recipes.errors import NotLeader
 from coord.recipes.kafka import partition_leaders, views
 from coord.recipes.kafka.controller_term import Term
@@ -82,7 +83,7 @@ class Topics:
 
     def __init__(self, zk: Client, chroot: str = "") -> None:
         self.zk = zk
-        self.chroot = chroot.rstrip("/")
+        self.chroot = stripped_path(chroot or "/")
 
     # -- changes, and requests to the controller ------------------------------------------------------
 

@@ -10,11 +10,11 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from coord import Client, Stat, Watch, get_many, read_or_watch
+from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.records import (
     BROKERS,
     NO_LEADER,
     TOPICS,
-    BadRecord,
     BrokerInfo,
     PartitionState,
     Replicas,

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 from coord.recipes.base.json_data import encode_json, parse_json_object
+from coord.recipes.errors import BadRecord
 
 TURNS: Final = "turns"  # a znode name
 DONE: Final = "done"
@@ -100,7 +101,7 @@ def decode_record(data: bytes, path: str) -> dict[str, Any]:
     """Return the fields of the record at `path`. Raises ValueError if `data` is not a record."""
     fields = parse_json_object(data)
     if fields is None or not isinstance(fields.get("outcome"), str):
-        raise ValueError(f"{path} does not contain a turn record: {data[:40]!r}")
+        raise BadRecord(f"{path} does not contain a turn record: {data[:40]!r}")
     return fields
 
 
@@ -165,7 +166,7 @@ class JobSummary(NamedTuple):
         done, asked_ms = fields.get("done"), fields.get("asked_ms")
         names = _as_strings(done) if isinstance(done, list) else None
         if names is None or not isinstance(asked_ms, (int, type(None))):
-            raise ValueError(f"{path} does not contain a job record: {data[:40]!r}")
+            raise BadRecord(f"{path} does not contain a job record: {data[:40]!r}")
         requested = None if asked_ms is None else RequestTime(asked_ms)
         worker_ms, leader = fields.get("worker_ms"), fields.get("leader")
         if requested is not None and isinstance(worker_ms, int) and isinstance(leader, int):

@@ -55,6 +55,7 @@ from coord.recipes.base.contender_names import KAZOO, at_front, in_order, parse_
 from coord.recipes.base.exit_status import RECORD_SECONDS, DelayedExit, call_job
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.base.grant import RELEASE_SECONDS, Grant
+from coord.recipes.base.names import stripped_path
 from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait, bounded_wait
 from coord.recipes.lock import Lock
@@ -75,6 +76,7 @@ from coord.recipes.once.layout import (
 )
 from coord.recipes.read_write_lock import ReadWriteLock
 from coord.retry import Retry
+from coord.values import Duration, seconds_of
 
 logger = logging.getLogger("recipes")
 
@@ -97,17 +99,16 @@ class Once:
         zk: Client,
         path: str,
         *,
-        within: float | None = None,
-        data: bytes = b"",
+        within: Duration | None = None,
+        data: bytes | str = b"",
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
         acl: Sequence[ACL] | None = None,
-        remember: float = REMEMBERED_SECONDS,
+        remember: Duration = REMEMBERED_SECONDS,
         parallel: bool = False,
     ) -> None:
         """Raises ValueError if `path` is not a path, if `within` is negative, or if `remember` is not
         between zero and a hundred years."""
-        if not path.startswith("/"):
-            raise ValueError(f"path must start with '/', got {path!r}")
+        within, remember = seconds_of(within), seconds_of(remember)
         if not 0 < remember <= SECONDS_MAX:
             raise ValueError(
                 f"remember must be greater than 0 and at most {SECONDS_MAX} seconds, got {remember} "
@@ -117,7 +118,7 @@ class Once:
             raise ValueError(f"within must not be negative, got {within} (job {path})")
         acl = None if acl is None else tuple(acl)
         self._zk = zk
-        self.path = path.rstrip("/")
+        self.path = stripped_path(path)
         self._within = within
         self._data = data
         self._policy = policy
@@ -132,7 +133,7 @@ class Once:
     @acquire_method
     @asynccontextmanager
     async def turn(
-        self, name: str | int | date | None = None, *, wait: bool = True, timeout: float | None = None
+        self, name: str | int | date | None = None, *, wait: bool = True, timeout: Duration | None = None
     ) -> AsyncIterator[Grant | None]:
         """Return the block in which to run the job. It yields a grant, or None if this turn is already done.
 
@@ -143,7 +144,7 @@ class Once:
         Raises ValueError if there is neither a name nor `within`, and TypeError if the name is not a string,
         an integer or a date.
         """
-        name = self._name(name)
+        name, timeout = self._name(name), seconds_of(timeout)
         if timeout is not None and not timeout >= 0:
             raise ValueError(f"timeout must not be negative, got {timeout} (job {self.path})")
         requested_at = trio.current_time()

@@ -38,6 +38,7 @@ from trio_util import AsyncBool
 
 from coord import ACL, BadArguments, Client, read_or_watch
 from coord.recipes.base.json_data import parse_json
+from coord.recipes.base.names import checked_name, stripped_path
 from coord.recipes.party.layout import SERVICES, Member
 from coord.recipes.party.party import Membership, Party, PartyChanges
 from coord.retry import Retry
@@ -177,7 +178,7 @@ class Discovery:
 
     def __init__(self, zk: Client, path: str, *, acl: Sequence[ACL] | None = None) -> None:
         self._zk = zk
-        self.path = path.rstrip("/") or "/"
+        self.path = stripped_path(path or "/") or "/"
         self._acl = None if acl is None else tuple(acl)
 
     def __repr__(self) -> str:
@@ -212,10 +213,7 @@ class Discovery:
         return ServiceChanges(party.path, party.watch())
 
     def _party(self, name: str) -> Party:
-        if not name or "/" in name:
-            raise BadArguments(
-                f"a service name must be a single path component without a slash, got {name!r}"
-            )
+        checked_name(name, "service name")
         return Party(self._zk, f"{self.path.rstrip('/')}/{name}", layout=SERVICES, acl=self._acl)
 
 

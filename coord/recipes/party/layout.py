@@ -18,6 +18,7 @@ from typing import Final
 
 from coord import BadArguments, Stat
 from coord.recipes.base.contender_names import CURATOR, KAZOO, KAZOO_SHALLOW, Layout, parse_contender
+from coord.recipes.base.names import checked_name, invalid_name
 
 PARTY_LAYOUTS: Final = (KAZOO, KAZOO_SHALLOW, CURATOR)
 """kazoo's Party, with the data in the znode; kazoo's ShallowParty (also used by its SetPartitioner), with the
@@ -74,8 +75,8 @@ def member_znode_name(layout: Layout, guid: str, data: bytes, name: str | None) 
     A member with a `name` always gets the same znode, so it cannot be listed twice. Raises `BadArguments` for
     data or a name that the layout cannot store.
     """
-    if (name is not None or layout in NAMED_LAYOUTS) and (not name or "/" in name):
-        raise BadArguments(f"the member needs a name without a slash, got {name!r}")
+    if name is not None or layout in NAMED_LAYOUTS:
+        checked_name(name or "", "member name")
     if layout == KAZOO:
         return (name or guid) + _KAZOO
     if name is not None and layout in NAMED_LAYOUTS:
@@ -85,7 +86,7 @@ def member_znode_name(layout: Layout, guid: str, data: bytes, name: str | None) 
     except UnicodeDecodeError:
         text = "/"
     if "/" in text:
-        raise BadArguments(f"{data!r} cannot be part of a znode's name: it must be UTF-8, without a slash")
+        raise invalid_name("data", data, "as a part of a znode's name, it must be UTF-8, without a slash")
     if name not in (None, text):
         raise BadArguments(f"with KAZOO_SHALLOW, the data must be the member's name {name!r}, got {data!r}")
     return f"{guid if name is None else sha256(data).hexdigest()[:32]}-{text}"

@@ -47,6 +47,7 @@ from coord.recipes.base.contender_names import CURATOR, KAZOO, KAZOO_SHALLOW, La
 from coord.recipes.base.contender_queue import make_parent
 from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import OwnZnode
+from coord.recipes.base.names import stripped_path
 from coord.recipes.errors import LayoutConflict
 from coord.recipes.party.layout import (
     PARTY_LAYOUTS,
@@ -59,6 +60,7 @@ from coord.recipes.party.layout import (
     member_znode_name,
 )
 from coord.retry import Retry
+from coord.values import bytes_of
 
 logger = logging.getLogger("recipes.party")
 
@@ -85,7 +87,7 @@ class Membership:
     def name(self) -> str:
         return self.path.rpartition("/")[2]
 
-    async def update(self, data: bytes) -> None:
+    async def update(self, data: bytes | str) -> None:
         """Change our data. Returns once the others can see it, which may be in the next session.
 
         Cancelling the wait does not cancel the update. Raises `BadArguments` with the layout KAZOO_SHALLOW,
@@ -95,7 +97,7 @@ class Membership:
             raise BadArguments(
                 f"{self.path}: the data cannot be updated because this layout stores it in the znode's name"
             )
-        await self._node.update(lambda _: data)
+        await self._node.update(lambda _: bytes_of(data))
 
 
 class _MemberNode(EphemeralNode):
@@ -146,7 +148,7 @@ class Party:
                 f"layout must be KAZOO, KAZOO_SHALLOW or CURATOR, got {layout.name} (party {path})"
             )
         self._zk = zk
-        self.path = path.rstrip("/") or "/"
+        self.path = stripped_path(path or "/") or "/"
         self.layout = layout
         self._acl = None if acl is None else tuple(acl)
         self._below = path.rstrip("/") + "/"
@@ -155,7 +157,7 @@ class Party:
         return f"<Party {self.path}>"
 
     @asynccontextmanager
-    async def join(self, data: bytes = b"", *, name: str | None = None) -> AsyncIterator[Membership]:
+    async def join(self, data: bytes | str = b"", *, name: str | None = None) -> AsyncIterator[Membership]:
         """Be a member for the block, also in later sessions.
 
         `name` identifies the member across restarts, so that it is never listed twice. Curator's layout
@@ -165,7 +167,7 @@ class Party:
         """
         if self.layout == KAZOO_SHALLOW and name and not data:
             data = name.encode()
-        async with _MemberNode(self, data, name).keep() as node:
+        async with _MemberNode(self, bytes_of(data), name).keep() as node:
             yield node.membership
 
     async def members(self) -> frozenset[Member]:

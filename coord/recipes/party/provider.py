@@ -22,10 +22,11 @@ from typing import Final
 
 import trio
 
-from coord import Client, check_path
+from coord import Client
 from coord.recipes.base.acquire import SharedContextManager
 from coord.recipes.base.background_task import background_task
 from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInstance
+from coord.values import Duration, seconds_of
 
 AVOID_SECONDS: Final = 30.0
 
@@ -47,16 +48,15 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
         name: str,
         *,
         strategy: str = "round_robin",
-        avoid_for: float = AVOID_SECONDS,
+        avoid_for: Duration = AVOID_SECONDS,
     ) -> None:
         super().__init__()
         self._discovery = Discovery(zk, path)
         self._path = self._discovery._party(name).path
-        check_path(self._path, "watch")
         where = f"(service {self._path})"
         if strategy not in ("round_robin", "random"):
             raise ValueError(f"strategy must be 'round_robin' or 'random', got {strategy!r} {where}")
-        if not avoid_for >= 0:
+        if not (avoid_for := seconds_of(avoid_for)) >= 0:
             raise ValueError(f"avoid_for must be at least 0 seconds, got {avoid_for} {where}")
         self._name = name
         self._strategy = strategy

@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple, Self
 
 from coord.recipes.base.json_data import encode_json, parse_json_object
+from coord.recipes.errors import BadRecord
 
 STATE: Final = "timetable"
 """The name of the state znode. It is a child of the job's znode, which the `Once` recipe may be using."""
@@ -85,7 +86,7 @@ class RunRecord(NamedTuple):
         """Raises ValueError if `data`, from the znode at `path`, is not a record."""
         record = cls.of(parse_json_object(data))
         if record is None:
-            raise ValueError(f"{path} does not contain a run record: {data[:40]!r}")
+            raise BadRecord(f"{path} does not contain a run record: {data[:40]!r}")
         return record
 
     @classmethod
@@ -172,7 +173,7 @@ class JobState(NamedTuple):
                 others=fields,
             )
         except (KeyError, TypeError, AttributeError):
-            raise ValueError(f"{path} does not contain a job's state: {data[:40]!r}") from None
+            raise BadRecord(f"{path} does not contain a job's state: {data[:40]!r}") from None
 
 
 def _check_int(value: object) -> int:

@@ -19,6 +19,7 @@ from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from coord.errors import how_to_install
+from coord.values import Duration, seconds_of
 
 NEVER: Final = int(datetime(9999, 1, 1, tzinfo=UTC).timestamp())
 """The scheduled time that a schedule returns when it has no more."""
@@ -139,7 +140,7 @@ def cron_fields(line: str) -> list[str]:
 
 def schedule_from(
     *,
-    every: float | timedelta | None = None,
+    every: Duration | None = None,
     at: str | time | Sequence[str | time] | None = None,
     cron: str | None = None,
     zone: str | tzinfo = "UTC",
@@ -161,10 +162,6 @@ def schedule_from(
     if not times:
         raise ValueError("at= must contain at least one time of day")
     return TimesOfDay([_time(time_of_day) for time_of_day in times], _zone(zone))
-
-
-def seconds_of(duration: float | timedelta) -> float:
-    return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
 def _zone(zone: str | tzinfo) -> ZoneInfo:

@@ -29,7 +29,7 @@ import inspect
 import os
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from datetime import UTC, datetime, time, timedelta, tzinfo
+from datetime import UTC, datetime, time, tzinfo
 from functools import partial
 from math import inf
 from typing import NamedTuple
@@ -37,12 +37,13 @@ from uuid import uuid4
 
 import trio
 
-from coord import ACL, Client, Loss, NoNode, NotEmpty, SessionExpired, get_many
+from coord import ACL, Client, Loss, NoNode, NotEmpty, SessionExpired, get_many, is_valid_name
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.acquire import check_client
 from coord.recipes.base.background_task import unwrap_group
 from coord.recipes.base.fence import FencedTransaction
+from coord.recipes.base.names import invalid_name, stripped_path
 from coord.recipes.timetables.layout import (
     COMMANDS,
     RECORDS,
@@ -64,9 +65,10 @@ from coord.recipes.timetables.planning import (
     skip_run,
 )
 from coord.recipes.timetables.run import JobZnode, Run, StateChanged
-from coord.recipes.timetables.schedules import schedule_from, seconds_of
+from coord.recipes.timetables.schedules import schedule_from
 from coord.recipes.timetables.worker import JobWorker, Worker, WorkerClock, time_of_day
 from coord.retry import Retry
+from coord.values import Duration, seconds_of
 
 
 class JobStatus(NamedTuple):
@@ -104,10 +106,8 @@ class Timetable:
     ) -> None:
         """Raises ValueError if `path` is not a path."""
         check_client(zk, "Timetable")
-        if not path.startswith("/"):
-            raise ValueError(f"path must start with '/', got {path!r}")
         self._zk = zk
-        self._below = path.rstrip("/")
+        self._below = stripped_path(path)
         self.path = self._below or "/"
         self._commands = f"{self._below}/{COMMANDS}"
         self.identifier = identifier or f"{socket.gethostname()}:{os.getpid()}"
@@ -128,14 +128,14 @@ class Timetable:
         name: str,
         work: Callable[[Run], Awaitable[object]],
         *,
-        every: float | timedelta | None = None,
+        every: Duration | None = None,
         at: str | time | Sequence[str | time] | None = None,
         cron: str | None = None,
         zone: str | tzinfo = "UTC",
         tries: int = 1,
         overrun: int = 1,
         missed: int = 1,
-        time_limit: float | timedelta | None = None,
+        time_limit: Duration | None = None,
     ) -> None:
         """Add a job that runs ``await work(run)``. Pass one schedule: `every` (seconds, counted from the Unix
         epoch), `at` (one or more times of day, such as "02:30") or `cron` (an expression, which needs the
@@ -296,8 +296,8 @@ class Timetable:
 
     def _path_of(self, name: str) -> str:
         """Raises ValueError if a job cannot have this name."""
-        if not name or "/" in name or name in (".", "..", COMMANDS):
-            raise ValueError(f"a job name must be a valid znode name other than {COMMANDS!r}, got {name!r}")
+        if not is_valid_name(name) or name == COMMANDS:
+            raise invalid_name("job name", name, f"it must be a valid znode name other than {COMMANDS!r}")
         return f"{self._below}/{name}"
 
 

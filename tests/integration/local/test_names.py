@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import os
 import pwd
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+import coord
+from coord import aio, blocking
 from coord.client.connection.hosts import LOCAL_PORT, Host, parse_connect_string
+from coord.contrib.configured_server import configured_server
 from coord.errors import BadArguments
 
 
@@ -42,13 +46,54 @@ def test_a_user_without_a_home_directory(monkeypatch: pytest.MonkeyPatch, users)
         parse_connect_string("local:")
 
 
+@pytest.mark.parametrize("api", [coord, aio, blocking], ids=lambda api: api.__name__)
+def test_a_relative_directory_is_resolved_at_construction(api, monkeypatch, tmp_path) -> None:
+    (home := tmp_path / "home").mkdir()
+    monkeypatch.setenv("HOME", "/elsewhere")
+    monkeypatch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_dir=str(home)))
+    for hosts, expected in [
+        ("local:./data", "home/data"),
+        (b"local:./data", "home/data"),
+        (["local:../data#/jobs"], "data#/jobs"),
+        ("local:.", "home"),
+        ("local:~", "home"),
+        ("local:~/x#/jobs", "home/x#/jobs"),
+        (Path("2181"), "home/2181"),
+        (Path("~/x"), "home/x"),
+        (tmp_path / "data", "data"),
+    ]:
+        monkeypatch.chdir(home)
+        clients = api.connect(hosts), api.LazyClient(hosts)
+        monkeypatch.chdir(tmp_path)
+        assert [zk.hosts for zk in clients] == [f"local:{tmp_path}/{expected}"] * 2
+
+
+def test_commands_and_plugins_accept_a_relative_directory(monkeypatch, tmp_path) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("COORD_SERVER", "local:./data")
+    assert parse_connect_string("local:./data#/a") == ([Host(f"{tmp_path}/data", LOCAL_PORT)], "/a")
+    for given in (None, "local:./data", Path("data")):
+        assert configured_server(given, "setting") == f"local:{tmp_path}/data"
+
+
+@pytest.mark.parametrize("name", ["a#/b", "a,b", "a "])
+def test_a_directory_that_would_be_misread_is_rejected(name, monkeypatch, tmp_path) -> None:
+    (tmp_path / name).mkdir(parents=True)
+    monkeypatch.chdir(tmp_path / name)
+    for hosts in (tmp_path / name, "local:."):
+        with pytest.raises(BadArguments, match="a data directory cannot have"):
+            coord.connect(hosts)
+
+
 def test_hosts_called_local() -> None:
     assert parse_connect_string("local:2181") == ([Host("local", 2181)], "")
     assert parse_connect_string("local") == ([Host("local", 2181)], "")
     assert parse_connect_string("local:2181/jobs") == ([Host("local", 2181)], "/jobs")
 
 
-@pytest.mark.parametrize("text", ["local:data", "local:~/data", "local:./data", "a:2181,local:/data"])
+@pytest.mark.parametrize(
+    "text", ["local:data", "local:~ann/data", "a:2181,local:./data", "a:2181,local:/data"]
+)
 def test_no_directory(text: str) -> None:
     with pytest.raises(BadArguments, match="for an embedded server, use local:/directory"):
         parse_connect_string(text)

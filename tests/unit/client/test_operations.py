@@ -32,9 +32,7 @@ async def test_null_data_reads_as_empty(zk: Client) -> None:
 
 
 @pytest.mark.trio
-@pytest.mark.parametrize(
-    ("data", "hint"), [("text", r"str: use data\.encode\(\)"), (5, "int"), ([b"x"], "list")]
-)
+@pytest.mark.parametrize(("data", "hint"), [(5, "int"), ([b"x"], "list")])
 async def test_data_that_is_not_bytes_is_not_sent(data: Any, hint: str, zk: Client) -> None:
     tx = zk.transaction()
     calls: list[tuple[str, Callable[[], Any]]] = [
@@ -42,10 +40,10 @@ async def test_data_that_is_not_bytes_is_not_sent(data: Any, hint: str, zk: Clie
         ("set", lambda: tx.set("/a", data)),
     ]
     for name, call in calls:
-        with pytest.raises(TypeError, match=f"^{name} /a: data must be bytes, not {hint}$"):
+        with pytest.raises(TypeError, match=f"^{name} /a: data must be bytes or str, not {hint}$"):
             call()
     for name, method in (("create", zk.create), ("create", zk.create_with_stat), ("set", zk.set)):
-        with pytest.raises(TypeError, match=f"^{name} /a: data must be bytes, not {hint}$"):
+        with pytest.raises(TypeError, match=f"^{name} /a: data must be bytes or str, not {hint}$"):
             await method("/a", data)
     assert len(tx) == 0
 

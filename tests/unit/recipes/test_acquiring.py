@@ -58,8 +58,8 @@ async def enter(block: Any) -> None:
 @every_recipe
 async def test_bad_options_have_no_side_effect(zk: Client, recipe: Any) -> None:
     before = await zk.children("/")
-    with pytest.raises(TypeError, match="data must be bytes, not str"):
-        await enter(recipe(zk, data="text")())
+    with pytest.raises(TypeError, match="data must be bytes or str, not int"):
+        await enter(recipe(zk, data=7)())
     for timeout in (-1, math.nan):
         with pytest.raises(ValueError, match="timeout must be a non-negative"):
             await enter(recipe(zk)(timeout=timeout))

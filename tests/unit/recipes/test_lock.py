@@ -871,7 +871,7 @@ async def test_at_the_root_of_a_chroot_that_does_not_exist_yet(hosts: str) -> No
 @pytest.mark.trio
 async def test_invalid_paths(zk: Client) -> None:
     for path in ("locks", ""):  # the empty string is not the root
-        with pytest.raises(ValueError, match="path must start with '/'"):
+        with pytest.raises(ValueError, match="it must start with '/'"):
             Lock(zk, path)
     with pytest.raises(coord.BadArguments, match="empty component"):
         async with Lock(zk, "/a//b"):

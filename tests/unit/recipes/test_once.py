@@ -358,7 +358,7 @@ async def test_nobody_waits_for_himself(zk: Client) -> None:
 
 @pytest.mark.trio
 async def test_errors_have_a_message(zk: Client) -> None:
-    with pytest.raises(ValueError, match="path must start with '/', got 'jobs'"):
+    with pytest.raises(ValueError, match="'jobs': it must start with '/'"):
         Once(zk, "jobs")
     for remember in (0, -1, float("nan"), float("inf")):
         with pytest.raises(ValueError, match=f"remember must be greater than 0 .*job {PATH}"):

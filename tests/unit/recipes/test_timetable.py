@@ -780,7 +780,7 @@ async def test_bad_input_is_an_error_at_once(zk: Client) -> None:
     async def work(run: Run) -> None:
         pass
 
-    with pytest.raises(ValueError, match="path must start with '/'"):
+    with pytest.raises(ValueError, match="it must start with '/'"):
         Timetable(zk, "jobs")
     with pytest.raises(TypeError, match=r"import both from `coord\.aio`"):
         Timetable(coord.aio.connect("127.0.0.1:1"), PATH)

@@ -1,0 +1,29 @@
+"""Validates the paths and names that recipes are given, before any request is sent."""
+
+from coord import BadArguments, is_valid, is_valid_name, validation_error
+
+
+class InvalidName(BadArguments, ValueError):
+    """A path or a name cannot be that of a znode."""
+
+
+def invalid_name(what: str, value: object, why: str) -> InvalidName:
+    return InvalidName(f"invalid {what} {value!r}: {why}; znode_name(text) turns any text into a valid name")
+
+
+def checked_path(path: str) -> str:
+    if not is_valid(path):
+        raise invalid_name("znode name or path", path, validation_error(path))
+    return path
+
+
+def stripped_path(path: str) -> str:
+    """Like `checked_path`, but accept and remove trailing slashes. The root becomes ""."""
+    return checked_path(path.rstrip("/") or path[:1]).rstrip("/")
+
+
+def checked_name(name: str, what: str) -> str:
+    """Validate a part of a znode's name. Such a part may be "." or "..", unlike a whole name."""
+    if not name or not is_valid_name(name + "-"):
+        raise invalid_name(what, name, "it must be non-empty, without slashes, control characters or emoji")
+    return name

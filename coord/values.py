@@ -1,0 +1,17 @@
+"""Converts the text and durations that public functions accept. Other values are left to their validation."""
+
+from datetime import timedelta
+from typing import TypeAlias, TypeVar
+
+T = TypeVar("T")
+
+Duration: TypeAlias = float | timedelta
+"""A number of seconds, or a `timedelta`."""
+
+
+def seconds_of(duration: T | timedelta) -> T | float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def bytes_of(data: T | str) -> T | bytes:
+    return data.encode() if isinstance(data, str) else data

@@ -35,7 +35,7 @@ from coord.recipes import (
     Topics, TopicsView, TopicRecord, TopicPartition, PartitionState, assign, Controller, Term,
     ControllerMoved, NotLeader,
     # Shared by several recipes: grants, which carry the fencing token, and errors
-    Grant, GrantLost, OutcomeUnknown,
+    Grant, GrantLost, OutcomeUnknown, RECIPE_ERRORS,
     # Znode layouts, for sharing a path with kazoo or Curator
     Layout, Kind, KAZOO, KAZOO_SHALLOW, CURATOR, CURATOR_LATCH, LayoutConflict,
     # Primitives for your own recipes
@@ -70,7 +70,7 @@ __all__ = [
     "Topics", "TopicsView", "TopicRecord", "TopicPartition", "PartitionState", "assign", "Controller", "Term",
     "ControllerMoved", "NotLeader",
     # Shared by several recipes: grants, which carry the fencing token, and errors
-    "Grant", "GrantLost", "OutcomeUnknown",
+    "Grant", "GrantLost", "OutcomeUnknown", "RECIPE_ERRORS",
     # Znode layouts, for sharing a path with kazoo or Curator
     "Layout", "Kind", "KAZOO", "KAZOO_SHALLOW", "CURATOR", "CURATOR_LATCH", "LayoutConflict",
     # Primitives for your own recipes

@@ -14,7 +14,7 @@ NOT_RECIPES = {
     "layouts and codecs": "CURATOR CURATOR_LATCH KAZOO KAZOO_SHALLOW Kind Layout INT32 INT64 TEXT",
     "exceptions": """BadEntry BarrierLost BrokerIdTaken ControllerMoved EndpointTaken GrantLost ItemLost
         LayoutConflict LeadershipLost LockLost MemberNameTaken NotLeader OutcomeUnknown PermitLost
-        SemaphoreMismatch""",
+        RECIPE_ERRORS SemaphoreMismatch""",
     "objects that a recipe returns, which are checked with that recipe": """CacheEvents CachedTree Grant Item
         LiveConfig Membership PartyChanges Registration Run ServiceChanges ServiceMember Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener

@@ -20,7 +20,7 @@ from recipes import CURATOR
 from tests.conformance.base_adapters import Adapter, Holder
 
 ACL = ("acl", tuple(OPEN_ACL))
-TEXT_DATA = ("data", "text instead of bytes")
+BAD_DATA = ("data", 7)
 CENTURY_SECONDS = 100 * 365 * 24 * 3600
 """A job with this interval runs only when a check requests it."""
 BAD_TIMEOUTS = (("timeout", -1), ("timeout", nan))
@@ -32,7 +32,7 @@ BAD_TIMEOUTS = (("timeout", -1), ("timeout", nan))
 class Lock(Holder):
     recipe = "Lock"
     watches = has_timeout = has_layouts = True
-    invalid = (TEXT_DATA, *BAD_TIMEOUTS)
+    invalid = (BAD_DATA, *BAD_TIMEOUTS)
     sequences = (ACL,)
 
     def make(self):
@@ -185,7 +185,7 @@ class ElectionRun(ElectionLead):
 class OnceTurn(Holder):
     recipe = "Once"
     has_timeout = True
-    invalid = (TEXT_DATA, *BAD_TIMEOUTS, ("turn", 1.5), ("remember", 0), ("within", -1))
+    invalid = (BAD_DATA, *BAD_TIMEOUTS, ("turn", 1.5), ("remember", 0), ("within", -1))
     sequences = (ACL,)
 
     def make(self):
@@ -250,7 +250,7 @@ class Timetable(Holder):
 class QueuePut(Adapter):
     recipe = "Queue"
     has_layouts = True
-    invalid = (("items", [b"valid", "text instead of bytes"]), ("items", b"bytes"), ("priority", 1000))
+    invalid = (("items", [b"valid", 7]), ("items", b"bytes"), ("priority", 1000))
     sequences = (ACL, ("items", [b"job"]))
 
     def make(self):
@@ -350,7 +350,7 @@ class Barrier(Adapter):
 class DoubleBarrier(Holder):
     recipe = "DoubleBarrier"
     needs_partner = named = has_timeout = True
-    invalid = (TEXT_DATA, *BAD_TIMEOUTS, ("count", 0), ("count", 1.5), ("name", "a/b"))
+    invalid = (BAD_DATA, *BAD_TIMEOUTS, ("count", 0), ("count", 1.5), ("name", "a/b"))
     sequences = (ACL,)
 
     def make(self):
@@ -381,7 +381,7 @@ class DoubleBarrier(Holder):
 class Party(Adapter):
     recipe = "Party"
     registers = watches = named = has_layouts = True
-    invalid = (TEXT_DATA, ("name", "a/b"))
+    invalid = (BAD_DATA, ("name", "a/b"))
     sequences = (ACL,)
 
     def make(self):
@@ -504,7 +504,7 @@ class Topics(Adapter):
 class ContenderQueue(Holder):
     recipe = "ContenderQueue"
     has_timeout = True
-    invalid = (TEXT_DATA, *BAD_TIMEOUTS)
+    invalid = (BAD_DATA, *BAD_TIMEOUTS)
     sequences = (ACL,)
 
     def make(self):
@@ -519,7 +519,7 @@ class EphemeralNode(Adapter):
 
     recipe = "EphemeralNode"
     registers = named = True
-    invalid = (TEXT_DATA,)
+    invalid = (BAD_DATA,)
     sequences = (ACL,)
 
     def make(self):

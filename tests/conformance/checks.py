@@ -21,6 +21,7 @@ from coord import BadArguments
 from coord.testing import conformance as general
 from coord.testing.scene import SESSION_SECONDS, STEP_SECONDS, TIMEOUT_SECONDS
 from recipes import CURATOR, KAZOO, GrantLost, LayoutConflict
+from tests.conformance.adapters import BAD_DATA
 from tests.conformance.flavors import FLAVORS, current_actor
 from tests.conformance.neighbors import neighbors_of
 from tests.support.extent import NIGHTLY
@@ -312,6 +313,13 @@ def invalid_arguments_are_rejected_without_side_effects(scene):
             failures.append(f"{option}={value!r}: {failure}".splitlines()[0])
             scene.reset()
     assert not failures, "; ".join(failures)
+
+
+@check(Rule.ARGUMENTS, lambda adapter: BAD_DATA in adapter.invalid, nightly=BRIDGED)
+def text_is_stored_as_utf8(scene):
+    scene.enter(data="hôte7")
+    stored = [scene.world.portal.call(scene.world.zk.get, path)[0] for path in scene.znodes()]
+    assert "hôte7".encode() in stored
 
 
 @check(Rule.ARGUMENTS, lambda adapter: adapter.sequences, nightly=BRIDGED)

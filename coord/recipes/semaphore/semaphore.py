@@ -66,9 +66,10 @@ from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LayoutConflict, PermitLost, SemaphoreMismatch
-from coord.recipes.lock import OnLoss, QueuedRecipe, check_options
+from coord.recipes.lock import DEFAULT_TIMEOUT, OnLoss, QueuedRecipe, check_options
 from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths, whole_number
 from coord.retry import Retry
+from coord.values import Duration, bytes_of, seconds_of
 
 BRIEF_WAIT_SECONDS: Final = 0.05
 """How long the head of the queue waits before it watches the limit and checks that permits are ephemeral."""
@@ -89,7 +90,7 @@ class Semaphore(QueuedRecipe):
 
     The layout is that of kazoo's Semaphore or of Curator's InterProcessSemaphoreV2. kazoo stores the limit as
     the data of `path`. With Curator, every client is given the same limit, or it is stored in a SharedCount,
-    whose path is then `shared_count`. `holders` shows `data` for this client.
+    whose path is then `shared_count`. `holders` shows `data` for this client. `timeout` is as for `Lock`.
     """
 
     _loss_error = PermitLost
@@ -100,13 +101,14 @@ class Semaphore(QueuedRecipe):
         zk: Client,
         path: str,
         limit: int | None = None,
-        data: bytes = b"",
+        data: bytes | str = b"",
         *,
         layout: Layout = KAZOO,
         shared_count: str | None = None,
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
         strict: bool = False,
         acl: Sequence[ACL] | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Raises ValueError for a limit below 1 or too large to be stored, for a layout without semaphores,
         and for the path "/" in kazoo's layout."""
@@ -115,7 +117,7 @@ class Semaphore(QueuedRecipe):
         self._paths = semaphore_paths(layout, path, shared_count)
         self._acl = acl = acl and tuple(acl)
         queue = ContenderQueue(zk, self._paths.queue, layout, strict=strict, acl=acl)
-        super().__init__(zk, path, data, policy, queue)
+        super().__init__(zk, path, data, policy, queue, timeout)
         self._layout = layout
         if limit is None and self._paths.limit is None:
             raise ValueError(f"limit is required because the layout {layout.name} does not store one")
@@ -134,10 +136,10 @@ class Semaphore(QueuedRecipe):
         permits: int = 1,
         *,
         wait: bool = True,
-        timeout: float | None = math.inf,
-        data: bytes | None = None,
+        timeout: Duration | None = DEFAULT_TIMEOUT,
+        data: bytes | str | None = None,
         on_loss: OnLoss = "raise",
-        hold_at_most: float = math.inf,
+        hold_at_most: Duration = math.inf,
     ) -> AbstractAsyncContextManager[Grant]:
         """Hold `permits` permits for the block. The block gets the handle of the first permit.
 
@@ -150,7 +152,9 @@ class Semaphore(QueuedRecipe):
         the limit (also if it is lowered meanwhile), `LayoutConflict` for holders or contenders of another
         layout, and RuntimeError if the task's own permits would make it wait forever.
         """
-        permits, data = whole_number(permits, "permits", self.path), self.data if data is None else data
+        permits = whole_number(permits, "permits", self.path)
+        data, hold_at_most = bytes_of(self.data if data is None else data), seconds_of(hold_at_most)
+        wait, timeout = self._with_default(wait, timeout)
         check_options(timeout, data, on_loss, hold_at_most)
         if not self._is_limit_verified and self._limit is not None:
             self._refuse_too_many(permits, self._limit)
@@ -169,6 +173,17 @@ class Semaphore(QueuedRecipe):
             )
 
         return self._hold(claim, take, wait, timeout, on_loss, hold_at_most)
+
+    async def locked(self) -> bool:
+        """Ask the server whether `acquire` would have to wait for one permit now, as `Lock.locked` does."""
+        if await self._queue.is_blocked():
+            return True
+        if self._paths.limit and not (
+            (stat := await self._zk.exists(self._paths.limit)) and stat.data_length
+        ):
+            return False  # the semaphore is unused, and reading its limit would store one
+        names, limit = await self._permits_and_limit()
+        return await self._is_full(names, limit.value, 1, wait=True)
 
     async def set_limit(self, limit: int) -> None:
         """Store a new limit for all clients. With 0, no permits are given out until it is raised again.

@@ -25,6 +25,7 @@ from coord.client.protocol.requests import (
     create_request,
 )
 from coord.errors import CoordError, ErrorCode, RequestFailed, RolledBack, error_of
+from coord.values import Duration
 from coord.wire.records import (
     ACL,
     REPLY_HEADER_BYTES,
@@ -77,13 +78,13 @@ class Transaction:
     def create(
         self,
         path: str,
-        data: bytes | None = b"",
+        data: bytes | str | None = b"",
         *,
         acl: Sequence[ACL] | None = None,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         with_stat: bool = False,
     ) -> None:
         """Like `Client.create`. The result is the path. `with_stat` asks for the new znode's Stat in `stats`,
@@ -92,7 +93,7 @@ class Transaction:
         op, request = create_request(self._chroot, path, data, options, with_stat=with_stat)
         self._add("create", path, op, request)
 
-    def set(self, path: str, data: bytes | None, *, version: int = -1) -> None:
+    def set(self, path: str, data: bytes | str | None, *, version: int = -1) -> None:
         """Like `Client.set`. The result is the new Stat."""
         server_path = checked_server_path(self._chroot, path, "set")
         check_version(version, path, "set")

@@ -105,7 +105,7 @@ def _check_path(path: object, signature: inspect.Signature, api: str) -> None:
         check_synchronous(path, f"a path of {api} that is not a string")
         return
     parts = list(Formatter().parse(path))
-    checked_path("".join(text if field is None else f"{text}{{}}" for text, field, _, _ in parts))
+    checked_path("".join(text if field is None else f"{text}{{{field}}}" for text, field, _, _ in parts))
     for _, field, _, _ in parts:
         if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
             raise ValueError(f"{{{field}}} in {path!r} must name one of the parameters {signature}")

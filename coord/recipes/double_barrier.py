@@ -192,7 +192,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
         self.count = count
         self.data = bytes_of(data)
         self._policy = policy
-        self._name = None if name is None else checked_name(name, "member name")
+        self._name = None if name is None else checked_name(name, "member name", f"(double barrier {path})")
         self._acl = None if acl is None else tuple(acl)
         self._below = path.rstrip("/") + "/"
         self._ready = self._below + READY

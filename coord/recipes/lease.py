@@ -183,9 +183,8 @@ class MultiLease:
         if count < 1:
             raise ValueError(f"count must be at least 1 for a MultiLease, got {count}")
         self.path = path
-        self._leases = [
-            Lease(zk, f"{path.rstrip('/')}/{number}", seconds, holder, clock=clock) for number in range(count)
-        ]
+        parent = stripped_path(path or "/")
+        self._leases = [Lease(zk, f"{parent}/{n}", seconds, holder, clock=clock) for n in range(count)]
 
     def __repr__(self) -> str:
         return f"<MultiLease {self.path} of {len(self._leases)}>"

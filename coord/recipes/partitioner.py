@@ -90,9 +90,7 @@ def _checked_items(path: str, items: Iterable[str] | Iterable[int]) -> frozenset
     if not all(isinstance(item, int) for item in checked):
         for item in checked:
             if not isinstance(item, str) or not is_valid_name(item):
-                raise invalid_name(
-                    "item name", item, f"items must all be znode names or all integers {where}"
-                )
+                raise invalid_name("item name", item, f"use only znode names or only integers {where}")
     return checked
 
 
@@ -123,9 +121,8 @@ class Partitioner:
     ) -> None:
         where = f"(partitioner {path})"
         self.items: frozenset[Any] = _checked_items(path, items)
-        for label, text in (("identifier", identifier), ("name", name)):
-            if text is not None:
-                checked_name(text, f"member {label}")
+        if (member := identifier if name is None else name) is not None:
+            checked_name(member, "member name or identifier", where)
         if not (settle := seconds_of(settle)) >= 0:
             raise ValueError(f"settle must be at least 0 seconds, got {settle} {where}")
         self._zk = zk

@@ -22,8 +22,9 @@ def stripped_path(path: str) -> str:
     return checked_path(path.rstrip("/") or path[:1]).rstrip("/")
 
 
-def checked_name(name: str, what: str) -> str:
+def checked_name(name: str, what: str, where: str = "") -> str:
     """Validate a part of a znode's name. Such a part may be "." or "..", unlike a whole name."""
     if not name or not is_valid_name(name + "-"):
-        raise invalid_name(what, name, "it must be non-empty, without slashes, control characters or emoji")
+        why = f"it must be non-empty, without a slash, a control character or an emoji {where}"
+        raise invalid_name(what, name, why.rstrip())
     return name

@@ -76,7 +76,7 @@ def member_znode_name(layout: Layout, guid: str, data: bytes, name: str | None) 
     data or a name that the layout cannot store.
     """
     if name is not None or layout in NAMED_LAYOUTS:
-        checked_name(name or "", "member name")
+        checked_name(name or "", "member name", "" if name else "(the member needs a name)")
     if layout == KAZOO:
         return (name or guid) + _KAZOO
     if name is not None and layout in NAMED_LAYOUTS:

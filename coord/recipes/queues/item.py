@@ -21,7 +21,7 @@ from coord import BadVersion, Client, NoNode, SessionExpired, Stat, Transaction
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.errors import OutcomeUnknown
-from coord.recipes.queues.layout import QueueLayout, child_path
+from coord.recipes.queues.layout import BadEntry, QueueLayout, child_path
 from coord.recipes.queues.retries import DeadLetters
 from coord.retry import Retry
 
@@ -148,11 +148,11 @@ class Item:
 
     @property
     def data(self) -> bytes:
-        """The item's data. Raises `BadEntry` if another library has stored an invalid entry, and ValueError
-        if the entry does not contain exactly one message."""
+        """The item's data. Raises `BadEntry` if another library has stored an invalid entry, or one that
+        does not contain exactly one message."""
         messages = self.messages
         if len(messages) != 1:
-            raise ValueError(
+            raise BadEntry(
                 f"{self.name} contains {len(messages)} messages, not exactly one: use `Item.messages`"
             )
         return messages[0]

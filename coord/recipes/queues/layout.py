@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.recipes.base.contender_names import CURATOR, KAZOO, Layout
+from coord.recipes.base.names import stripped_path
 
 KAZOO_PRIORITY: Final = 100
 KAZOO_PRIORITY_MAX: Final = 999
@@ -114,7 +115,7 @@ class CuratorQueueLayout(QueueLayout):
 
 def queue_layout(layout: Layout, path: str, lock_path: str | None) -> QueueLayout:
     """Return the queue's paths and format in the library `layout`. Raises ValueError if it has no queues."""
-    path = path.rstrip("/")
+    path = stripped_path(path or "/")
     root, entries = path or "/", f"{path}/entries"
     if layout == KAZOO:
         if lock_path is not None:
@@ -128,7 +129,7 @@ def queue_layout(layout: Layout, path: str, lock_path: str | None) -> QueueLayou
     if layout == CURATOR:
         if lock_path is None:
             return CuratorQueueLayout(root, entries, f"{root}-__delayed__")
-        taken = lock_path.rstrip("/") or "/"
+        taken = stripped_path(lock_path or "/") or "/"
         return CuratorQueueLayout(
             root, entries, f"{root}-__delayed__", taken, f"{taken}-aside", f"{taken}-waiting"
         )

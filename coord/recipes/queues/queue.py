@@ -81,6 +81,7 @@ from coord.recipes.queues.layout import (
 )
 from coord.recipes.queues.retries import DeadLetters, RetryBackoff, tries_of
 from coord.retry import Retry
+from coord.values import Duration, bytes_of, seconds_of
 
 logger = logging.getLogger("recipes")
 
@@ -114,7 +115,7 @@ class Queue:
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
         acl: Sequence[ACL] | None = None,
         tries: int | None = None,
-        longest_delay: float = 3600.0,
+        longest_delay: Duration = 3600.0,
     ) -> None:
         """Raises ValueError for a layout without queues, a `lock_path` for a layout that has none, or `tries`
         below 1."""
@@ -126,7 +127,7 @@ class Queue:
         self._policy = policy
         self._acl = acl and tuple(acl)  # it may be an iterator
         self._tries = tries
-        self._longest_delay = longest_delay
+        self._longest_delay = seconds_of(longest_delay)
         self._dead_letters = DeadLetters(zk, self._layout, self._acl)
         self._reset_times(None)
 
@@ -144,7 +145,12 @@ class Queue:
     # -- putting ------------------------------------------------------------------------------------
 
     async def put(
-        self, data: bytes, priority: int | None = None, *, at_least_once: bool = False, delay: float = 0
+        self,
+        data: bytes | str,
+        priority: int | None = None,
+        *,
+        at_least_once: bool = False,
+        delay: Duration = 0,
     ) -> str:
         """Put one item; returns its name. Items with a lower `priority` are taken first: 0 to 999, 100 if
         None. In Curator's layout it is any 32-bit number, or None for a queue without priorities.
@@ -160,21 +166,21 @@ class Queue:
 
     async def put_all(
         self,
-        items: Iterable[bytes],
+        items: Iterable[bytes | str],
         priority: int | None = None,
         *,
         at_least_once: bool = False,
-        delay: float = 0,
+        delay: Duration = 0,
     ) -> list[str]:
         """Like `put`, for several items: all of them or none, in this order."""
         if isinstance(items, (bytes, bytearray, str)):
             raise TypeError(f"put_all expects several items, got {type(items).__name__}: use `put` for one")
-        if not 0 <= delay <= DELAY_MAX:
+        if not 0 <= (delay := seconds_of(delay)) <= DELAY_MAX:
             raise ValueError(
                 f"delay must be from 0 to {DELAY_MAX:g} seconds, got {delay} (queue {self.path})"
             )
         rank, parent = self._layout.prefix(priority), self._layout.entries
-        entries, retry = [self._layout.pack(data) for data in items], Retry()
+        entries, retry = [self._layout.pack(bytes_of(data)) for data in items], Retry()
         while entries:
             with Retry():  # suppresses transient errors; after `SessionExpired`, nothing was put
                 await self._check_layout()
@@ -264,7 +270,7 @@ class Queue:
 
     @acquire_method
     @asynccontextmanager
-    async def take(self, *, wait: bool = True, timeout: float | None = math.inf) -> AsyncIterator[Item]:
+    async def take(self, *, wait: bool = True, timeout: Duration | None = math.inf) -> AsyncIterator[Item]:
         """Hold the next item for the block, which consumes it by ending normally or exiting with status 0.
 
         `timeout` (in seconds; None for no limit) bounds the wait for an item, not the block, and raises
@@ -274,7 +280,7 @@ class Queue:
         timeout. When the item can no longer be guaranteed, the block is cancelled and raises `ItemLost`:
         another consumer then gets the item, unless our request to consume it was applied.
         """
-        if timeout is not None and not timeout >= 0:
+        if (timeout := seconds_of(timeout)) is not None and not timeout >= 0:
             raise ValueError(f"timeout must be at least 0 seconds, got {timeout} (queue {self.path})")
         deadline = trio.current_time() + (math.inf if timeout is None else timeout)
         grace = CLAIM_SECONDS if self._is_connected else 0.0

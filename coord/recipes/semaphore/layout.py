@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
+from coord.recipes.base.names import checked_path, stripped_path
 
 _INT32: Final = struct.Struct(">i")
 _KAZOO_NAME: Final = re.compile(r"[0-9a-f]{32}(__lock__-?[0-9]+)?")
@@ -46,7 +47,7 @@ def semaphore_paths(layout: Layout, path: str, shared_count: str | None = None) 
     """Return the paths for a layout. Raises ValueError if it does not support semaphores, this `path` or
     `shared_count`."""
     layout.marker(Kind.PERMIT)
-    path = path.rstrip("/")
+    path, shared_count = stripped_path(path or "/"), shared_count and checked_path(shared_count)
     kazoo, curator = (f"{path}-__lock__", path), (f"{path}/locks", f"{path}/leases")
     if layout is not KAZOO:
         return SemaphorePaths(

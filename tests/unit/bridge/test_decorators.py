@@ -121,7 +121,7 @@ def test_mistakes_raise_at_decoration():
     for error, message, decorate in [
         (ValueError, "must name one of", lambda: blocking.with_lock(zk, "/{oder}")(plain)),
         (ValueError, "must name one of", lambda: blocking.with_lock(zk, "/{}")(plain)),
-        (coord.BadArguments, "with_lock", lambda: blocking.with_lock(zk, "{order}")(plain)),
+        (coord.BadArguments, "it must start with", lambda: blocking.with_lock(zk, "{order}")(plain)),
         (TypeError, "not a string", lambda: blocking.with_lock(zk, b"/x")(plain)),
         (TypeError, "timeuot", lambda: blocking.with_lock(zk, "/x", timeuot=1)),
         (ValueError, "timeout must be", lambda: blocking.with_lock(zk, "/x", timeout=-5)),

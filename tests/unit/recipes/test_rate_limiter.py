@@ -133,7 +133,7 @@ async def test_invalid_arguments_change_nothing(zk):
     for limit, period in ((0, 1), (1.5, 1), (True, 1), (1, 0), (1, math.nan), (1, math.inf)):
         with pytest.raises(ValueError, match="expected an integer limit"):
             RateLimiter(zk, PATH, limit, period)
-    with pytest.raises(ValueError, match="path must start"):
+    with pytest.raises(ValueError, match="it must start"):
         RateLimiter(zk, "rate", 1, 1)
     limiter = RateLimiter(zk, PATH, 2, 1)
     for option, values in (("permits", (0, 3, 1.0, False)), ("timeout", (-1, math.nan))):

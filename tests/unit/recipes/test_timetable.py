@@ -788,7 +788,7 @@ async def test_bad_input_is_an_error_at_once(zk: Client) -> None:
     with pytest.raises(ValueError, match="/jobs has no jobs yet"):
         await mine.run()
     for name in ("", "a/b", "..", ".orders"):
-        with pytest.raises(ValueError, match="a job name must be a valid znode name"):
+        with pytest.raises(ValueError, match="invalid job name"):
             mine.add(name, work, every=5)
     for options, message in (
         ({}, "a job needs exactly one of every=, at= and cron=, got none"),

@@ -164,6 +164,8 @@ DURATIONS = {
         "a", idle, every=9, time_limit=d
     ),
     "Queue(longest_delay)": lambda zk, d: recipes.Queue(zk, "/p", longest_delay=d).put(b""),
+    "Queue.put(delay)": lambda zk, d: recipes.Queue(zk, "/p").put(b"", delay=d),
+    "Queue.put_all(delay)": lambda zk, d: recipes.Queue(zk, "/p").put_all([b""], delay=d),
     "Queue.take(timeout)": lambda zk, d: times_out(recipes.Queue(zk, "/p").take(timeout=d)),
     "Lease(seconds)": lambda zk, d: recipes.Lease(zk, "/p", d).take(),
     "MultiLease(seconds)": lambda zk, d: recipes.MultiLease(zk, 2, "/p", d).take(),
@@ -222,7 +224,7 @@ async def test_test_servers_accept_a_timedelta(autojump_clock):
         server = await stack.enter_async_context(
             embedded_server(tick_time=SECOND, max_session_timeout=SECOND)
         )
-        ensemble = await stack.enter_async_context(embedded_ensemble(1, tick_time=SECOND))
+        ensemble = await stack.enter_async_context(embedded_ensemble(2, tick_time=SECOND))
         assert (server.config.tick_time_ms, server.config.max_session_timeout_ms) == (1000, 1000)
         server.put_clock_forward(SECOND)
         for advance in (server.advance, ensemble.advance, testing.advance):
@@ -328,5 +330,5 @@ async def test_recipe_errors_catches_invalid_stored_data(zk):
         recipes.Semaphore(zk, "/s", layout=recipes.CURATOR, shared_count="/p").acquire(),
         recipes.Lease(zk, "/lease", 1).take(),
     ]:
-        with pytest.raises(recipes.RECIPE_ERRORS, match="not a record"):
+        with pytest.raises(recipes.RECIPE_ERRORS, match=r"not a record|lease_holder"):
             await use(call)

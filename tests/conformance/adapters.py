@@ -23,7 +23,7 @@ ACL = ("acl", tuple(OPEN_ACL))
 BAD_DATA = ("data", 7)
 CENTURY_SECONDS = 100 * 365 * 24 * 3600
 """A job with this interval runs only when a check requests it."""
-BAD_TIMEOUTS = (("timeout", -1), ("timeout", nan))
+BAD_TIMEOUTS = (("timeout", -2), ("timeout", nan))
 
 
 # -- locks ----------------------------------------------------------------------------------------------

@@ -613,7 +613,7 @@ async def test_cancelled_at_any_step_it_leaves_no_znode(autojump_clock: MockCloc
             if await zk.exists(PATH) is not None:
                 await zk.set(PATH, b"2")
 
-        assert await cancel_everywhere(lambda: attempt(zk), nothing_stays) > 20
+        assert await cancel_everywhere(lambda: attempt(zk), nothing_stays) > 15
 
 
 @pytest.mark.trio

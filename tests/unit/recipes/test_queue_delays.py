@@ -170,6 +170,7 @@ async def test_a_consumer_follows_a_jump_of_the_leaders_clock():
         await trio.sleep(0.1)
         assert await take_one(consumer) == b"first"
         world.server.put_clock_forward(1.9)  # the server accepts a larger jump only after ten minutes
+        await trio.sleep(2)
         await a_queue(world.zk).put(b"second", delay=0.05)
         async with consumer.take(timeout=0.5) as item:
             assert item.data == b"second"

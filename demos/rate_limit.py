@@ -1,4 +1,4 @@
-"""Twelve callers with wrong clocks share an API that allows ten calls per second.
+"""Twelve callers with wrong clocks share a limit of ten calls per second.
 
 Each call needs a permit from a rate limiter. One host's wall clock is an hour fast, and another's is an hour
 slow. The API records the calls, which never exceed the limit, even when a host is killed.

@@ -245,8 +245,7 @@ class TaskCall(CancellableCall[T], Generic[T]):
         try:
             deadline = trio.current_time() + self._timeout
             timeout_is_first = deadline < self.scope.deadline
-            if timeout_is_first:
-                self.scope.deadline = deadline
+            self.set_deadline(min(deadline, self.scope.deadline))  # raises ValueError for NaN
             with self.scope:
                 result = await self._fn()
         except BaseException as error:

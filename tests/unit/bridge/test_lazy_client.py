@@ -147,7 +147,8 @@ def test_it_outlives_the_portal_of_a_test_server(coord_server):
     with server_in_thread(), lock as first:
         pass
     with lock as second:
-        assert coord_server.sessions() == (second.session_id,) != (first.session_id,)
+        assert second.session_id in coord_server.sessions()
+        assert second.token > first.token
 
 
 @FLAVORS

@@ -414,7 +414,8 @@ class ThreadedDisk:
         """Whether the queue holds a single small append, the disk is fast, and nothing would block."""
         task = self._queued[0]
         small = task.only_appends and not task.roll and task.size <= INLINE_BYTES_MAX
-        is_penalized = self._penalty_until > now + PENALTY_SECONDS_MAX
+        # The penalty comes from slow syncs, so it does not concern a write that skips the sync.
+        is_penalized = self._penalty_until > now + PENALTY_SECONDS_MAX and not task.defer_sync
         may_begin = not self._slow_operations and not self.free_space.must_wait(task.size)
         return len(self._queued) == 1 and small and not is_penalized and may_begin
 

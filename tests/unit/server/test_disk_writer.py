@@ -157,6 +157,20 @@ async def test_a_slow_disk_is_written_by_the_thread_until_its_penalty_has_decaye
     assert in_place()
 
 
+def test_the_penalty_does_not_apply_to_a_write_without_a_sync(tmp_path: Path, log: Log) -> None:
+    clock = Clock()
+    disk = ThreadedDisk(log, tmp_path, clock, alone=True)
+    clock.takes = 2.0
+    disk.begin(work(1), roll=False)
+    assert disk.finish() == 1
+    clock.takes, deferred = 0.0, work(2)
+    deferred.defer_sync = True
+    disk.begin(deferred, roll=False)
+    assert disk.finish() == 2
+    disk.begin(work(3), roll=False)
+    assert disk.finish() is None
+
+
 def test_short_stalls_add_no_penalty_while_all_clients_are_writers(tmp_path: Path, log: Log) -> None:
     clock = Clock()
     disk = ThreadedDisk(log, tmp_path, clock, alone=True)

@@ -85,17 +85,14 @@ class ThreadSideWithGrants(ThreadSide):
             default=None,
             annotation="Callable[[Grant], object] | None",
         )
-        parameters = _with_blocking(signature) if name == "acquire" else signature.parameters.values()
         acquire.__signature__ = signature.replace(  # type: ignore[attr-defined]  # for help()
-            parameters=[*parameters, on_lost], return_annotation="Grant"
+            parameters=[*signature.parameters.values(), on_lost], return_annotation="Grant"
         )
         acquire.__doc__ = (original.__doc__ or "").rstrip() + ACQUIRE_DOCSTRING_SUFFIX
         return acquire
 
 
-def _from_threading_style(
-    args: tuple[Any, ...], kwargs: dict[str, Any]
-) -> tuple[tuple[Any, ...], dict[str, Any]]:
+def _from_threading_style(args: Any, kwargs: dict[str, Any]) -> tuple[Any, dict[str, Any]]:
     """Translate the arguments of `threading.Lock.acquire`: ``(blocking, timeout)``, where -1 is no limit."""
     if args and isinstance(args[0], bool):
         args, kwargs = args[2:], dict(**dict(zip(("blocking", "timeout"), args, strict=False)), **kwargs)
@@ -106,18 +103,6 @@ def _from_threading_style(
     if kwargs.get("timeout") == -1:
         kwargs["timeout"] = None
     return args, kwargs
-
-
-def _with_blocking(signature: inspect.Signature) -> list[inspect.Parameter]:
-    """Return the parameters, with `blocking` and `timeout` in front if the method has no positional ones."""
-    this, *others = parameters = list(signature.parameters.values())
-    blocking = inspect.Parameter("blocking", this.KEYWORD_ONLY, default=True, annotation="bool")
-    if others[0].kind is not this.KEYWORD_ONLY:
-        return [*parameters, blocking]
-    positional = [
-        parameter.replace(kind=this.kind) for parameter in (blocking, signature.parameters["timeout"])
-    ]
-    return [this, *positional, *(parameter for parameter in others if parameter.name != "timeout")]
 
 
 class ReleasableRecipe(Proxy):

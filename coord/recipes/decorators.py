@@ -59,21 +59,21 @@ def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, 
         signature = inspect.signature(fn)
         _check_path(path, signature, api)
 
-        def acquire(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        def path_of(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
             if isinstance(path, str) and "{" not in path and "}" not in path:  # it needs no arguments
-                return construct(path).acquire(**acquire_options)
+                return path
             call = signature.bind(*args, **kwargs)
             call.apply_defaults()
             if callable(path):
-                return construct(path(*call.args, **call.kwargs)).acquire(**acquire_options)
-            return construct(_PathFormatter().vformat(path, (), call.arguments)).acquire(**acquire_options)
+                return path(*call.args, **call.kwargs)
+            return _PathFormatter().vformat(path, (), call.arguments)
 
         def guarded(*args: Any, **kwargs: Any) -> Any:
-            with acquire(args, kwargs):
+            with construct(path_of(args, kwargs)).acquire(**acquire_options):
                 return _checked_result(fn(*args, **kwargs), api)
 
         async def guarded_async(*args: Any, **kwargs: Any) -> Any:
-            async with acquire(args, kwargs):
+            async with construct(path_of(args, kwargs)).acquire(**acquire_options):
                 return _checked_result(await fn(*args, **kwargs), api)
 
         return cast(F, functools.wraps(fn)(guarded if module == "coord.blocking" else guarded_async))

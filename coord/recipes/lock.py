@@ -48,12 +48,10 @@ OnLoss = Literal["raise", "move_on"]
 
 
 class _DefaultTimeout(float):
-    def __repr__(self) -> str:
-        return "DEFAULT_TIMEOUT"
+    """The type of `DEFAULT_TIMEOUT`, which stands for the `timeout` given to the recipe's constructor."""
 
 
 DEFAULT_TIMEOUT: Final[float] = _DefaultTimeout(inf)
-"""Stands for the `timeout` that was given to the recipe's constructor."""
 
 
 def check_options(
@@ -79,18 +77,8 @@ class QueuedRecipe(Acquirable[Grant]):
     _what = "lock"
     _expects_long_waits = False
 
-    def __init__(
-        self,
-        zk: Client,
-        path: str,
-        data: bytes | str,
-        policy: Loss,
-        queue: ContenderQueue,
-        timeout: Duration | None = None,
-    ) -> None:
+    def __init__(self, zk: Client, path: str, data: bytes | str, policy: Loss, queue: ContenderQueue) -> None:
         super().__init__()
-        self._default_timeout = None if timeout == -1 else seconds_of(timeout)
-        check_options(self._default_timeout)
         self._zk = zk
         self.path = path
         self.data = bytes_of(data)
@@ -115,6 +103,10 @@ class QueuedRecipe(Acquirable[Grant]):
 
     async def _holders(self, watch: Watch | None = None) -> tuple[Contender, ...]:
         return await self._queue.holders(watch)
+
+    def _set_default_timeout(self, timeout: Duration | None) -> None:
+        self._default_timeout = None if timeout == -1 else seconds_of(timeout)
+        check_options(self._default_timeout)
 
     def _with_default(self, wait: bool, timeout: Duration | None) -> tuple[bool, float | None]:
         """Apply the default timeout to `wait` and `timeout`. A default of 0 means one attempt."""
@@ -209,7 +201,8 @@ class Lock(QueuedRecipe):
         timeout: Duration | None = None,
     ) -> None:
         queue = ContenderQueue(zk, path, layout, self._kind, strict=strict, acl=acl)
-        super().__init__(zk, path, data, policy, queue, timeout)
+        super().__init__(zk, path, data, policy, queue)
+        self._set_default_timeout(timeout)
         self._reentrant = reentrant
         self._siblings: tuple[Lock, ...] = (self,)
         """This lock, or both sides of a read/write lock. A task can be inside only one of them."""
@@ -322,10 +315,8 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
         grants: dict[Lock, Grant] = {}
         async with AsyncExitStack() as stack:
             for lock in self._in_order:
-                remaining = (
-                    timeout if timeout is DEFAULT_TIMEOUT else max(0.0, deadline - trio.current_time())
-                )
-                grants[lock] = await stack.enter_async_context(lock.acquire(wait=wait, timeout=remaining))
+                left = timeout if timeout is DEFAULT_TIMEOUT else max(0.0, deadline - trio.current_time())
+                grants[lock] = await stack.enter_async_context(lock.acquire(wait=wait, timeout=left))
             for grant in grants.values():
                 grant.ensure()  # a lost lock cancels this task only at its next await
             yield tuple(grants[lock] for lock in self._locks)

@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from math import inf
-from typing import Final
+from typing import Any, Final
 from uuid import uuid4
 
 from coord import ACL, Client, Loss, NodeExists, NoNode, SessionExpired
@@ -78,12 +78,9 @@ class ReadWriteLock:
         self.path: Final = path
         self._layout = layout
         self._acl = acl = acl and tuple(acl)
-        self.read: Final = ReadLock(
-            zk, path, data, layout=layout, policy=policy, strict=strict, acl=acl, timeout=timeout
-        )
-        self.write: Final = WriteLock(
-            zk, path, data, layout=layout, policy=policy, strict=strict, acl=acl, timeout=timeout
-        )
+        options: Any = {"layout": layout, "policy": policy, "strict": strict, "acl": acl, "timeout": timeout}
+        self.read: Final = ReadLock(zk, path, data, **options)
+        self.write: Final = WriteLock(zk, path, data, **options)
         self.read._siblings = self.write._siblings = self.read, self.write
 
     def __repr__(self) -> str:

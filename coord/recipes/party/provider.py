@@ -2,15 +2,6 @@
 
 - `pick` sends no request. During an outage and after a session expiry, it uses the last view.
 - A disabled instance is never picked. A failing instance is picked only if all enabled ones are failing.
-
-Synopsis::
-
-    async with ServiceProvider(zk, "/services", "web") as provider:
-        if (instance := provider.pick()) is not None:
-            try:
-                await call(instance.address, instance.port)
-            except OSError:
-                provider.report_failure(instance)
 """
 
 from __future__ import annotations
@@ -29,9 +20,7 @@ from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInst
 from coord.values import Duration, seconds_of
 
 AVOID_SECONDS: Final = 30.0
-
-_random: Final = random.SystemRandom()
-"""It neither uses nor disturbs the program's seed, which many clients may share."""
+_random: Final = random.SystemRandom()  # independent of the program's seed, which many clients may share
 
 
 class ServiceProvider(SharedContextManager["ServiceProvider"]):
@@ -77,13 +66,13 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
             raise RuntimeError(f"{self!r} is not watching the service: call pick() inside its `with` block")
         now = trio.current_time()
         enabled = [instance for instance in next(iter(self._views.values())) if instance.enabled]
-        choices = [one for one in enabled if self._avoided_until.get(one.id, now) <= now] or enabled
-        if not choices:
+        healthy = [instance for instance in enabled if self._avoided_until.get(instance.id, now) <= now]
+        if not (choices := healthy or enabled):
             return None
         if self._strategy == "random" or self._last_id is None:
             chosen = _random.choice(choices)
         else:
-            chosen = next((one for one in choices if one.id > self._last_id), choices[0])
+            chosen = next((instance for instance in choices if instance.id > self._last_id), choices[0])
         self._last_id = chosen.id
         return chosen
 

@@ -123,16 +123,14 @@ def queue_layout(layout: Layout, path: str, lock_path: str | None) -> QueueLayou
                 "lock_path is supported only in Curator's layout; kazoo's layout keeps its locks in "
                 f"{path}/taken"
             )
-        return KazooQueueLayout(
-            entries, root, f"{path}/__delayed__", f"{path}/taken", f"{path}/aside", f"{root}-waiting"
-        )
+        delayed = f"{path}/__delayed__"
+        return KazooQueueLayout(entries, root, delayed, f"{path}/taken", f"{path}/aside", f"{root}-waiting")
     if layout == CURATOR:
+        delayed = f"{root}-__delayed__"
         if lock_path is None:
-            return CuratorQueueLayout(root, entries, f"{root}-__delayed__")
+            return CuratorQueueLayout(root, entries, delayed)
         taken = stripped_path(lock_path or "/") or "/"
-        return CuratorQueueLayout(
-            root, entries, f"{root}-__delayed__", taken, f"{taken}-aside", f"{taken}-waiting"
-        )
+        return CuratorQueueLayout(root, entries, delayed, taken, f"{taken}-aside", f"{taken}-waiting")
     raise ValueError(f"a queue's layout must be KAZOO or CURATOR, got {layout}")
 
 

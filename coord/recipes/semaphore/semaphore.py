@@ -117,7 +117,8 @@ class Semaphore(QueuedRecipe):
         self._paths = semaphore_paths(layout, path, shared_count)
         self._acl = acl = acl and tuple(acl)
         queue = ContenderQueue(zk, self._paths.queue, layout, strict=strict, acl=acl)
-        super().__init__(zk, path, data, policy, queue, timeout)
+        super().__init__(zk, path, data, policy, queue)
+        self._set_default_timeout(timeout)
         self._layout = layout
         if limit is None and self._paths.limit is None:
             raise ValueError(f"limit is required because the layout {layout.name} does not store one")
@@ -173,17 +174,6 @@ class Semaphore(QueuedRecipe):
             )
 
         return self._hold(claim, take, wait, timeout, on_loss, hold_at_most)
-
-    async def locked(self) -> bool:
-        """Ask the server whether `acquire` would have to wait for one permit now, as `Lock.locked` does."""
-        if await self._queue.is_blocked():
-            return True
-        if self._paths.limit and not (
-            (stat := await self._zk.exists(self._paths.limit)) and stat.data_length
-        ):
-            return False  # the semaphore is unused, and reading its limit would store one
-        names, limit = await self._permits_and_limit()
-        return await self._is_full(names, limit.value, 1, wait=True)
 
     async def set_limit(self, limit: int) -> None:
         """Store a new limit for all clients. With 0, no permits are given out until it is raised again.

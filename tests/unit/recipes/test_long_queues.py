@@ -74,7 +74,7 @@ async def test_requests_and_bytes_per_handover_do_not_grow_with_the_queue(hosts,
     long_requests, long_bytes = await traffic(hosts, recipe, 500)
     assert long_requests.total() < 1.1 * short_requests.total()
     assert long_bytes < 1.1 * short_bytes
-    if recipe != "semaphore":  # create, list, watch the predecessor, watch the own znode, delete
+    if recipe != "semaphore":  # create, list, watch the predecessor, watch its own znode, delete
         assert short_requests.total() <= 5 * WAITERS + 1
 
 

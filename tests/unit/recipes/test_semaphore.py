@@ -653,23 +653,8 @@ async def test_permits_with_data_that_are_too_large(zk: Client) -> None:
 
 
 @pytest.mark.trio
-@pytest.mark.parametrize("options", [{}, {"layout": CURATOR}, {"layout": CURATOR, "shared_count": "/count"}])
-async def test_locked_says_whether_a_permit_is_free(zk, options):
-    semaphore, before = Semaphore(zk, PATH, 2, **options), await zk.children("/")
-    assert not await semaphore.locked()
-    assert await zk.children("/") == before
-    async with semaphore:
-        assert not await semaphore.locked()
-        async with semaphore:
-            assert await semaphore.locked()
-            assert await Semaphore(zk, PATH, 2, **options).locked()
-    assert not await semaphore.locked()
-
-
-@pytest.mark.trio
 async def test_the_default_timeout_applies_unless_acquire_has_one(zk):
     await Semaphore(zk, PATH).set_limit(0)
-    assert await Semaphore(zk, PATH).locked()
     semaphore = Semaphore(zk, PATH, timeout=1)
     for block, error, message in [
         (semaphore, trio.TooSlowError, "within 1 s"),

@@ -160,7 +160,7 @@ bench-client: $(VENV)/.ready  ## compare the clients with kazoo and aiozk: calls
 bench-scale: $(VENV)/.ready  ## compare with Apache ZooKeeper for many znodes, sessions, watches, waiters and members (10 minutes)
 	$(BIN)/python -m benchmarks.scale
 
-bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's: lock handovers, watch events, throughput (3 minutes)
+bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's: lock handovers, watch events, throughput (8 minutes)
 	$(BIN)/python -m benchmarks.recipes
 
 test-zookeeper: $(VENV)/.ready  ## run the tests of server behavior against Apache ZooKeeper (needs Java and its jar)

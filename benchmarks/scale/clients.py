@@ -11,7 +11,6 @@ import selectors
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import AsyncExitStack
 from itertools import cycle
 from pathlib import Path
 from statistics import median
@@ -92,13 +91,14 @@ async def _queue_for_lock(server: Member, waiters: int) -> tuple[float, float, f
     """Return the seconds to enqueue all waiters, the seconds until all have held the lock, and the server's
     CPU seconds for the latter."""
     hosts = f"{server.address[0]}:{server.address[1]}"
-    async with AsyncExitStack() as stack:
 
-        async def connect() -> coord.Client:
-            return await stack.enter_async_context(coord.connect(hosts, timeout=LOCK_SESSION_SECONDS))
+    async def keep_connected(task_status: trio.TaskStatus[coord.Client]) -> None:
+        async with coord.connect(hosts, timeout=LOCK_SESSION_SECONDS) as zk:
+            task_status.started(zk)
+            await trio.sleep_forever()
 
-        clients = [await connect() for _ in range(waiters)]
-        first = await connect()
+    async with trio.open_nursery() as sessions:  # one task each, because trio cannot nest that many scopes
+        first, *clients = [await sessions.start(keep_connected) for _ in range(waiters + 1)]
         passed: list[int] = []
 
         async def acquire(zk: coord.Client, number: int) -> None:
@@ -114,7 +114,9 @@ async def _queue_for_lock(server: Member, waiters: int) -> tuple[float, float, f
             joined = time.monotonic()
             cpu = server.cpu_seconds()
         assert len(passed) == waiters
-        return joined - began, time.monotonic() - joined, server.cpu_seconds() - cpu
+        result = joined - began, time.monotonic() - joined, server.cpu_seconds() - cpu
+        sessions.cancel_scope.cancel()
+    return result
 
 
 # -- the idle sessions -----------------------------------------------------------------------------

@@ -6,7 +6,7 @@ finished calls, watch events and session changes. It does not interpret znodes o
 - `dispatch` runs after each change to the session, and never awaits. It wakes the callers whose calls have
   finished, and notifies watches. The send loop then sends all new requests in one batch.
 - A request skips the batching if no others are likely to follow: nothing is in flight, and the last received
-  data woke at most one caller.
+  data woke at most `FEW_CALLERS`.
 - A caller waits in its own task. Cancelling it affects only its own call.
 - If the session is idle, a caller in another thread may write its request to the socket itself (*direct
   send*), and may also read the reply itself (*direct read*). Both save thread switches.
@@ -61,6 +61,8 @@ from coord.wire.records import Op, in_hex
 
 logger = logging.getLogger("coord.client")
 
+FEW_CALLERS: Final = 2
+"""A lock's handover within one client wakes two tasks: the former holder and the next one."""
 DIRECT_SEND_BYTES_MAX: Final = 2048
 """Larger requests are always sent by the trio thread, which can wait until the connection accepts them."""
 
@@ -145,7 +147,7 @@ class Connector:
             self.dispatch()
         elif more_follow:
             pass
-        elif self._transport is not None and self._last_woken <= 1 and self._core.all_answered:
+        elif self._transport is not None and self._last_woken <= FEW_CALLERS and self._core.all_answered:
             self._send_now(self._transport)
         else:
             self._wake.set()

@@ -30,6 +30,7 @@ import logging
 import os
 import socket
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack
 from hashlib import sha256
 from typing import Any, Final, NoReturn
 from uuid import uuid4
@@ -43,7 +44,7 @@ from coord.recipes.base.background_task import unwrap_group
 from coord.recipes.base.contender_names import KAZOO, KAZOO_SHALLOW
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.names import checked_name, invalid_name, stripped_path
-from coord.recipes.errors import LockLost
+from coord.recipes.errors import LayoutConflict, LockLost
 from coord.recipes.lock import Lock
 from coord.recipes.party.party import Party
 from coord.values import Duration, seconds_of
@@ -161,7 +162,12 @@ class Partitioner:
         data, name = (self._name or self.identifier).encode(), self._name
         if self._sticky:
             data, name = self.identifier.encode(), STICKY_PREFIX + (name or uuid4().hex)
-        async with self._party.join(data, name=name) as me:
+        async with AsyncExitStack() as stack:
+            try:
+                me = await stack.enter_async_context(self._party.join(data, name=name))
+            except LayoutConflict as error:
+                error.add_note(f"All members need the same `sticky`, and this one has sticky={self._sticky}.")
+                raise
             while True:
                 await me.present.wait_value(True)
                 await self._wait_for_server()

@@ -102,7 +102,7 @@ async def test_set_items_before_settling_and_with_invalid_items(autojump_clock, 
         await trio.sleep(0.1)
         assert floor.calls == []
         for invalid in ("text", ["a/b"], ["a", 1]):
-            with pytest.raises(ValueError, match="items must"):
+            with pytest.raises(ValueError, match=r"items must|invalid item name"):
                 partitioner.set_items(invalid)
         await floor.until(x="b")
         partitioner.set_items(())

@@ -15,7 +15,7 @@ import re
 import sys
 from bisect import bisect_left, insort
 from collections.abc import Callable, Collection, Iterator, Mapping
-from itertools import chain, islice, takewhile
+from itertools import chain, islice
 from typing import Any, Final
 
 from coord.state.node import Node
@@ -190,6 +190,8 @@ def _from_each_series(keys: SortedKeys, number: int | None) -> Iterator[SeriesKe
         if number is not None:
             if (nearest := keys.before((series, number))) is not None and nearest[0] == series:
                 yield nearest
-            equal = series, number
-            yield from takewhile(lambda key: key[:2] == equal, keys.starting_at(equal))  # noqa: B023  used at once
+            for key in keys.starting_at((series, number)):
+                if key[:2] != (series, number):
+                    break
+                yield key
         front = list(islice(keys.starting_at(end), 2))

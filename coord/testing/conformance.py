@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from typing import Any
 
 import trio
@@ -62,9 +63,13 @@ def _at_each_request(scene: Scene, program: str = "use", order: int = 1, **optio
             scene.reset()
         scene.peer("allow")
         request, actor = scene.portal.call_sync(scene.proxy.hold, index), scene.start(program, **options)
-        scene.wait(lambda: request.is_set() or actor.entries or actor.done, "the request")  # noqa: B023 (called at once)
+        scene.wait(partial(_has_sent_or_finished, request, actor), "the request")
         actor.fault_at_request = index + 1  # for messages
         yield actor
+
+
+def _has_sent_or_finished(request: trio.Event, actor: Actor) -> bool:
+    return bool(request.is_set() or actor.entries or actor.done)
 
 
 def _assert_survives_expiry(scene: Scene, actor: Actor) -> None:

@@ -53,11 +53,11 @@ class Adapter:
 
     def make(self):
         """Return the recipe object."""
-        raise NotImplementedError  # each adapter overrides this
+        raise NotImplementedError  # abstract: it depends on the recipe, so each adapter defines it
 
     async def use(self):
         """Use the recipe, and call `body` inside its block or after its operation."""
-        raise NotImplementedError  # each adapter overrides this
+        raise NotImplementedError  # abstract: it depends on the recipe, so each adapter defines it
 
     def watch(self):
         """Return a context manager for an iterator of states."""

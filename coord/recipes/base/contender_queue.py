@@ -164,7 +164,8 @@ class ContenderQueue:
         """
         while True:
             front = at_front(await self._select(ChildSelector.ENDS))
-            if front[0].kind is Kind.READ if front else watch is not None:
+            is_shared = bool(front) and front[0].kind is Kind.READ
+            if is_shared or (not front and watch is not None):
                 front = at_front(await self._list_queue(watch))  # all readers, and any that join them
             kinds = {contender.name: contender.kind for contender in front}
             holders = await read_contenders(self._client, self.path, kinds, watch)

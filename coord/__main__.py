@@ -75,7 +75,10 @@ def _flush_output(code: int) -> int:
 
 def run(arguments: Sequence[str]) -> int:
     if arguments[:1] == ["help"]:
-        arguments = [*arguments[1:], "--help"]
+        topic = arguments[1:]
+        if topic and topic[0] not in PROGRAMS:
+            topic = topic[:1]  # `lock PATH COMMAND --help` would run the command
+        arguments = [*topic, "--help"]
     static_text = (
         "" if COMPLETION in os.environ else import_module("coord.cli.static_help").static_output(arguments)
     )

@@ -139,8 +139,7 @@ class LazyGroup(SectionedGroup):
         self._unimported = list(MODULES)
 
     def add_command(self, cmd: click.Command, name: str | None = None) -> None:
-        runs_child = any(param.type is click.UNPROCESSED for param in cmd.params)
-        if not runs_child:  # after `lock`, `elect` and `once`, options may belong to the child command
+        if cmd.name not in PROGRAMS:  # these have their own parsers
             taken = {option for param in cmd.params for option in param.opts}
             cmd.params += [option for option in TRAILING_GLOBAL_OPTIONS if taken.isdisjoint(option.opts)]
         super().add_command(cmd, name)
@@ -295,7 +294,7 @@ def cli(**_: object) -> None:
 
     To get started, run a server with `coord serve`. The commands below work with coord and Apache ZooKeeper
     servers, and use the same names and options as zkCli. Run `coord help COMMAND` for details. Global options
-    can be given before or after the command, but must come before `lock`, `elect` and `once`.
+    can be given before or after the command, but --timeout must come before `lock`, `elect` and `once`.
     """
 
 

@@ -49,7 +49,8 @@ Usage: coord [OPTIONS] COMMAND [ARGS]...
   To get started, run a server with `coord serve`. The commands below work with
   coord and Apache ZooKeeper servers, and use the same names and options as
   zkCli. Run `coord help COMMAND` for details. Global options can be given
-  before or after the command, but must come before `lock`, `elect` and `once`.
+  before or after the command, but --timeout must come before `lock`, `elect`
+  and `once`.
 
 Options:
   --server HOST:PORT[,…][/CHROOT]

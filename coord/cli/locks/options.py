@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 import click
 
+from coord.cli.child_command import RunsChildCommand, command_argument
 from coord.cli.command_line import as_bytes, cli, path_argument
 from coord.cli.job import Job, with_client
 from coord.cli.locks import run_locked
@@ -70,9 +71,7 @@ def shared_options(command: F) -> F:
         ),
         click.option("--verbose", is_flag=True, help="Report progress on standard error."),
         path_argument,
-        click.argument(
-            "command", nargs=-1, type=click.UNPROCESSED, required=True, metavar="-- COMMAND [ARGUMENTS]"
-        ),
+        command_argument,
     ]
     for option in reversed(options):
         command = option(command)
@@ -89,7 +88,7 @@ def layout_option(*layouts: Layout) -> Callable[[F], F]:
     )
 
 
-@cli.command(epilog=EXIT_CODES)
+@cli.command(cls=RunsChildCommand, epilog=EXIT_CODES)
 @click.option(
     "-s",
     "--shared",
@@ -105,6 +104,8 @@ def lock(shared: bool, nonblock: bool, **options: Any) -> Job:
 
     Example: coord lock /jobs/nightly -- make report
 
+    coord's options must come before COMMAND. Everything from COMMAND on is passed to the command.
+
     The command is stopped before anyone else can acquire the lock: it receives SIGTERM when the lock can no
     longer be guaranteed, and SIGKILL after a grace period. This works even if coord itself is killed or
     frozen. If the lock's znode is deleted, the command receives SIGKILL as soon as the server reports it.
@@ -116,7 +117,7 @@ def lock(shared: bool, nonblock: bool, **options: Any) -> Job:
     return _job(run_locked.lock, shared=shared, nonblock=nonblock, **options)
 
 
-@cli.command(epilog=EXIT_CODES)
+@cli.command(cls=RunsChildCommand, epilog=EXIT_CODES)
 @click.option("-w", "--wait", type=SECONDS, metavar="SECONDS", help="Wait at most this long.")
 @click.option(
     "--keep-standing",
@@ -129,6 +130,8 @@ def elect(keep_standing: bool, **options: Any) -> Job:
     """Run a command as the elected leader.
 
     Example: coord elect /service/leader -- ./serve
+
+    coord's options must come before COMMAND. Everything from COMMAND on is passed to the command.
 
     One process becomes the leader and the others wait. The leadership ends when the command exits. If the
     leadership can no longer be guaranteed, the command is stopped as with `lock`. Its environment contains

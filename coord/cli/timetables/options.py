@@ -17,6 +17,7 @@ from typing import Final
 import click
 
 from coord import Client
+from coord.cli.child_command import RunsChildCommand, command_argument
 from coord.cli.command_line import as_bytes, cli, path_argument
 from coord.cli.job import Job, with_client
 from coord.cli.locks.options import SECONDS
@@ -92,7 +93,7 @@ def _zone_for(cron: str) -> str:
         raise
 
 
-@cli.command(epilog=EXIT_CODES)
+@cli.command(cls=RunsChildCommand, epilog=EXIT_CODES)
 @click.option(
     "--every", callback=parse_interval, metavar="5m", help="Interval of the crontab entry, at most 1h."
 )
@@ -123,7 +124,7 @@ def _zone_for(cron: str) -> str:
     help="Session timeout: another machine takes over after this long without a connection.",
 )
 @path_argument
-@click.argument("command", nargs=-1, type=click.UNPROCESSED, required=True, metavar="-- COMMAND [ARGUMENTS]")
+@command_argument
 def once(
     path: str,
     command: tuple[str, ...],
@@ -139,6 +140,8 @@ def once(
     """Run a cron job on only one of several machines.
 
     Example: coord once /jobs/report --every 5m -- ./report.sh
+
+    coord's options must come before COMMAND. Everything from COMMAND on is passed to the command.
 
     Put the same line in the crontab of every machine. At each scheduled time, only one machine runs the
     command, even if it finishes quickly, and the others exit with 0. If that machine dies, another one reruns

@@ -34,8 +34,8 @@ Exit codes:
 
 \b
 --timeout covers both connecting and running the command. Commands on whole
-subtrees (ls -R, tree, export, import, deleteall, setAcl -R) have no time
-limit while the client is connected.
+subtrees (ls -R, tree, locks, export, import, deleteall, setAcl -R) have no
+time limit while the client is connected.
 """
 """The end of the help. ``\\b`` keeps click from wrapping the lines up to the next empty one."""
 
@@ -109,7 +109,7 @@ Locks, jobs and monitoring:
   elect                 Run a command as the elected leader.
   once                  Run a cron job on only one of several machines.
   jobs                  List scheduled jobs, or the runs of one job.
-  locks                 List the holders and waiters of a lock.
+  locks                 List the holders and waiters of the locks in a subtree.
   leader                List the leader and candidates of an election.
   brokers               List Kafka brokers and the partitions they lead.
   watch                 Print changes to a subtree as they happen.

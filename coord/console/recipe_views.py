@@ -13,14 +13,12 @@ from typing import Any, Final
 
 from coord import Client, Stat
 from coord.console.arguments import get_str, invalid_argument
-from coord.console.search import BreadthFirstWalk
 from coord.console.streaming import Emit
-from coord.recipes import BrokerRegistry, Kind, Topics, TopicsView
-from coord.recipes.base.contender_names import parse_contenders
+from coord.recipes import BrokerRegistry, Topics, TopicsView
 from coord.recipes.kafka.records import BROKERS, CONTROLLER, TopicPartition
 from coord.tools.brokers import BrokerLine, read_controller_value
-from coord.tools.lock_listing import read_lock_status
-from coord.tools.lock_status import LockStatus, lock_paths
+from coord.tools.lock_search import LockSearch, read_lock_status
+from coord.tools.lock_status import LockStatus
 from coord.tools.scheduled_jobs import (
     JOB_CHILDREN,
     JOB_COMMANDS,
@@ -30,32 +28,18 @@ from coord.tools.scheduled_jobs import (
     jobs_below,
     parents_of_jobs,
 )
+from coord.tools.subtrees.search_walk import SearchWalk
 from coord.tools.subtrees.walk import for_each
-
-LOCK_SAMPLE_SIZE: Final = 200
-"""The number of child names that are checked to recognize a lock. A queue may have 100,000 children."""
 
 
 async def find_locks(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
-    """Emit ``{"lock": …, "seen": count}`` for each lock, and then ``{"end": "all"}``.
-
-    This finds the locks, read/write locks, semaphores and elections of coord, kazoo and Curator by the znode
-    names of their contenders (holders and waiters). A lock without contenders is an empty znode, and is not
-    found.
-    """
-    walk = BreadthFirstWalk(zk, get_str(query, "below", "/"))
-    semaphore_parts: set[str] = set()  # these would otherwise look like separate locks
-    while not walk.is_done:
-        for path, names in await walk.next_batch():
-            if path in semaphore_parts or not _may_be_lock(path, names[:LOCK_SAMPLE_SIZE]):
-                continue
-            paths = lock_paths(path, names)
-            semaphore_parts |= {paths.queue, paths.permits or path} - {path}
-            status = await read_lock_status(zk, path)
-            if _is_lock(status):
-                await emit({"lock": lock_json(status), "seen": walk.seen})
-        await emit({"seen": walk.seen})
-    await emit({"seen": walk.seen, "end": "all"})
+    """Emit ``{"lock": …, "seen": count}`` for each lock, and then ``{"end": "all"}``."""
+    search = LockSearch(zk, get_str(query, "below", "/"))
+    while not search.is_done:
+        for status in await search.next_batch():
+            await emit({"lock": lock_json(status), "seen": search.seen})
+        await emit({"seen": search.seen})
+    await emit({"seen": search.seen, "end": "all"})
 
 
 async def read_lock(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
@@ -73,23 +57,12 @@ def lock_json(status: LockStatus) -> dict[str, Any]:
     }
 
 
-def _may_be_lock(path: str, names: list[str]) -> bool:
-    if any(contender.kind is not Kind.UNKNOWN for contender in parse_contenders(names)):
-        return True
-    return lock_paths(path, names).permits is not None
-
-
-def _is_lock(status: LockStatus) -> bool:
-    """Require an ephemeral contender, because other znodes may have similar names by chance."""
-    return any(contender.stat.ephemeral_owner for contender in status.contenders)
-
-
 # -- jobs -------------------------------------------------------------------------------------------
 
 
 async def find_timetables(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
     """Emit ``{"path": …, "seen": count}`` for each parent of scheduled jobs, then ``{"end": "all"}``."""
-    walk = BreadthFirstWalk(zk, get_str(query, "below", "/"))
+    walk = SearchWalk(zk, get_str(query, "below", "/"))
     checked = set[str]()
     while not walk.is_done:
         listed = await walk.next_batch()

@@ -1,74 +1,19 @@
-"""The web console's search for znodes by path or data, and the tree walk that all its searches use.
+"""The web console's search for znodes by path or data.
 
 A search proceeds in bounded batches and streams its results, so the browser can show them early and stop it.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Mapping
 from typing import Any, Final
 
-from coord import Client, CoordError, GetChildren, read_many
+from coord import Client, CoordError
 from coord.console.arguments import get_str
 from coord.console.errors import ApiError
 from coord.console.streaming import Emit
-from coord.console.znodes import sort_names
-from coord.tools.subtrees.walk import next_list_count, read_data
-
-WIDE_CHILDREN, COUNT_REQUESTS_MAX = 5000, 20
-"""A znode with many children is usually a queue, whose children have no children. One getAllChildrenNumber
-request confirms that without listing each child. Such requests are limited because each makes the server scan
-all znodes."""
-
-
-class BreadthFirstWalk:
-    """Lists the children of every znode under `root`, nearest first.
-
-    A znode that has been deleted in the meantime, or may not be read, is treated as having no children.
-    """
-
-    def __init__(self, zk: Client, root: str) -> None:
-        self._zk = zk
-        self._queue = deque([root])
-        self._batch_size = 1
-        self._count_requests = 0
-        self.seen = 1
-        """The number of znodes found so far."""
-
-    @property
-    def is_done(self) -> bool:
-        return not self._queue
-
-    async def next_batch(self) -> list[tuple[str, list[str]]]:
-        """Read the next batch of znodes. Returns the path and the child names of those that have children."""
-        count = min(self._batch_size, len(self._queue))
-        paths = [self._queue.popleft() for _ in range(count)]
-        replies = await read_many(self._zk, [GetChildren(path) for path in paths], batch=count)
-        listed = [
-            (path, sort_names(names))
-            for path, names in zip(paths, replies, strict=True)
-            if names and isinstance(names, list)
-        ]
-        for path, names in listed:
-            self.seen += len(names)
-            if not await self._is_flat(path, len(names)):
-                prefix = path.rstrip("/")
-                self._queue.extend(f"{prefix}/{name}" for name in names)
-        longest = max((len(names) for _, names in listed), default=1)
-        self._batch_size = next_list_count(self._batch_size, longest)
-        return listed
-
-    async def _is_flat(self, path: str, children: int) -> bool:
-        """Return whether the znode is known to have no grandchildren. Only wide znodes are checked."""
-        if children < WIDE_CHILDREN or self._count_requests == COUNT_REQUESTS_MAX:
-            return False
-        self._count_requests += 1
-        try:
-            return await self._zk.count_descendants(path) == children
-        except CoordError:  # deleted in the meantime, or the server cannot count
-            return False
-
+from coord.tools.subtrees.search_walk import SearchWalk
+from coord.tools.subtrees.walk import read_data
 
 MATCHES_MAX: Final = 500
 SEEN_MAX: Final = 5_000_000
@@ -91,7 +36,7 @@ async def search(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
     if not term:
         raise ApiError(400, "bad_request", "text: expected a non-empty search term")
     with_data = get_str(query, "data", "") == "1"
-    walk = BreadthFirstWalk(zk, get_str(query, "below", "/"))
+    walk = SearchWalk(zk, get_str(query, "below", "/"))
     count = 0
     while not walk.is_done:
         listed = await walk.next_batch()

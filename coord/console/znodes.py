@@ -7,9 +7,8 @@ otherwise each page of 100,000 children would cost a transfer and a sort of all 
 from __future__ import annotations
 
 import base64
-import re
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from starlette.datastructures import QueryParams
@@ -17,14 +16,12 @@ from starlette.datastructures import QueryParams
 from coord import ACL, Client, CoordError, NoAuth, NoNode, Stat, Unimplemented, in_hex
 from coord.console.arguments import get_choice, get_int, get_str, get_str_list
 from coord.console.errors import ApiError
+from coord.tools.formats import sort_names
 from coord.tools.subtrees.walk import for_each, read_data
 from coord.wire.records import format_perms
 
 CACHED_NAMES_MAX: Final = 500_000
 """The limit on the total number of names in the cache."""
-NATURAL_SORT_MAX: Final = 20_000
-"""Longer lists are sorted by code point, which is ten times faster than a natural sort."""
-_NUMBERS: Final = re.compile(r"(\d+)")
 
 
 class ChildList(NamedTuple):
@@ -63,17 +60,6 @@ class ChildListCache:
 def _cache_validator(stat: Stat) -> tuple[int, ...]:
     """Return the fields that change if the znode is recreated, or if its children or its ACL change."""
     return stat.czxid, stat.pzxid, stat.cversion, stat.aversion
-
-
-def sort_names(names: Iterable[str]) -> list[str]:
-    """Sort names in natural order, so that ``job-2`` comes before ``job-10``."""
-    ordered = sorted(names)
-    return sorted(ordered, key=_natural_key) if len(ordered) <= NATURAL_SORT_MAX else ordered
-
-
-def _natural_key(name: str) -> list[tuple[int, int, str]]:
-    """Split a name into numbers and text. A number sorts before text."""
-    return [(0, int(part), "") if part.isdecimal() else (1, 0, part) for part in _NUMBERS.split(name) if part]
 
 
 PAGE_SIZE: Final = 100

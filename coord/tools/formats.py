@@ -1,10 +1,11 @@
-"""Parses and formats ACLs, Stats and lists as zkCli does, and formats times and ages. Sans-I/O."""
+"""Parses and formats ACLs, Stats and lists as zkCli does, sorts names, and formats times. Sans-I/O."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
 from datetime import datetime
+from typing import Final
 
 from coord.wire.records import ACL, PERMISSION_LETTERS, Id, Stat, format_perms, in_hex
 
@@ -13,6 +14,10 @@ ACL_SYNTAX = "scheme:id:perms[,scheme:id:perms …], where perms are letters fro
 _SCHEMES = ("auth", "digest", "ip", "sasl", "world", "x509")
 _ENTRY_SEPARATOR = re.compile(r"(?<!\\),(?!\s*[\w.]+=)")
 """A comma that is neither escaped nor followed by a component of a certificate's subject, such as ``O=``."""
+
+NATURAL_SORT_MAX: Final = 20_000
+"""Longer lists are sorted by code point, which is ten times faster than a natural sort."""
+_NUMBERS: Final = re.compile(r"(\d+)")
 
 
 def parse_acl(text: str) -> list[ACL]:
@@ -72,6 +77,17 @@ def format_stat(stat: Stat) -> str:
 def format_list(names: Iterable[str]) -> str:
     """Format names like a Java list: ``[a, b]``."""
     return f"[{', '.join(names)}]"
+
+
+def sort_names(names: Iterable[str]) -> list[str]:
+    """Sort names in natural order, so that ``job-2`` comes before ``job-10``."""
+    ordered = sorted(names)
+    return sorted(ordered, key=_natural_key) if len(ordered) <= NATURAL_SORT_MAX else ordered
+
+
+def _natural_key(name: str) -> list[tuple[int, int, str]]:
+    """Split a name into numbers and text. A number sorts before text."""
+    return [(0, int(part), "") if part.isdecimal() else (1, 0, part) for part in _NUMBERS.split(name) if part]
 
 
 def printable(text: str) -> str:

@@ -1,28 +1,45 @@
 """`coord locks` and `coord leader`: list the holders and waiters of a lock, a semaphore or an election.
 
-The commands only read and watch znodes; `lock_status` interprets their names. A contender is any client that
-holds or waits. The time shown for it is the creation time of its znode, because servers do not know when a
-lock was acquired.
+The commands only read and watch znodes, through `lock_search`. A contender is any client that holds or waits.
+The time shown for it is the creation time of its znode, because servers do not know when a lock was acquired.
+
+A path can be a free lock and the parent of other locks at once. The exit code therefore depends only on the
+path itself, and the locks below it are indented in the text and have their own field in JSON.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 
-from coord import Client, States, Watch, get_many, read_or_watch
-from coord.recipes import Kind
+from coord import Client, States, Watch
 from coord.tools.command_io import Output
-from coord.tools.lock_status import ContenderStatus, LockStatus, lock_paths, ordered_queue
+from coord.tools.lock_search import LockSearch, read_lock_status
+from coord.tools.lock_status import LockStatus
 
 NO_HOLDER = 1
 """The exit code if the lock has no holder, or the election has no leader."""
+SMALL_SUBTREE = 1000
+"""A search of up to this many znodes shows no progress bar."""
 
 
 async def locks(zk: Client, out: Output, path: str, *, watch: bool = False) -> int:
-    """Print the holders and waiters of the lock at `path`. With `watch`, print them after each change."""
-    return await _show(zk, out, path, lambda status: status, watch=watch)
+    """Print the holders and waiters of the lock at `path`, and of the locks below it. With `watch`, print
+    only those at `path`, after each change."""
+    if watch:
+        return await _print_changes(zk, out, path, lambda status: status)
+    below: list[LockStatus] = []
+    with out.progress("searching") as advance:
+        status = await read_lock_status(zk, path)
+        search = LockSearch(zk, path, depth_first=True)
+        reported = 0
+        while not search.is_done:
+            below += [lock for lock in await search.next_batch() if lock.path != path]
+            if search.seen > SMALL_SUBTREE:
+                advance(search.seen - reported)
+                reported = search.seen
+    below.sort(key=lambda lock: lock.path)
+    return _print(out, replace(status, below=tuple(below)))
 
 
 async def leader(zk: Client, out: Output, path: str, *, watch: bool = False) -> int:
@@ -31,17 +48,21 @@ async def leader(zk: Client, out: Output, path: str, *, watch: bool = False) -> 
     def relabel(status: LockStatus) -> LockStatus:
         return replace(status, no_holder_text="nobody leads", verbs=("leads", "waits"))
 
-    return await _show(zk, out, path, relabel, watch=watch)
+    if watch:
+        return await _print_changes(zk, out, path, relabel)
+    return _print(out, relabel(await read_lock_status(zk, path)))
 
 
-async def _show(
-    zk: Client, out: Output, path: str, relabel: Callable[[LockStatus], LockStatus], *, watch: bool
+def _print(out: Output, status: LockStatus) -> int:
+    """Print the status, and return the exit code."""
+    out(status)
+    return 0 if status.holders else NO_HOLDER
+
+
+async def _print_changes(
+    zk: Client, out: Output, path: str, relabel: Callable[[LockStatus], LockStatus]
 ) -> int:
-    """Print the status and return the exit code. `relabel` adapts the wording of the status."""
-    if not watch:
-        status = await read_lock_status(zk, path)
-        out(relabel(status))
-        return 0 if status.holders else NO_HOLDER
+    """Print the status now and after each change. `relabel` adapts the wording of the status."""
 
     async def read(next_watch: Watch) -> LockStatus:
         return await read_lock_status(zk, path, next_watch)
@@ -52,39 +73,3 @@ async def _show(
             out(replace(relabel(status), live=True))
             await out.drain()
     return 0
-
-
-async def read_lock_status(zk: Client, path: str, watch: Watch | None = None) -> LockStatus:
-    """Return the holders and waiters at `path`. `watch` fires when they may have changed."""
-    names = await _children(zk, path, watch)
-    paths = lock_paths(path, names)
-    if paths.queue != path:
-        queue = ordered_queue(await _children(zk, paths.queue, watch))
-    else:
-        queue = ordered_queue(names)
-    permit_holders: list[ContenderStatus] = []
-    if paths.permits is not None:
-        permit_names = names if paths.permits == path else await _children(zk, paths.permits, watch)
-        permits = [(name, Kind.PERMIT, True) for name in permit_names if paths.is_permit(name)]
-        permit_holders = await _read_contenders(zk, paths.permits, permits)
-        permit_holders.sort(key=lambda holder: holder.stat.czxid)
-    # In a semaphore, even the contender at the front of the queue is still waiting for a permit.
-    entries = [
-        (contender.name, contender.kind, is_first and paths.permits is None) for contender, is_first in queue
-    ]
-    queued = await _read_contenders(zk, paths.queue, entries)
-    return LockStatus(path, (*permit_holders, *queued), round(time.time() * 1000))
-
-
-async def _children(zk: Client, path: str, watch: Watch | None) -> list[str]:
-    """Return the names of the children. If the znode is missing, return [] and watch for its creation."""
-    return await read_or_watch(zk, zk.children, path, watch) or []
-
-
-async def _read_contenders(
-    zk: Client, parent: str, entries: Sequence[tuple[str, Kind, bool]]
-) -> list[ContenderStatus]:
-    """Read the znode of each (name, kind, holds) below `parent`, and skip those that were deleted."""
-    paths = [f"{parent.rstrip('/')}/{name}" for name, _, _ in entries]
-    nodes = zip(entries, paths, await get_many(zk, paths), strict=True)
-    return [ContenderStatus(holds, kind.value, path, *node) for (_, kind, holds), path, node in nodes if node]

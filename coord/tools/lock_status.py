@@ -109,6 +109,8 @@ class LockStatus:
     verbs: tuple[str, str] = ("holds", "waits")
     live: bool = False
     """Whether the text starts with the time, as it does with ``--watch``."""
+    below: tuple[LockStatus, ...] | None = None
+    """The locks below `path`, or None if they were not searched."""
 
     @property
     def holders(self) -> list[ContenderStatus]:
@@ -117,12 +119,23 @@ class LockStatus:
     def text(self) -> str:
         head = [f"-- {format_time(self.now_ms)}"] if self.live else []
         head += [] if self.holders else [f"{self.no_holder_text} {self.path}"]
-        return "\n".join([*head, *(contender.line(self.now_ms, self.verbs) for contender in self.contenders)])
+        lines = [*head, *self._contender_lines()]
+        if self.below:
+            lines.append(f"locks below {self.path}:")
+            for lock in self.below:
+                lines.append(f"  {printable(lock.path)}")
+                lines += [f"    {line}" for line in lock._contender_lines()]
+        return "\n".join(lines)
+
+    def _contender_lines(self) -> list[str]:
+        return [contender.line(self.now_ms, self.verbs) for contender in self.contenders]
 
     def json(self) -> dict[str, Any]:
+        below = {} if self.below is None else {"below": [lock.json() for lock in self.below]}
         return {
             "path": self.path,
             "time_ms": self.now_ms,
             "holders": [contender.json() for contender in self.contenders if contender.holds],
             "waiting": [contender.json() for contender in self.contenders if not contender.holds],
+            **below,
         }

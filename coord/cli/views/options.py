@@ -26,13 +26,15 @@ watch_option = click.option("--watch", is_flag=True, help="Print again after eac
 @watch_option
 @path_argument
 def locks(path: str, watch: bool) -> Job:
-    """List the holders and waiters of a lock.
+    """List the holders and waiters of the locks in a subtree.
+
+    Examples: coord locks /jobs/nightly, or coord locks /
 
     Works with the locks, read/write locks and semaphores of coord, kazoo and Curator. The time shown is when
-    each contender joined the wait queue. The exit code is 1 if the lock has no holder.
+    each contender joined the wait queue. The search skips subtrees that you may not read. --watch shows only
+    the lock at PATH. The exit code is 1 if PATH itself has no holder, whichever locks are below it.
     """
-    job = with_client(lock_listing.locks, path, watch=watch)
-    return long_running(job) if watch else job
+    return long_running(with_client(lock_listing.locks, path, watch=watch))
 
 
 @cli.command()

@@ -2,5 +2,5 @@
 
 Start with `walk`, which lists a subtree and pipelines batches of requests. `commands` builds ``ls -R``,
 ``deleteall`` and ``setAcl -R`` on it. `exporter` and `importer` copy a subtree through a file in
-`export_format`.
+`export_format`. `search_walk` is the walk for searches.
 """

@@ -15,11 +15,11 @@ from starlette.applications import Starlette
 from starlette.routing import Mount
 
 import coord
-from coord.console import search
 from coord.console.app import open_console
 from coord.contrib.beat_record import BeatRecord
 from coord.contrib.run_history import History, Record
 from coord.testing import EmbeddedServer
+from coord.tools.subtrees import search_walk
 from recipes import BrokerInfo, BrokerRegistry, Lock, Once, Run, Timetable, Topics, assign
 from tests.support.waiting import until
 from tests.unit.console.conftest import browser
@@ -265,7 +265,7 @@ async def test_search(page: httpx2.AsyncClient, zk: coord.Client) -> None:
 async def test_many_children_are_searched_if_one_has_children(
     page: httpx2.AsyncClient, zk: coord.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(search, "WIDE_CHILDREN", 3)
+    monkeypatch.setattr(search_walk, "WIDE_CHILDREN", 3)
     for path in ("/flat/a", "/flat/b", "/flat/c", "/deep/a", "/deep/b", "/deep/c/below"):
         await zk.create(path, make_parents=True)
     assert await found(page, "text=below") == ["/deep/c/below"]

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from coord.public_names import in_hex as in_hex  # for recipes and commands
     from coord.public_names import is_valid as is_valid  # for recipes
     from coord.public_names import is_valid_name as is_valid_name  # for recipes
+    from coord.public_names import owner_names as owner_names  # for recipes and commands
     from coord.public_names import read_many as read_many  # for recipes and commands
     from coord.public_names import read_or_watch as read_or_watch  # for recipes and commands
     from coord.public_names import select_children as select_children  # for recipes

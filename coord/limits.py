@@ -25,6 +25,9 @@ REPLY_FRAME_BYTES_MAX = 64 * 1024 * 1024
 SET_WATCHES_CHUNK_BYTES = 128 * 1024
 """A client restores its watches in setWatches requests with at most this much path text (as Java's does)."""
 
+CLIENT_NAME_BYTES_MAX = 128
+"""The longest name that a client can announce, such as ``HOST:PID``. A longer one is truncated."""
+
 # -- a client's connection ----------------------------------------------------------------------------
 RECEIVE_BYTES_MAX = 256 * 1024
 """How much is received from one socket per iteration, so that no client starves the others."""
@@ -231,6 +234,9 @@ to connect. For the next `STORM_TICKS`, an expiring session gets one additional 
 LOCAL_IDS_PER_BLOCK = 1 << 16
 """How many ids for local sessions a member gets from its leader at a time."""
 
+NAMES_PER_MESSAGE_MAX = 10_000
+"""How many clients' names one message between members carries."""
+
 FORCED_RECONNECTS_PER_TICK = 20
 """How many connections a member closes per expiry tick when all its clients must reconnect."""
 
@@ -289,6 +295,7 @@ CONTAINERS_PER_CHECK_MAX = 10_000
 
 assert FRAME_BYTES_MAX < BATCH_BYTES_MAX < RECORD_BYTES_MAX
 assert BATCH_BYTES_MAX + BATCH_REQUESTS_MAX * (IDENTITIES_BYTES_MAX + 1024) < RECORD_BYTES_MAX
+assert NAMES_PER_MESSAGE_MAX * (CLIENT_NAME_BYTES_MAX + 16) < RECORD_BYTES_MAX
 assert SMALL_WRITE_BYTES <= PATH_BYTES_MAX
 assert OUTBOX_BYTES_MAX < OUTBOX_BYTES_FATAL
 assert CACHED_REPLY_BYTES_MAX < CACHED_REPLIES_BYTES_MAX

@@ -43,6 +43,12 @@ ROWS: tuple[tuple[str, str, Callable[[float], str], str], ...] = (
         "`QuotaExceeded`",
     ),
     ("Size of a connection's identities", "IDENTITIES_BYTES_MAX", _size, _CLOSED),
+    (
+        "Length of a client's name, such as `HOST:PID`",
+        "CLIENT_NAME_BYTES_MAX",
+        _size,
+        "The name is truncated",
+    ),
     ("Pending requests per connection", "PIPELINE_REQUESTS_MAX", _count, "Backpressure"),
     ("Size of those requests", "PIPELINE_BYTES_MAX", _size, "Backpressure"),
     ("Unsent replies and events per connection", "OUTBOX_BYTES_MAX", _size, "Backpressure"),

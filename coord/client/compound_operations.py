@@ -29,6 +29,7 @@ from coord.errors import (
     RequestTooLarge,
     Unimplemented,
 )
+from coord.wire.client_names import OWNER_QUERY, read_owner_name
 from coord.wire.fast_client import pack_selection, read_stat
 from coord.wire.jute import Reader
 from coord.wire.paths import parent_of
@@ -42,6 +43,8 @@ still fit into the largest frame that the client accepts."""
 BATCHES_IN_FLIGHT: Final = 16
 READS_IN_FLIGHT: Final = 100
 NAMES_PER_PAGE: Final = 10_000
+OWNER_NAMES_SECONDS: Final = 3.0
+"""How long `owner_names` waits for each batch of replies. This outlasts a typical leader election."""
 
 
 async def read_many(
@@ -91,6 +94,32 @@ async def filter_persistent(zk: Operations, parent: str, names: Sequence[str]) -
         paths = [f"{parent.rstrip('/')}/{name}" for name in names[start : start + READS_IN_FLIGHT]]
         await _pipeline([zk._exists(path) for path in paths], stats.append, keep=())
     return {name for name, stat in zip(names, stats, strict=True) if stat and not stat.ephemeral_owner}
+
+
+async def owner_names(zk: Operations, paths: Sequence[str]) -> list[str]:
+    """Return, for each path of an ephemeral znode, a short printable name of the client that owns it.
+
+    The name is ``HOST:PID`` for a coord client, and the network address for any other. It is "" if the znode
+    is missing, persistent or unreadable, or if the server does not know the name, as Apache ZooKeeper never
+    does. Clients choose their own names, so use them only for diagnosis.
+
+    If no server replies for `OWNER_NAMES_SECONDS`, the remaining names are "". An outage therefore does not
+    block the caller. Raises the errors of `Client.exists` except `NoAuth`.
+    """
+    results: list[str | CoordError] = []
+    for start in range(0, len(paths), READS_IN_FLIGHT):
+        requests = [_owner_request(zk, path) for path in paths[start : start + READS_IN_FLIGHT]]
+        with trio.move_on_after(OWNER_NAMES_SECONDS) as timeout:
+            await _pipeline(requests, results.append)
+        if timeout.cancelled_caught:
+            break
+    names = [result if isinstance(result, str) else "" for result in results]
+    return names + [""] * (len(paths) - len(names))
+
+
+def _owner_request(zk: Operations, path: str) -> SingleRequest[str]:
+    call = zk._watchable_read_call("owner_names", Op.EXISTS, path, WatchKind.DATA, None, OWNER_QUERY)
+    return SingleRequest(zk._connector, call, read_owner_name)
 
 
 async def read_or_watch(

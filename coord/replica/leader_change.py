@@ -99,11 +99,14 @@ class LeaderChange:
         context.join()
         self.read_only.end()
         connected_ids = self.moved.close_stale()
+        names = {session_id: context.by_session[session_id].client_name for session_id in connected_ids}
         if isinstance(role, Leading):
             sessions.lead(context.machine.sessions.timeouts, role.epoch, role.previous_epoch)
             sessions.set_previous_owner(connected_ids, peer.my_id)
+            context.names.join(names, is_supported=True)
         elif isinstance(role, Following):
             self._report_sessions(role.leader, connected_ids)
+            context.names.join(names, is_supported=self.members.supports_client_names(role.leader))
         self.requests.resend()
         self.syncs.resend()
         self.local.refill_ids()

@@ -64,6 +64,7 @@ from coord.replica.members.digest_check import DigestCheck
 from coord.replica.members.ensemble_options import FeatureLevelWarnings, InitialEntries
 from coord.replica.members.membership import Members
 from coord.replica.members.replica_messages import (
+    ClientNames,
     DigestMismatch,
     FollowDirectly,
     Forward,
@@ -140,7 +141,7 @@ class Replica:
             self, config, peer, machine, self.totals, begin_sasl
         )
         self.sessions, self.watches, self.scheduler = context.sessions, context.watches, context.scheduler
-        self._slow_requests = context.slow_requests
+        self._slow_requests, self._names = context.slow_requests, context.names
         self._proposed: dict[int, Batch] = {}  # by first zxid, until it is passed to the disk
         self._unapplied: deque[Batch] = deque(history)
         self.batches_to_count: list[Batch] = []  # applied, but not in the statistics yet
@@ -253,6 +254,8 @@ class Replica:
         if self.peer.ready.payloads or self._messages or self.sessions.reports.is_due:
             self._handle_messages()
         self.syncs.confirm()
+        if self._names.unsent and self.has_joined:  # first, so that a name precedes its session's znodes
+            self._names.flush()
         if self.requests.unsent:
             self.requests.flush()
 
@@ -502,6 +505,7 @@ class Replica:
 
     def _session_closed(self, session_id: int) -> None:
         self.sessions.forget(session_id)
+        self._names.forget(session_id)
         self._moved.ended(session_id)
         self.handshakes.on_session_ended(session_id)
         connection = self.context.by_session.get(session_id)
@@ -619,19 +623,13 @@ class Replica:
                 if self.members.all_support_touch_ack():
                     sessions.add_idle_times(epoch, idle_times)
             case RevalidateSessions(session_ids):
-                for session_id in session_ids:
-                    sessions.set_owner(session_id, link.member)
-                alive = sessions.touch_reported(session_ids)
-                sessions.record_reconnects(alive)
-                for session_id in alive:
-                    # A reconnect renegotiates the timeout, up to createSession's, so assume that maximum.
-                    if (timeout_ms := self.machine.sessions.timeouts.get(session_id)) is not None:
-                        sessions.track(session_id, timeout_ms)
-                send_message(self.peer, link, Revalidated(alive))
+                self._revalidate(link, session_ids)
             case Revalidated(session_ids):
                 self.handshakes.on_revalidated(session_ids)
             case ReportSessions(session_ids):  # not a report: it tells a new leader where sessions are
                 sessions.set_previous_owner(session_ids, link.member)
+            case ClientNames():
+                self._names.receive(link, message)
             case RequestLocalIds():
                 send_message(self.peer, link, LocalIds(sessions.allocate_local_ids()))
             case LocalIds(first):
@@ -646,6 +644,20 @@ class Replica:
                 self.digest_check.fail(zxid)
             case FollowDirectly():
                 self.peer.request_direct_link()
+
+    def _revalidate(self, link: Link, session_ids: tuple[int, ...]) -> None:
+        """As leader, assign sessions to the member at which they are resuming, and confirm the live ones."""
+        sessions = self.sessions
+        for session_id in session_ids:
+            sessions.set_owner(session_id, link.member)
+        self._names.moved(session_ids, link)
+        alive = sessions.touch_reported(session_ids)
+        sessions.record_reconnects(alive)
+        for session_id in alive:
+            # A reconnect renegotiates the timeout, up to createSession's, so assume that maximum.
+            if (timeout_ms := self.machine.sessions.timeouts.get(session_id)) is not None:
+                sessions.track(session_id, timeout_ms)
+        send_message(self.peer, link, Revalidated(alive))
 
     # -- time -----------------------------------------------------------------------------------------
 

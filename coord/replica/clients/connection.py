@@ -73,6 +73,7 @@ from coord.replica.interfaces import UNIX_SOCKET_HOST, ConnectionPhase, Transpor
 from coord.replica.stats import ConnectionStats, RecentCounts
 from coord.state.reads import READS, Refused
 from coord.state.steps import run_to_completion
+from coord.wire.client_names import name_of_address, read_announcement, without_owner_query
 from coord.wire.frames import (
     REPLY_HEADER_BYTES,
     WORD_BYTES_MAX,
@@ -81,7 +82,7 @@ from coord.wire.frames import (
     pack_frame,
     pack_reply_header,
 )
-from coord.wire.jute import pack_buffer, pack_int
+from coord.wire.jute import Reader, pack_buffer, pack_int
 from coord.wire.log_entry import Identities
 from coord.wire.records import (
     ACK_PROBE_PATH,
@@ -94,6 +95,7 @@ from coord.wire.records import (
     Op,
     PathReply,
     PathRequest,
+    Stat,
     Xid,
     decode_connect_request,
     encode_connect_reply,
@@ -106,6 +108,7 @@ _NEW, _OPENING, _OPEN = ConnectionPhase.NEW, ConnectionPhase.OPENING, Connection
 _SYNC, _AUTH, _CLOSE_SESSION, _MULTI = int(Op.SYNC), int(Op.AUTH), int(Op.CLOSE_SESSION), int(Op.MULTI)
 _PING, _GET_DATA, _MULTI_READ = int(Op.PING), int(Op.GET_DATA), int(Op.MULTI_READ)
 _SET_DATA, _SASL, _SESSION_MOVED = int(Op.SET_DATA), int(Op.SASL), int(ErrorCode.SESSION_MOVED)
+_EXISTS = int(Op.EXISTS)
 _HEADER_BYTES = 8
 _unpack_header = struct.Struct(">ii").unpack_from
 
@@ -117,6 +120,8 @@ class Connection:
     """The handlers for this kind of session (replicated, local or read-only), once a session is open."""
     logged_ops: Set[int]
     """The opcodes that go through the log for this kind of session."""
+    client_name = b""
+    """The name that the client has announced in its ConnectRequest, or else its address."""
 
     def __init__(
         self,
@@ -537,10 +542,19 @@ class Connection:
             return
         err, reply = 0, b""
         try:
-            reply = read(context.machine, context.watches, self, request[4:])
+            if op == _EXISTS and (body := without_owner_query(request[4:])) is not None:
+                reply = self._with_owner_name(read(context.machine, context.watches, self, body))
+            else:
+                reply = read(context.machine, context.watches, self, request[4:])
         except Refused as refused:
             err = refused.code
         self.reply(xid, op, zxid, err, reply, received_at)
+
+    def _with_owner_name(self, stat: bytes) -> bytes:
+        """Append the name of the znode's owner to the reply to an exists. The result is never cached, because
+        the name can change while the znode does not."""
+        owner = Stat.read(Reader(stat)).ephemeral_owner
+        return stat + pack_buffer(self.context.names.name_of(owner))
 
     # -- requests that are neither reads nor writes ---------------------------------------------------
 
@@ -655,6 +669,7 @@ class Connection:
         if frame is None:
             return None
         request, self.sends_read_only = decode_connect_request(frame)
+        self.client_name = read_announcement(frame, request) or name_of_address(*self.address)
         self.phase = ConnectionPhase.OPENING
         return request
 

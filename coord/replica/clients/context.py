@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 from coord.config import Config
 from coord.limits import SMALL_WRITE_BYTES
 from coord.replica.clients.scheduler import ScheduledConnection, Scheduler
+from coord.replica.clients.session_names import SessionNames
 from coord.replica.clients.session_tracker import SessionTracker
 from coord.replica.load_warnings import SlowRequests
 from coord.replica.members.replica_messages import TouchSessions, send_to_leader
@@ -97,6 +98,7 @@ class ConnectionContext(Generic[Client]):
         self.expiry_tick_ms, self._peer_timeout_ticks = config.expiry_tick_ms, config.peer_timeout_ticks
         self.begin_sasl = begin_sasl
         self.sessions = SessionTracker(config, peer.my_id)
+        self.names = SessionNames(peer, machine, self.sessions)
         self.watches: Watches[Client] = Watches()
         self.slow_requests = SlowRequests(config.slow_request_ms)
         threshold = config.large_request_threshold

@@ -334,6 +334,7 @@ class Handshakes:
         self._context.by_session[session_id] = connection
         sessions.track(session_id, timeout_ms)
         sessions.set_owner(session_id, self._peer.my_id)
+        self._context.names.connected(session_id, connection.client_name)
         sessions.reports.set_confirmed_at(session_id, confirmed_ms)
         sessions.touch(session_id, timeout_ms, self._context.now_ms)
         if session_id not in self._machine.sessions.with_zookeeper_password:

@@ -44,12 +44,13 @@ from coord.zab.peer import Peer
 
 INITIAL_CONFIG: Final[Request] = (0, 0, int(Op.SET_MEMBERS), (), b"")
 """The leader's own request to write the members from zoo.cfg to the log. It has no session or number."""
-PROTOCOL_VERSION: Final = 5
+PROTOCOL_VERSION: Final = 6
 """The version of the protocol between members. The constants below are the versions that added features."""
 _TOUCH_ACK_VERSION: Final = 2  # `TouchAck` and `SessionIdleTimes`
 _EARLY_COMMIT_VERSION: Final = 3
 _OBSERVER_MASTER_VERSION: Final = 4
 _LINEAGE_VERSION: Final = 5
+_CLIENT_NAMES_VERSION: Final = 6
 
 
 class Members:
@@ -157,6 +158,9 @@ class Members:
 
     def supports_lineage(self, member: int) -> bool:
         return self.peer_infos.get(member, PeerInfo()).speaks >= _LINEAGE_VERSION
+
+    def supports_client_names(self, member: int) -> bool:
+        return self.peer_infos.get(member, PeerInfo()).speaks >= _CLIENT_NAMES_VERSION
 
     def contacts(self) -> Collection[int]:
         return self.peer_infos.keys()

@@ -2,7 +2,7 @@
 
 Each message is a CBOR array of a tag and a value. It travels as an opaque payload over the Zab link between a
 follower and its leader. `TouchAck` and `SessionIdleTimes` are sent only to members with protocol version 2 or
-higher.
+higher, and `ClientNames` requires version 6.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Any, Final
 import cbor2
 
 from coord.errors import ProtocolError
+from coord.wire.client_names import sanitize_name
 from coord.wire.log_entry import Request, columns_of, requests_of
 from coord.wire.peer_messages import Payload
 from coord.wire.quick_dataclass import QuickDataclass
@@ -21,6 +22,9 @@ from coord.zab.interfaces import Link
 from coord.zab.peer import Peer
 
 _FINGERPRINT_BYTES: Final = 16
+
+Names = dict[int, bytes]
+"""Maps session ids to the names of their clients."""
 
 
 class Message(QuickDataclass, frozen=True):
@@ -68,6 +72,14 @@ class ReportSessions(Message, frozen=True):
     """To a new leader: these sessions were already connected to the sender. Some may have moved since."""
 
     session_ids: tuple[int, ...]
+
+
+class ClientNames(Message, frozen=True):
+    """To the leader: the names of clients that are connected to the sender. To a follower: the names of
+    sessions that exist in the leader's state at `zxid`. An empty name is unknown."""
+
+    zxid: int
+    names: Names
 
 
 class RequestLocalIds(Message, frozen=True):
@@ -168,6 +180,14 @@ def _decode_digest(zxid: Any, fingerprint: Any) -> StateDigest:
     return StateDigest(_number(zxid), int.from_bytes(fingerprint, "big"))
 
 
+def _decode_names(zxid: Any, session_ids: Any, names: Any) -> ClientNames:
+    if any(type(name) is not bytes for name in names):
+        raise ValueError("expected the clients' names as byte strings")
+    return ClientNames(
+        _number(zxid), dict(zip(_numbers(session_ids), map(sanitize_name, names), strict=True))
+    )
+
+
 def _session_ids(message: Any) -> list[int]:
     return list(message.session_ids)
 
@@ -188,6 +208,11 @@ _CODECS: Final[dict[type[Message], tuple[str, Callable[[Any], Any], Callable[[An
     RevalidateSessions: ("serve", _session_ids, lambda value: RevalidateSessions(_numbers(value))),
     Revalidated: ("served", _session_ids, lambda value: Revalidated(_numbers(value))),
     ReportSessions: ("keep", _session_ids, lambda value: ReportSessions(_numbers(value))),
+    ClientNames: (
+        "names",
+        lambda message: [message.zxid, list(message.names), list(message.names.values())],
+        lambda value: _decode_names(*value),
+    ),
     RequestLocalIds: ("need ids", lambda _: None, lambda _: RequestLocalIds()),
     LocalIds: ("ids", lambda message: message.first, lambda value: LocalIds(_number(value))),
     Sync: ("sync", lambda message: message.token, lambda value: Sync(_number(value))),

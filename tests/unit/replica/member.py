@@ -10,6 +10,7 @@ from coord.replica.interfaces import ConnectionPhase
 from coord.replica.replica import Replica
 from coord.server.disk.recovery import epoch_ends
 from coord.state.machine import Machine
+from coord.wire.client_names import pack_announcement
 from coord.wire.frames import FrameBuffer, pack_frame
 from coord.wire.jute import Reader
 from coord.wire.log_entry import Batch
@@ -70,9 +71,10 @@ class FakeClient:
         zxid: int = 0,
         *,
         read_only: bool = False,
+        name: bytes = b"",
     ) -> None:
         request = ConnectRequest(0, zxid, timeout_ms, session_id, password, read_only)
-        self.connection.receive(pack_frame(request.encode()))
+        self.connection.receive(pack_frame(request.encode(), pack_announcement(name)))
 
     def connect_reply(self) -> ConnectReply:
         self.member.flush()

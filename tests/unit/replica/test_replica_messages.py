@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from coord.errors import ProtocolError
 from coord.replica.members.replica_messages import (
+    ClientNames,
     Forward,
     Message,
     ReportSessions,
@@ -24,6 +25,7 @@ from coord.replica.members.replica_messages import (
     decode,
     encode,
 )
+from coord.wire.client_names import sanitize_name
 from tests.unit.wire.test_log_entry import ANYTHING, LONGS, REQUESTS
 
 IDS = st.lists(LONGS, max_size=5).map(tuple)
@@ -34,6 +36,7 @@ MESSAGES: st.SearchStrategy[Message] = st.one_of(
         for kind in (TouchSessions, TouchAck, RevalidateSessions, Revalidated, ReportSessions)
     ),
     st.builds(SessionIdleTimes, LONGS, st.lists(st.tuples(LONGS, LONGS), max_size=5).map(tuple)),
+    st.builds(ClientNames, LONGS, st.dictionaries(LONGS, st.binary().map(sanitize_name), max_size=5)),
     st.builds(Sync, LONGS),
     st.builds(Synced, LONGS, LONGS),
 )
@@ -52,7 +55,7 @@ def test_any_bytes(data: bytes) -> None:
         pass
 
 
-KINDS = ["forward", "alive", "heard", "counted", "serve", "served", "keep", "sync", "synced"]
+KINDS = ["forward", "alive", "heard", "counted", "serve", "served", "keep", "names", "sync", "synced"]
 
 
 @given(st.sampled_from(KINDS), ANYTHING)
@@ -63,6 +66,18 @@ def test_any_content(kind: str, value: Any) -> None:
     except ProtocolError:
         return
     assert decode(encode(message)) == message
+
+
+def test_the_names_from_another_member_are_sanitized() -> None:
+    assert decode(cbor2.dumps(["names", [7, [1], [b"a\nb"]]])) == ClientNames(7, {1: b"a?b"})
+
+
+@pytest.mark.parametrize(
+    "value", [[7, [1]], [7, [1], []], [7, [1], ["text"]], [7, ["1"], [b"a"]], [7, [1], b"a"]]
+)
+def test_malformed_names_are_rejected(value: list[Any]) -> None:
+    with pytest.raises(ProtocolError):
+        decode(cbor2.dumps(["names", value]))
 
 
 @pytest.mark.parametrize(

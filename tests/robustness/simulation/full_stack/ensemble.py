@@ -368,6 +368,7 @@ class Ensemble(Cluster):
         """Run the checks that need the complete history."""
         for member in self.full_members:
             self.state_checker.compare_all(member.replica.machine)
+            self._check_client_names(member)
         try:
             check(self.operations, State(b"", 0))
         except NotLinearizable as error:
@@ -377,6 +378,17 @@ class Ensemble(Cluster):
             parent = path.rpartition("/")[0]
             require(path[-10:] > numbers.get(parent, ""), "%s at %#x has a number given before", path, zxid)
             numbers[parent] = path[-10:]
+
+    def _check_client_names(self, member: FullMember) -> None:
+        """Check that the member knows the name of each session's newest connection, and no other names."""
+        names, sessions = member.replica.context.names, member.replica.machine.sessions.timeouts
+        require(len(names) <= len(sessions), "%d keeps the name of an ended session", member.id)
+        for client in self.clients:
+            if client.up and client.end is not None and client.core.connected and client.core.id in sessions:
+                server = self.full_member(client.end.link.member).replica
+                expected = server.context.by_session[client.core.id].client_name
+                known = names.name_of(client.core.id)
+                require(known == expected, "%d has the name %r instead of %r", member.id, known, expected)
 
     def _state(self) -> str:
         members = [

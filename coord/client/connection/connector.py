@@ -297,7 +297,9 @@ class Connector:
             with self._scope:
                 async with trio.open_nursery() as resolver_nursery:
                     while self._should_run and self._core.state is not SessionState.AUTH_FAILED:
-                        await self._handoff.until_returned()
+                        if self._handoff.is_taken_over:
+                            await self._handoff.until_returned()
+                            self._core.take_back()
                         address = await self._addresses.next(resolver_nursery)
                         if address is None:
                             await self._end_failed_round()
@@ -401,8 +403,9 @@ class Connector:
                 "no server has the data that this client has seen (zxid %s): continuing with older data",
                 in_hex(last_zxid),
             )
-            self._core.last_zxid = 0  # a server then accepts the handshake, and reports the expiry
             outage.reset()
+            self._core.accept_data_loss()
+            self.dispatch()
 
     async def _attempt(self, address: Address) -> None:
         """Connect to `address`, and use the connection until it ends."""

@@ -56,7 +56,7 @@ class SessionHandoff:
         _newest[self._session] = self
 
     async def until_returned(self) -> None:
-        """Wait while a newer client has the session. The connector calls this before each connection."""
+        """Wait while a newer client has the session. The connector calls this before it connects again."""
         if self._returned is not None:
             await self._returned.wait()
             self._returned = None

@@ -18,10 +18,14 @@ Guarantees:
 - If the connection ends, an unanswered write fails with `ConnectionLost`, and an unanswered read is resent. A
   server that announces its shutdown has applied none of the unanswered requests, so in that case all of them
   are resent to the next server.
+- Reads are monotonic. The handshake states the newest zxid of any reply or event, and a server that has not
+  applied it yet waits or refuses. A session that another client has used begins with a sync instead, because
+  this client does not know what the other one has seen.
 - A server without a quorum opens a read-only session, which ends with its connection. A regular session is
   never given up for a read-only one.
-- A regular session ends only if a server reports it: by refusing the handshake, by replying with another
-  session id, or with an error code. Every unanswered call then fails with `SessionExpired`.
+- A regular session ends if a server reports it: by refusing the handshake, by replying with another session
+  id, or with an error code. It also ends if all servers have lost data that it has seen (`accept_data_loss`).
+  Every unanswered call then fails with `SessionExpired`.
 """
 
 from __future__ import annotations
@@ -69,6 +73,7 @@ from coord.wire.records import (
     ConnectRequest,
     EventType,
     Op,
+    PathRequest,
     SetWatches2Request,
     Xid,
     decode_connect_reply,
@@ -83,6 +88,7 @@ _REQUEST_HEADER = Struct(">ii")
 _pack_framed_header = Struct(">iii").pack  # frame length, xid, opcode
 _REPLY_HEADER = Struct(">iqi")
 _NOTIFICATION: Final = int(Xid.NOTIFICATION)
+_SET_WATCHES: Final = int(Xid.SET_WATCHES)
 _DELETED: Final = int(EventType.DELETED)
 _EVENT_TYPES: Final = {int(event_type): event_type for event_type in EventType}
 _CLOSED_REQUIRE_AUTH: Final = int(ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
@@ -137,6 +143,13 @@ class Session:
         if handle and handle.timeout:
             self.lease.initial_timeout = handle.timeout
         self.last_zxid = 0
+        """The newest zxid of any reply or event. No server may show this client an older state."""
+        self._watches_zxid = 0
+        """The zxid up to which all events have arrived, from which setWatches continues. An event does not
+        advance it, because one transaction can cause several events, and the connection can break between
+        them. A reply does, because it follows the events of all changes that it reflects."""
+        self._unrestored = 0  # the unanswered setWatches requests, whose missed events may still arrive
+        self._must_sync = self.id != 0  # another client may have seen a newer state in this session
         self.state = SessionState.SUSPENDED
         self.watches = WatchTable()
         self._credentials: list[Credential] = []
@@ -149,6 +162,7 @@ class Session:
         self._auths: deque[Credential] = deque()  # credentials in flight, in the order of sending
         self._outcomes: list[Outcome] = []
         self._removals = _WatchRemovals(self.watches)
+        self._sync: Call | None = None  # the unanswered sync for `_must_sync`
         self._xid = 0
         self._attached_at = -inf  # when the handshake of the current connection began
         self.failing_over = False  # true from a server's shutdown notice until the next handshake
@@ -235,7 +249,8 @@ class Session:
         self._attached_at = now
         self._frames = FrameBuffer(REPLY_FRAME_BYTES_MAX)
         timeout_ms = round(self.requested_timeout * 1000)
-        request = ConnectRequest(0, self.last_zxid, timeout_ms, self.id, self.password, self.read_only)
+        read_only = self.read_only and not self._must_sync  # a server without a quorum cannot sync
+        request = ConnectRequest(0, self.last_zxid, timeout_ms, self.id, self.password, read_only)
         self._outbox = [pack_frame(request.encode())]
 
     def detach(self) -> None:
@@ -244,6 +259,9 @@ class Session:
         self._outbox.clear()
         self._auths.clear()
         self.lease.pinged_at = None
+        if self._sync is not None:
+            self.abandon(self._sync)  # the next connection sends another one
+            self._sync = None
         if (call := self._liveness_requests.disconnected()) is not None:
             self.abandon(call)
         if self._is_read_only:
@@ -267,6 +285,20 @@ class Session:
         for call in reversed(to_resend):
             self._queue[call] = None
             self._queue.move_to_end(call, last=False)
+
+    def take_back(self) -> None:
+        """Record, between two connections, that another client has used the session."""
+        self._must_sync = self.id != 0
+
+    def accept_data_loss(self) -> None:
+        """Forget what this client has seen, between two connections, because no server has it any more.
+
+        The session ends, even if the servers still know it. Its locks and watches refer to the lost state.
+        """
+        self.last_zxid = 0
+        self._watches_zxid = 0
+        if self.id != 0:
+            self._expire()
 
     def outgoing(self, now: float) -> bytes:
         """Return the next bytes to send, at most about `SEND_BYTES`; b"" if there are none."""
@@ -364,14 +396,22 @@ class Session:
         self._auths.append(credential)
 
     def _restore_watches(self, now: float) -> None:
-        for request in self.watches.set_watches_requests(self.last_zxid):
+        self._unrestored = 0
+        for request in self.watches.set_watches_requests(self._watches_zxid):
             op = Op.SET_WATCHES2 if isinstance(request, SetWatches2Request) else Op.SET_WATCHES
             call = Call(op, request.encode(), operation="setWatches")
             call.abandoned = True
             call.xid = Xid.SET_WATCHES
             call.sent_at = now
             self._pending.append(call)
+            self._unrestored += 1
             self._outbox.append(pack_frame(_REQUEST_HEADER.pack(call.xid, call.op), call.body))
+
+    def _send_sync(self) -> None:
+        """Queue a sync before all calls. A server answers them only after it has caught up."""
+        self._sync = Call(Op.SYNC, PathRequest("/").encode(), operation="sync")
+        self._sync.abandoned = True  # no caller waits for it
+        self._send_first(self._sync)
 
     # -- receiving ----------------------------------------------------------------------------------
 
@@ -402,17 +442,23 @@ class Session:
         for credential in self._credentials:
             self._send_auth(credential)
         self._restore_watches(now)
+        if self._must_sync:
+            self._send_sync()
         self._outcomes.append(ConnectionOpened(new, self.watches.persistent_watchers()))
 
     def _receive_reply(self, frame: bytes) -> None:
         if len(frame) < REPLY_HEADER_BYTES:
             raise ProtocolError(f"a reply of {len(frame)} bytes is too short to contain a header")
         xid, zxid, error = _REPLY_HEADER.unpack_from(frame)
+        if zxid > self.last_zxid:
+            self.last_zxid = zxid
         if xid == _NOTIFICATION:
             self._receive_event(frame, zxid)
             return
-        if zxid > self.last_zxid:
-            self.last_zxid = zxid
+        if xid == _SET_WATCHES:
+            self._unrestored -= 1
+        if zxid > self._watches_zxid and not self._unrestored:
+            self._watches_zxid = zxid
         if error == _CLOSED_REQUIRE_AUTH:
             if xid > 0:
                 self._complete_call(xid, zxid, error, frame)
@@ -437,7 +483,9 @@ class Session:
         event = WatchEvent(_EVENT_TYPES[type_code], path, zxid)
         watchers = self.watches.fire(event)
         if watchers:
-            siblings = suffix_of_event(frame, REPLY_HEADER_BYTES) if type_code == _DELETED else b""
+            # Without a zxid, the next server could show an older state than that of the siblings.
+            has_siblings = type_code == _DELETED and zxid > 0
+            siblings = suffix_of_event(frame, REPLY_HEADER_BYTES) if has_siblings else b""
             self._outcomes.append(WatchFired(event, watchers, siblings))
 
     def _receive_auth(self, error: int) -> None:
@@ -464,6 +512,8 @@ class Session:
         self.lease.acknowledge(call.sent_at)
         if self._liveness_requests.call is not None:
             self._send_first(self._liveness_requests.on_reply(call, error, frame, self.lease.received_at))
+        if call is self._sync:
+            self._finish_sync(error)
         call.zxid = zxid
         if error:
             call.error = error
@@ -472,6 +522,12 @@ class Session:
         if call.watch is not None and not call.abandoned:
             self._register_watch(call, error)
         self._finish(call)
+
+    def _finish_sync(self, error: int) -> None:
+        self._sync = None
+        if error not in (0, _CLOSED_REQUIRE_AUTH):  # the replies that follow could be stale
+            raise ConnectionLost(f"the server could not catch up with its leader (error {error})")
+        self._must_sync = False
 
     def _register_watch(self, call: Call, error: int) -> None:
         assert call.watch is not None
@@ -506,6 +562,7 @@ class Session:
         self._phase = _Phase.DISCONNECTED
         self.state = SessionState.EXPIRED
         self.id, self.password = 0, NO_PASSWORD
+        self._must_sync = False
         self.lease.end()
         calls = [*self._take_sent(), *self._queue]
         self._queue.clear()

@@ -847,11 +847,11 @@ def test_without_a_connection_there_is_nothing_to_wait_for() -> None:
     session.tick(1e9)
 
 
-def test_only_replies_move_the_zxid_and_only_forwards() -> None:
+def test_the_zxid_only_moves_forwards() -> None:
     session = opened()
     for _ in range(3):
         session.submit(get())
     sent(session)
     session.receive(reply(1, zxid=9) + reply(2, zxid=4) + reply(3, zxid=-1), 0)
-    session.receive(reply(Xid.NOTIFICATION, 50, 0, WatcherEvent(3, 3, "/x").encode()), 0)
+    session.receive(notification(EventType.DELETED, "/x"), 0)
     assert session.last_zxid == 9

@@ -313,11 +313,11 @@ class LiveSession:
         self._dependents += 1
         try:
             core.liveness.check_now(trio.current_time())
-            self._request_checks()
             with trio.move_on_after(self.timeout):
                 while self.id == session_id and lease.has_quorum and lease.acknowledged_at > -inf:
                     if lease.is_verified(trio.current_time()):
                         return True
+                    self._request_checks()  # a check that came too early has rescheduled the next one
                     if self._updated is None:
                         self._updated = trio.Event()
                     await self._updated.wait()

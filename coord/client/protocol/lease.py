@@ -9,8 +9,9 @@ lease.
 
 With a session timeout T, the client pings when the newest acknowledgement is T/3 old, and disconnects if the
 server does not reply within T/6. The lease lasts 5/6 of T, which leaves T/3 to find another server before
-code that depends on the session must stop. If liveness checks are needed, the client pings more often,
-because a check can only verify an acknowledgement that is already some time old.
+code that depends on the session must stop. If liveness checks are needed, or may turn out to be, the client
+pings more often: a check can only verify an acknowledgement that is already some time old, and a lock is
+granted only if that acknowledgement is not too old.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from typing import Final
 PING_AFTER: Final = 1 / 3
 """The age of the newest acknowledgement at which the client sends a ping."""
 PING_AFTER_WITH_CHECKS: Final = 1 / 8
-"""Replaces `PING_AFTER` if the server requires liveness checks."""
+"""Replaces `PING_AFTER` if the server requires liveness checks, or if that is not known yet."""
 PING_TIMEOUT: Final = 1 / 6
 """How long the client waits for the reply to a ping."""
 MARGIN: Final = 1 / 6
@@ -91,10 +92,15 @@ class SessionLease:
     @property
     def next_tick(self) -> float:
         """The time of the next ping or, if a ping is unanswered, the time at which to disconnect."""
+        usual_ping_at = self.acknowledged_at + self.timeout * PING_AFTER
         if self.pinged_at is None:
-            after = PING_AFTER_WITH_CHECKS if self.acks_reliable is False else PING_AFTER
-            return self.acknowledged_at + self.timeout * after
-        return max(self.pinged_at, self.received_at) + self.timeout * PING_TIMEOUT
+            if self.acks_reliable or not self.has_quorum:
+                return usual_ping_at
+            return self.acknowledged_at + self.timeout * PING_AFTER_WITH_CHECKS
+        silent_since = max(self.pinged_at, self.received_at)
+        if self.acks_reliable is None:  # the early ping was a precaution, and does not shorten the wait
+            silent_since = max(silent_since, usual_ping_at)
+        return silent_since + self.timeout * PING_TIMEOUT
 
     def set_granted_timeout(self, timeout: float, *, new: bool) -> None:
         """Record the timeout that the server granted for a `new` session or a resumed one."""

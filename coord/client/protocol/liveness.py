@@ -34,7 +34,13 @@ from math import inf
 from typing import Final
 
 from coord.client.protocol.calls import Call
-from coord.client.protocol.lease import PING_TIMEOUT, SessionLease
+from coord.client.protocol.lease import (
+    MARGIN,
+    MIN_REMAINING,
+    PING_AFTER_WITH_CHECKS,
+    PING_TIMEOUT,
+    SessionLease,
+)
 from coord.errors import ConnectionLost, ErrorCode
 from coord.wire.records import (
     ACK_PROBE_PATH,
@@ -52,7 +58,10 @@ TOUCH_DELAY: Final = 1 / 4
 """How long a follower may take to forward a touch to its leader, as a fraction of the session timeout."""
 TOUCH_SLACK_SECONDS: Final = 0.05  # added to that delay, for late timers
 SAMPLE_INTERVAL: Final = 1 / 16
-"""The shortest interval between two stored acknowledgements, as a fraction of the session timeout."""
+"""Acknowledgements are thinned out to about one in this interval, as a fraction of the session timeout."""
+
+# At any moment, some acknowledgement is old enough for a check to verify it, and recent enough for a grant.
+assert TOUCH_DELAY + max(PING_AFTER_WITH_CHECKS, SAMPLE_INTERVAL) < 1 - MARGIN - MIN_REMAINING
 
 
 class LivenessCheck:
@@ -91,12 +100,18 @@ class LivenessCheck:
         self._acks.clear()
 
     def acknowledged(self, sent_at: float, now: float) -> None:
-        """Step 1: store the newest acknowledgement. The session calls this regularly."""
+        """Step 1: store the newest acknowledgement, which has arrived at `now` or earlier.
+
+        It is never skipped, because the next ping is timed from it. Its predecessor is dropped instead.
+        """
         acks = self._acks
-        if not acks or (sent_at > acks[-1][0] and now - acks[-1][1] >= self.lease.timeout * SAMPLE_INTERVAL):
-            acks.append((sent_at, now))
-            while len(acks) > 1 and acks[1][1] <= now - self._touch_delay:
-                acks.popleft()
+        if acks and sent_at <= acks[-1][0]:
+            return
+        if len(acks) > 1 and now - acks[-2][1] <= self.lease.timeout * SAMPLE_INTERVAL:
+            acks.pop()
+        acks.append((sent_at, now))
+        while len(acks) > 1 and acks[1][1] <= now - self._touch_delay:
+            acks.popleft()
 
     # -- the steps ------------------------------------------------------------------------------------
 
@@ -124,7 +139,7 @@ class LivenessCheck:
         self._waiting_since = now
         self._touched_at_after_sync = self._touched_at
         for sent_at, answered_at in self._acks:
-            if answered_at <= now - self._touch_delay:
+            if answered_at + self._touch_delay <= now:
                 self._touched_at_after_sync = max(self._touched_at_after_sync, sent_at)
 
     def other_reply_received(self, now: float) -> None:
@@ -147,9 +162,17 @@ class LivenessCheck:
         """Finish the check and schedule the next one. This is also called if the sync has failed."""
         self._distrust_acks(now)
         self._waiting_since = None
+        self._due = now + self._touch_delay
         if committed:
             self.lease.mark_verified(self._touched_at)
-        self._due = now + self._touch_delay
+            if not self.lease.is_verified(now):  # a grant may be waiting
+                self._due = min(self._due, self._next_forwarded_at)
+
+    @property
+    def _next_forwarded_at(self) -> float:
+        """The earliest time at which a sync can confirm a newer touch, or inf if there is none."""
+        newer = (answered_at for sent_at, answered_at in self._acks if sent_at > self._touched_at)
+        return next(newer, inf) + self._touch_delay
 
     def on_timeout(self, now: float) -> bool:
         """Handle a late reply, and return whether the client should disconnect. It disconnects only if the

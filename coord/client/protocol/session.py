@@ -335,11 +335,12 @@ class Session:
                 error.path, error.operation = call.path, call.operation
                 self._fail(call, error)
             raise
+        if not self.lease.acks_reliable and self._phase is _Phase.OPEN:
+            self.liveness.acknowledged(self.lease.acknowledged_at, now)
 
     def tick(self, now: float) -> None:
         """Queue a ping or a liveness check if one is due. Raises `ConnectionLost` if the server does not
         reply, or cannot reach its leader."""
-        self.liveness.acknowledged(self.lease.acknowledged_at, self.lease.received_at)
         if now < self.next_tick:
             return
         self._send_first(self._liveness_requests.tick(now))
@@ -470,7 +471,6 @@ class Session:
             raise ConnectionLost("the server is shutting down")
         elif xid == Xid.PING:
             self.lease.pong()
-            self.liveness.acknowledged(self.lease.acknowledged_at, self.lease.received_at)
         elif xid == Xid.AUTH:
             self._receive_auth(error)
         else:

@@ -772,8 +772,19 @@ def test_nothing_is_sent_before_the_handshake_is_answered() -> None:
     assert not session.has_outgoing
 
 
+def test_the_first_ping_is_early_but_the_server_has_the_usual_time_to_answer() -> None:
+    session = opened(100.0)
+    assert session.next_tick == pytest.approx(101.5)
+    session.tick(101.5)
+    assert sent(session, 101.5) == [(Xid.PING, Op.PING, b"")]
+    session.tick(105.9)
+    with pytest.raises(ConnectionLost, match="silent"):
+        session.tick(106.0)
+
+
 def test_pings_when_the_newest_acknowledgement_is_a_third_of_the_timeout_old() -> None:
     session = opened(100.0)
+    session.liveness.no_check_needed()
     assert session.lease.next_tick == pytest.approx(104.0)
     session.tick(103.9)
     assert not session.has_outgoing
@@ -803,6 +814,7 @@ def test_bytes_of_any_kind_show_that_the_server_lives() -> None:
 
 def test_traffic_makes_pings_needless() -> None:
     session = opened(100.0)
+    session.liveness.no_check_needed()
     session.submit(get())
     sent(session, 103.0)
     session.receive(reply(1), 103.5)

@@ -29,7 +29,7 @@ from coord.client.connection.fork_check import this_process
 from coord.client.connection.hosts import LOCAL_PORT, Address, Host, HostProvider, OpenStream
 from coord.client.connection.outage import Outage
 from coord.client.connection.probes import CONNECTION_ERRORS, find_read_write_server, query_last_zxids
-from coord.client.connection.session_guard import LiveSession
+from coord.client.connection.session_guard import EXPIRED_REASON, LiveSession
 from coord.client.connection.session_handoff import SessionHandoff
 from coord.client.connection.tls_errors import describe_tls_error
 from coord.client.connection.transport import Transport, transport_of
@@ -295,17 +295,18 @@ class Connector:
         """Keep the session connected until `stop`. KeyboardInterrupt is left to the program's own task."""
         try:
             with self._scope:
-                async with trio.open_nursery() as resolver_nursery:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self.session.report_losses)
                     while self._should_run and self._core.state is not SessionState.AUTH_FAILED:
                         if self._handoff.is_taken_over:
                             await self._handoff.until_returned()
                             self._core.take_back()
-                        address = await self._addresses.next(resolver_nursery)
+                        address = await self._addresses.next(nursery)
                         if address is None:
                             await self._end_failed_round()
                         else:
                             await self._attempt(address)
-                    resolver_nursery.cancel_scope.cancel(reason="no more names are needed")
+                    nursery.cancel_scope.cancel(reason="the client has stopped connecting")
         except GeneratorExit:  # the trio run was abandoned, so nothing can be woken
             raise
         except BaseException as error:
@@ -576,7 +577,7 @@ class Connector:
                 watcher.resynced()
         else:
             logger.warning("session ended: %s", self._core.state.name)
-            self.session.end("the session has expired")
+            self.session.end(EXPIRED_REASON)
             for watcher in outcome.watchers:
                 watcher.session_ended()
 

@@ -20,7 +20,8 @@ Guarantees:
   new guard trusts plain replies until the first check ends, for up to a third of the timeout.
 - All guards share one deadline, which is extended only in steps of at least a twelfth of the timeout, so most
   replies do no work per guard.
-- A guard needs no nursery and no task, only a `trio.CancelScope`.
+- A guard needs no nursery and no task, only a `trio.CancelScope`. One timer for all guards of a session
+  reports each loss when it happens, even if the guarded code is shielded or waits for a thread.
 - During a system suspend, trio's clock stops, but the server's does not. While there are guards, each event
   loop iteration and each query of a guard checks for a suspend.
 - `Guard.lost` and `Guard.ensure` can be called from any thread. In a forked child the guard is lost, because
@@ -45,12 +46,14 @@ from coord.client.protocol.calls import SessionHandle, SessionState
 from coord.client.protocol.session import Session
 from coord.errors import ForkedClient, SessionExpired
 from coord.proxy_markers import internal_members
-from coord.signal_safe import call_locked
+from coord.signal_safe import Scheduler, call_locked, current_scheduler
 from coord.wire.records import in_hex
 
 _CLOCK_PAIRS: Final = (("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"), ("CLOCK_MONOTONIC_RAW", "CLOCK_UPTIME_RAW"))
 """For Linux and macOS: a clock that runs during a system suspend, and one that stops. NTP adjusts both clocks
 of a pair, or neither. On systems without such a pair, a suspend is not detected."""
+
+EXPIRED_REASON: Final = "the session has expired"
 
 MIN_SUSPENSION_SECONDS: Final = 0.01
 """A smaller difference is just the time between reading the two clocks."""
@@ -102,7 +105,7 @@ class Loss(Enum):
     """When a server reports the expiry. This is too late to be safe, so it is only for advisory use."""
 
 
-@internal_members("scope", "lose", "push")
+@internal_members("scope", "lose", "push", "mark_lost", "call_when_lost")
 class Guard:
     """Cancels a block of code when its session is lost. `scope` is the cancel scope around that code."""
 
@@ -117,6 +120,9 @@ class Guard:
         """Why the guard was lost, or "" if it is not lost."""
         self.over = False
         """Whether the guarded block has ended."""
+        self._on_lost: Callable[[], object] | None = None
+        self._session_id = session.id
+        self._timer = session._timer
         self._hard_deadline = inf  # set by `end_at`
         self._hard_deadline_reason = ""
         self._changed = trio.Event()
@@ -163,10 +169,30 @@ class Guard:
 
     def lose(self, reason: str) -> None:
         """Mark the guard as lost, and cancel the guarded code. Does nothing if the block has ended."""
+        if self.over:
+            return
+        self.mark_lost(reason)
+        self.scope.cancel(reason=self.reason)
+        self._changed.set()
+        self._report_loss()
+
+    def _report_loss(self) -> None:
+        on_lost = self._on_lost
+        self._on_lost = None
+        if on_lost is not None and self.reason:
+            on_lost()
+
+    def call_when_lost(self, fn: Callable[[], object]) -> None:
+        """Call `fn` once, in the trio thread, if the guard is lost: at that time, or when it is closed."""
+        self._on_lost = fn
+
+    def mark_lost(self, reason: str) -> None:
+        """Make `lost` true, without cancelling the guarded code. Can be called from any thread."""
+        call_locked(self._lock, self._set_reason, reason)
+
+    def _set_reason(self, reason: str) -> None:
         if not self.over and not self.lost:
             self.reason = reason
-            self.scope.cancel(reason=reason)
-            self._changed.set()
 
     def end_at(self, time: float, why: str) -> None:
         """Make the guard lost at `time`, with the reason `why`, even if the session is still alive."""
@@ -178,6 +204,7 @@ class Guard:
         if call_locked(self._lock, self._move_deadline, min(deadline, self._hard_deadline)):
             self._changed.set()
             self._changed = trio.Event()
+            self._timer.check_by(self.scope.deadline)
 
     def _move_deadline(self, deadline: float) -> bool:
         """Set the deadline unless the guard is lost, and return whether it has moved earlier."""
@@ -192,10 +219,53 @@ class Guard:
         """Record that the guarded block has ended, after which `lost` no longer changes."""
         call_locked(self._lock, self._end)
         self._changed.set()
+        self._report_loss()
 
     def _end(self) -> None:
         _ = self.lost  # checks the clock for the last time
         self.over = True
+
+
+class _LossTimer:
+    """Calls `lose` on the `guards` that have passed their deadline, or that a thread has marked as lost.
+
+    The timer is not moved when a deadline is extended. It fires in vain instead, and is then set again.
+    """
+
+    def __init__(self, guards: set[Guard]) -> None:
+        self._guards = guards
+        self._scope = trio.CancelScope()
+        self._deadline = inf  # that of `_scope`, whose property is slow
+        self._token: trio.lowlevel.TrioToken | None = None
+        self._call_soon: Scheduler | None = None
+
+    def check_by(self, deadline: float) -> None:
+        if deadline < self._deadline:
+            self._deadline = deadline
+            self._scope.deadline = deadline
+
+    def check_from_any_thread(self) -> None:
+        if trio.lowlevel.in_trio_run() and trio.lowlevel.current_trio_token() is self._token:
+            self._check()
+        elif self._call_soon is not None:
+            self._call_soon(self._check)
+
+    async def run(self) -> None:
+        self._token = trio.lowlevel.current_trio_token()
+        self._call_soon = current_scheduler()
+        while True:
+            with self._scope:
+                await trio.sleep_forever()
+            self._scope = trio.CancelScope()
+            self._deadline = inf
+            self._check()
+
+    def _check(self) -> None:
+        for guard in list(self._guards):
+            if guard.lost:
+                guard.lose(guard.reason)
+            else:
+                self.check_by(guard.scope.deadline)
 
 
 class _SuspensionInstrument(trio.abc.Instrument):
@@ -221,7 +291,7 @@ class _SuspensionInstrument(trio.abc.Instrument):
 _instrument: Final = trio.lowlevel.RunVar[_SuspensionInstrument | None]("suspension instrument", None)
 
 
-@internal_members("refresh", "end", "is_confirmed")
+@internal_members("refresh", "end", "is_confirmed", "report_losses", "mark_expired")
 class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
     expires, `id` changes and `generation` is incremented."""
@@ -235,6 +305,7 @@ class LiveSession:
         self._core = core
         self._wake = wake
         self._guards: set[Guard] = set()
+        self._timer = _LossTimer(self._guards)
         self._suspension = SuspensionDetector()
         self._dependents = 0  # the guards and `confirm` calls that need liveness checks
         self._queried_until = -inf  # reading `valid_until` keeps liveness checks running until then
@@ -353,6 +424,7 @@ class LiveSession:
         guarded_sessions = _SuspensionInstrument.of_this_run().sessions
         guarded_sessions.add(self)
         self._guards.add(guard)
+        self._timer.check_by(guard.scope.deadline)
         self._dependents += needs_lease
         self._request_checks()
         try:
@@ -366,7 +438,19 @@ class LiveSession:
             self._dependents -= needs_lease
             self._request_checks()
 
+    def mark_expired(self, session_id: int) -> None:
+        """Mark the guards of this session as lost, before the client has heard of its expiry. This is for
+        test servers, and can be called from any thread."""
+        for guard in list(self._guards):
+            if guard._session_id == session_id:
+                guard.mark_lost(EXPIRED_REASON)
+        self._timer.check_from_any_thread()
+
     # -- for the connector ---------------------------------------------------------------------------------
+
+    async def report_losses(self) -> None:
+        """Report each guard that passes its deadline, until cancelled."""
+        await self._timer.run()
 
     def wake_up(self) -> None:
         """If the system was suspended, subtract that time from all deadlines."""

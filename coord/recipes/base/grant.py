@@ -6,8 +6,8 @@ A recipe obtains the znode, usually from `contender_queue`, and runs the user's 
   certain to be alive. There is no nursery around the block, so its exceptions propagate unchanged.
 - The block never starts with a grant that is already lost. The loss is raised instead.
 - Deleting the znode ends the grant, because another client may acquire it immediately.
-- The loss of a grant is logged once and raised without an exception group. The block's own exception takes
-  precedence and gets a note. A cancellation from outside propagates unchanged.
+- The loss of a grant is logged once, when it happens, and is raised without an exception group. The block's
+  own exception takes precedence and gets a note. A cancellation from outside propagates unchanged.
 - Releasing never waits for a connection. A connected client makes one short, shielded attempt. The client's
   *janitor* then retries in the background if needed. If the server denies the delete, the block raises
   `NoAuth`, because the znode still excludes everyone else.
@@ -154,6 +154,7 @@ class Grant:
         if client.session.id != standing.session_id:
             guard.lose("its session has ended")
         self._acquisition = None if guard.lost else Acquisition.granted()
+        guard.call_when_lost(self._log_loss)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._what} token={self.token:#x}{' lost' if self.lost else ''}>"
@@ -255,15 +256,22 @@ class Grant:
             )
 
     def end(self) -> None:
-        """Called when the block has ended: log any loss, and notify the client's observer."""
+        """Called when the block has ended: stop watching, and notify the client's observer."""
         self.watch_over(())
-        loss = self._guard.reason if self.lost and not self._give_up_reason else ""
-        loss = "" if loss == SHUTDOWN else loss
-        if loss:
-            where = f"znode {self.path}, session {in_hex(self.session_id)}"
-            logger.warning("%s lost: %s (%s)", self._what, loss, where)
         if self._acquisition is not None:
-            self._acquisition.ended(loss)
+            self._acquisition.ended(self._loss_reason)
+
+    @property
+    def _loss_reason(self) -> str:
+        """Why the grant was lost, or "" if it was not, or if it has ended on purpose."""
+        if not self.lost or self._give_up_reason or self._guard.reason == SHUTDOWN:
+            return ""
+        return self._guard.reason
+
+    def _log_loss(self) -> None:
+        if reason := self._loss_reason:
+            where = f"znode {self.path}, session {in_hex(self.session_id)}"
+            logger.warning("%s lost: %s (%s)", self._what, reason, where)
 
 
 async def confirmed_guard(client: Client, policy: Loss) -> AbstractContextManager[Guard]:

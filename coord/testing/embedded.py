@@ -25,7 +25,8 @@ from typing import Any
 
 import trio
 
-from coord import in_hex
+from coord import LiveSession, in_hex
+from coord.bridge.proxy import Proxy
 from coord.config import Config
 from coord.operating.hooks import server_with_hooks
 from coord.server.disk.writer import MemoryDisk
@@ -168,7 +169,8 @@ class EmbeddedServer:
 
     async def expire_session(self, client: object) -> None:
         """Expire a session, as if its client had been silent for too long. On return its ephemeral znodes are
-        deleted; the client gets `SessionExpired` when it reconnects.
+        deleted; the client gets `SessionExpired` when it reconnects. If `client` is a coord client, its
+        grants are lost on return. Pass its session id instead to let the client find out by itself.
 
         `client` is a session id, or a client of kazoo or coord. Raises `LookupError` if there is no such
         session, `ValueError` if the client has none, and `RuntimeError` while the server is stopped, or if it
@@ -182,6 +184,7 @@ class EmbeddedServer:
             raise LookupError(
                 f"there is no session {in_hex(session_id)} on this server; existing sessions: {known}"
             )
+        lose_grants(client, session_id)
 
     def drop_connections(self) -> None:
         """Break all client connections. Clients can reconnect at once, and their sessions are kept."""
@@ -293,6 +296,15 @@ def session_id_of(client: object) -> int:
         raise ValueError(f"{client!r} has no session: it is not connected, or its session has ended")
     session_id &= (1 << 64) - 1
     return session_id - (1 << 64) if session_id >= 1 << 63 else session_id
+
+
+def lose_grants(client: object, session_id: int) -> None:
+    """If `client` is a coord client, mark its grants in this expired session as lost. Works in any thread."""
+    session = getattr(client, "session", client)
+    if isinstance(session, Proxy):
+        session = session._real
+    if isinstance(session, LiveSession):
+        session.mark_expired(session_id)
 
 
 def _id_in(client: object) -> int | None:

@@ -23,6 +23,7 @@ from coord.testing.clock import advance
 from coord.testing.embedded import (
     EmbeddedEnvironment,
     EmbeddedServer,
+    lose_grants,
     make_config,
     server_nursery,
     session_id_of,
@@ -137,6 +138,7 @@ class EmbeddedEnsemble:
         leader = await self.wait_leader()
         session_id = session_id_of(client)
         await leader.expire_session(session_id)
+        lose_grants(client, session_id)
         while any(
             member.serves and session_id in member.sessions() for member in self._reachable_from(leader)
         ):

@@ -19,7 +19,7 @@ from trio.testing import MockClock
 import coord
 from coord.bridge.calls import CallFuture
 from coord.bridge.portal import Portal, as_default
-from coord.testing.embedded import EmbeddedServer, embedded_server, session_id_of
+from coord.testing.embedded import EmbeddedServer, embedded_server, lose_grants, session_id_of
 from coord.testing.ensemble import EmbeddedEnsemble, EmbeddedMember, embedded_ensemble
 from coord.testing.faults import HOST, Partition
 from coord.values import Duration, seconds_of
@@ -78,12 +78,15 @@ class _Controls:
 
     def expire_session(self, client: object) -> None:
         """Expire a session, as if its client had been silent for too long. On return its ephemeral znodes are
-        deleted; the client is told when it reconnects, which it does soon.
+        deleted; the client is told when it reconnects, which it does soon. If `client` is a coord client, its
+        grants are lost on return. Pass its session id instead to let the client find out by itself.
 
         `client` is a session id, or a client of kazoo or coord. Raises `LookupError` if there is no such
         session, `ValueError` if the client has none, and `RuntimeError` while the server is stopped.
         """
-        self._await(self._inner.expire_session, session_id_of(client))
+        session_id = session_id_of(client)
+        self._await(self._inner.expire_session, session_id)
+        lose_grants(client, session_id)
 
     def drop_connections(self) -> None:
         """Break all client connections. Clients can reconnect at once, and their sessions are kept."""
@@ -183,7 +186,9 @@ class EnsembleHandle(_Controls):
     def expire_session(self, client: object) -> None:
         """Like `ServerHandle.expire_session`. On return, every member that is ready has applied it. Raises
         `TimeoutError` if there is no leader."""
-        self._within(LEADER_SECONDS, partial(self._inner.expire_session, session_id_of(client)))
+        session_id = session_id_of(client)
+        self._within(LEADER_SECONDS, partial(self._inner.expire_session, session_id))
+        lose_grants(client, session_id)
 
     def kill_leader(self, timeout: Duration = LEADER_SECONDS) -> MemberHandle:
         """Kill and return the leader, which can be started again. Raises `TimeoutError` if there is none."""

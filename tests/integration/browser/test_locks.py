@@ -5,8 +5,10 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
+import pytest
+
 from coord import blocking
-from tests.integration.browser.console_thread import expect
+from tests.integration.browser.console_thread import NARROW, expect
 from tests.integration.browser.test_editor import hold
 
 GUID = "0" * 32
@@ -32,6 +34,26 @@ def test_a_stuck_lock_is_released_after_confirmation(
             expect(card.locator(".holder")).to_contain_text("next")
         with suppress(blocking.LockLost):
             held.release()
+
+
+OVERFLOWING = """card => [...card.querySelectorAll("*")]
+    .filter((part) => part.getBoundingClientRect().right > card.getBoundingClientRect().right)
+    .map((part) => part.outerHTML)"""
+
+
+@pytest.mark.parametrize("size", [{"width": 1200, "height": 720}, NARROW], ids=["wide", "narrow"])
+def test_long_names_stay_inside_the_card(
+    page: Any, address: str, zk: Any, root: str, size: dict[str, int]
+) -> None:
+    path = zk.create(f"{root}/{'long' * 30}")
+    for data in (b"", b"", b"x" * 500):
+        zk.create(f"{path}/{GUID}__lock__", data, ephemeral=True, sequential=True)
+    page.set_viewport_size(size)
+    page.goto(f"{address}#/locks")
+    card = page.locator(".lock", has_text=root)
+    expect(card.get_by_role("button", name="Release")).to_be_visible()
+    assert card.evaluate(OVERFLOWING) == []
+    assert card.evaluate("card => card.getBoundingClientRect().right <= innerWidth")
 
 
 def test_the_connected_clients(page: Any, address: str, zk: Any) -> None:

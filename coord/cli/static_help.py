@@ -110,6 +110,8 @@ Locks, jobs and monitoring:
   once                  Run a cron job on only one of several machines.
   jobs                  List scheduled jobs, or the runs of one job.
   locks                 List the holders and waiters of the locks in a subtree.
+  unlock                Ask the holder of a lock to release it, or force a
+                        release.
   leader                List the leader and candidates of an election.
   brokers               List Kafka brokers and the partitions they lead.
   watch                 Print changes to a subtree as they happen.

@@ -40,6 +40,7 @@ from coord.console.recipe_views import (
     read_cluster,
     read_lock,
     read_timetable,
+    release_lock,
     send_job_command,
 )
 from coord.console.search import search
@@ -194,6 +195,7 @@ def _write_routes(console: Console) -> list[Route]:
         Route("/api/children", console.long_write_endpoint(subtrees.delete_children), methods=["DELETE"]),
         Route("/api/copy", console.long_write_endpoint(subtrees.copy), methods=["POST"]),
         Route("/api/import", import_endpoint(console), methods=["POST"]),
+        Route("/api/lock", console.write_endpoint(release_lock), methods=["DELETE"]),
         Route("/api/timetable", console.write_endpoint(send_job_command), methods=["POST"]),
         Route("/api/acl", set_acl_endpoint(console), methods=["PUT"]),
     ]

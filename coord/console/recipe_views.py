@@ -13,10 +13,12 @@ from typing import Any, Final
 
 from coord import Client, Stat
 from coord.console.arguments import get_str, invalid_argument
+from coord.console.errors import ApiError
 from coord.console.streaming import Emit
 from coord.recipes import BrokerRegistry, Topics, TopicsView
 from coord.recipes.kafka.records import BROKERS, CONTROLLER, TopicPartition
 from coord.tools.brokers import BrokerLine, read_controller_value
+from coord.tools.lock_release import CannotUnlock, delete_holder, find_holders
 from coord.tools.lock_search import LockSearch, read_lock_status
 from coord.tools.lock_status import LockStatus
 from coord.tools.scheduled_jobs import (
@@ -44,6 +46,20 @@ async def find_locks(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
 
 async def read_lock(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
     return lock_json(await read_lock_status(zk, get_str(query, "path")))
+
+
+async def release_lock(zk: Client, fields: dict[str, Any]) -> dict[str, Any]:
+    """Delete the znode `holder`, like ``coord unlock --force``, if it still holds the lock at `path`."""
+    path = get_str(fields, "path")
+    znode = get_str(fields, "holder")
+    try:
+        holders = await find_holders(zk, path)
+    except CannotUnlock as error:
+        raise ApiError(409, "cannot_unlock", str(error)) from None
+    for holder in holders:
+        if holder.path == znode and await delete_holder(zk, holder):
+            return {}
+    raise ApiError(409, "cannot_unlock", "this client no longer holds the lock, so nothing was changed")
 
 
 def lock_json(status: LockStatus) -> dict[str, Any]:

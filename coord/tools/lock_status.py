@@ -25,6 +25,7 @@ from coord.recipes.base.contender_names import (
     in_order,
     parse_contenders,
 )
+from coord.recipes.base.grant import REVOKE
 from coord.recipes.semaphore.layout import semaphore_paths
 from coord.tools.formats import format_age, format_time, printable
 from coord.tools.results import data_json
@@ -74,9 +75,29 @@ class ContenderStatus:
     stat: Stat
 
     @property
+    def name(self) -> str:
+        return self.path.rpartition("/")[2]
+
+    @property
+    def own_data(self) -> bytes:
+        """The znode's data without the marker that a release request has added."""
+        return self.data.removesuffix(REVOKE)
+
+    @property
+    def data_text(self) -> str:
+        """The contender's own data as one printable line."""
+        return printable(self.own_data.decode("utf-8", "backslashreplace"))
+
+    @property
     def label(self) -> str:
-        """The znode's data as one printable line, or the znode's name if it has no data."""
-        return printable(self.data.decode("utf-8", "backslashreplace")) or self.path.rpartition("/")[2]
+        """The contender's data, or the znode's name if it has no data."""
+        return self.data_text or printable(self.name)
+
+    @property
+    def description(self) -> str:
+        """What is known about the contender, for use in a sentence."""
+        session = f"session {in_hex(self.stat.ephemeral_owner)}"
+        return f"{self.data_text} ({session})" if self.data_text else session
 
     def json(self) -> dict[str, Any]:
         return {
@@ -92,9 +113,11 @@ class ContenderStatus:
     def line(self, now_ms: int, verbs: tuple[str, str]) -> str:
         """Return the contender's line of text. `verbs` has the verbs for a holder and for a waiter."""
         stat = self.stat
+        requested = "  (asked to release)" if self.data.endswith(REVOKE) else ""
         return (
             f"{verbs[not self.holds]:6}  {self.kind:9}  {format_time(stat.ctime)}  "
             f"{format_age(now_ms - stat.ctime):>7}  session {in_hex(stat.ephemeral_owner)}  {self.label}"
+            f"{requested}"
         )
 
 

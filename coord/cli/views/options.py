@@ -1,11 +1,12 @@
-"""The options of the commands `locks`, `leader`, `brokers`, `watch` and `top`.
+"""The options of the commands `locks`, `unlock`, `leader`, `brokers`, `watch` and `top`.
 
-The first three are implemented in `coord.tools`, and the others in this package. Full-screen views need a
+The first four are implemented in `coord.tools`, and the others in this package. Full-screen views need a
 terminal. Without a terminal, or with ``--json``, the commands print lines instead.
 """
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import click
@@ -13,7 +14,7 @@ import click
 from coord.cli.command_line import cli, path_argument, wants_json
 from coord.cli.job import Job, long_running, with_client, with_servers
 from coord.cli.views.watch import watch_subtree
-from coord.tools import lock_listing
+from coord.tools import lock_listing, lock_release
 from coord.tools.brokers import list_brokers
 from coord.tools.server_table import SORT_KEYS
 
@@ -35,6 +36,42 @@ def locks(path: str, watch: bool) -> Job:
     the lock at PATH. The exit code is 1 if PATH itself has no holder, whichever locks are below it.
     """
     return long_running(with_client(lock_listing.locks, path, watch=watch))
+
+
+def parse_session_id(ctx: click.Context, param: click.Parameter, value: str | None) -> int | None:
+    """Parse a session id as `in_hex` prints it. The id is a signed 64-bit number."""
+    if value is None:
+        return None
+    if not re.fullmatch(r"0x[0-9a-fA-F]{1,16}", value):
+        raise click.BadParameter(f"expected a session id such as 0x100a3f2c0001, got {value!r}", ctx, param)
+    return int.from_bytes(int(value, 16).to_bytes(8), signed=True)
+
+
+@cli.command()
+@click.option("--force", is_flag=True, help="Delete the holder's znode instead of asking.")
+@click.option(
+    "--session",
+    "session_id",
+    callback=parse_session_id,
+    metavar="ID",
+    help="Affect only the holder with this session id, which `coord locks` shows. With --force, this is "
+    "required if several sessions hold the lock.",
+)
+@path_argument
+def unlock(path: str, force: bool, session_id: int | None) -> Job:
+    """Ask the holder of a lock to release it, or force a release.
+
+    Works with locks, read/write locks, semaphores and elections. The command waits up to 3 seconds for the
+    release. Only holders that call wait_revoked() or run with --revocable see the request.
+
+    With --force, the next waiter gets the lock immediately. If the old holder is still running, the work of
+    both can overlap, so stop its process first if you can.
+
+    The exit code is 1 if a holder has kept the lock, or if there was no holder.
+    """
+    return with_client(
+        lock_release.force_unlock if force else lock_release.unlock, path, session_id=session_id
+    )
 
 
 @cli.command()

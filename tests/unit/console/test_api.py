@@ -326,6 +326,22 @@ async def test_locks_are_found_with_holder_and_queue(page: httpx2.AsyncClient, z
     assert [(lock["path"], lock["holders"][0]["who"]) for lock in locks] == [("/locks/nightly", "host7")]
 
 
+async def test_release_deletes_only_the_holder_that_the_page_showed(
+    page: httpx2.AsyncClient, zk: coord.Client
+) -> None:
+    await zk.create("/job")
+    prefix = f"/job/{'0' * 32}__lock__"
+    first, second = [await zk.create(prefix, ephemeral=True, sequential=True) for _ in range(2)]
+
+    async def release(holder: str) -> int:
+        return (await page.request("DELETE", "api/lock", json={"path": "/job", "holder": holder})).status_code
+
+    assert await release(second) == 409
+    assert await release(first) == 200
+    assert await release(first) == 409
+    assert await zk.children("/job") == [second.removeprefix("/job/")]
+
+
 async def test_kafka_is_found_below_any_znode(page: httpx2.AsyncClient, zk: coord.Client) -> None:
     assert (await page.get("api/clusters")).json() == {"clusters": []}
     async with BrokerRegistry(zk, "/kafka").register(BrokerInfo(1, [("PLAINTEXT", "db1", 9092)])):

@@ -1,6 +1,6 @@
 // The confirmation dialog for forcibly releasing a lock, which deletes the holder's znode.
 
-import { runLongWrite } from "../api.js";
+import { send } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { element } from "../dom.js";
 import { notice } from "../notices.js";
@@ -32,7 +32,7 @@ export function openRelease(lock, { path, who, since_ms, session }) {
         text: "Release lock",
         kind: "bad",
         run: async () => {
-            await runLongWrite("DELETE", "znode", { path, version: -1, below: 0 }, () => {});
+            await send("DELETE", "lock", { path: lock, holder: path });
             notice(`Released ${lock}`);
         },
     });

@@ -1,0 +1,226 @@
+"""`coord unlock` and the console's Release button: ask a lock's holder to release it, or delete its znode.
+
+The holders are read once, after a sync, and every later request names one of their znodes. A contender holds
+the lock until its znode is gone, so neither a waiter nor a successor can be affected. Persistent znodes, and
+znodes that only look like holders, are never changed.
+
+A request is the marker `REVOKE` in the holder's data. It is appended, because an election's observers need
+the leader's data, and an election looks like a lock. Curator reacts only if the marker is the whole data. In
+its layout, the marker therefore replaces the data while the command waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+import trio
+
+from coord import Client, CoordError, NoNode, in_hex
+from coord.recipes import CURATOR, KAZOO, Kind
+from coord.recipes.base.contender_names import parse_contender
+from coord.recipes.base.grant import REVOKE
+from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths
+from coord.retry import Retry
+from coord.tools.command_io import Output
+from coord.tools.lock_search import read_lock_status
+from coord.tools.lock_status import ContenderStatus, LockStatus
+from coord.tools.results import Note
+
+WAIT_SECONDS: Final = 3.0
+"""How long the command waits for the holders that it has asked."""
+
+REVOCABLE_IN_CURATOR: Final = {CURATOR.family(Kind.EXCLUSIVE), CURATOR.family(Kind.READ)}
+"""The families of the locks whose holders Curator's Revoker can ask."""
+
+
+class CannotUnlock(CoordError):
+    """There is no holder that may be asked or deleted. Nothing was changed."""
+
+
+class StillHeld(CoordError):
+    """A holder has not released the lock in time."""
+
+    explanation = (
+        "a holder sees the request only if it calls wait_revoked() or runs with --revocable; stop its "
+        "process, or delete its znode with --force"
+    )
+
+
+@dataclass(frozen=True)
+class UnlockResult:
+    """The holders by outcome: they have `released` the lock, were `deleted`, or are still `holding` it."""
+
+    path: str
+    released: Sequence[ContenderStatus] = ()
+    deleted: Sequence[ContenderStatus] = ()
+    holding: Sequence[ContenderStatus] = ()
+
+    def text(self) -> str:
+        lines = [f"{holder.description} no longer holds {self.path}" for holder in self.released]
+        lines += [f"{holder.description} held {self.path}; its znode was deleted" for holder in self.deleted]
+        lines += [f"{holder.description} was asked, but still holds {self.path}" for holder in self.holding]
+        return "\n".join(dict.fromkeys(lines))  # one line for all permits of a holder
+
+    def json(self) -> dict[str, Any]:
+        return {
+            "path": self.path,
+            "released": [holder.json() for holder in self.released],
+            "deleted": [holder.json() for holder in self.deleted],
+            "holding": [holder.json() for holder in self.holding],
+        }
+
+
+async def unlock(zk: Client, out: Output, path: str, *, session_id: int | None = None) -> None:
+    """Ask the holders to release the lock, and wait briefly. Raises `CannotUnlock` and `StillHeld`."""
+    holders = await find_holders(zk, path, session_id)
+    for holder in holders:
+        await _set_data(zk, holder, REVOKE if _needs_bare_marker(holder) else holder.own_data + REVOKE)
+    # Half of the remaining time is kept for reporting the outcome.
+    time_left = trio.current_effective_deadline() - trio.current_time()
+    with trio.move_on_after(max(0, min(WAIT_SECONDS, time_left / 2))):
+        for holder in holders:
+            await _wait_until_gone(zk, holder)
+    holding: list[ContenderStatus] = []
+    released: list[ContenderStatus] = []
+    for holder in holders:
+        (holding if await _still_exists(zk, holder) else released).append(holder)
+    for holder in filter(_needs_bare_marker, holding):
+        await _set_data(zk, holder, holder.own_data + REVOKE)
+    out(UnlockResult(path, released=released, holding=holding))
+    if holding:
+        raise StillHeld
+
+
+async def force_unlock(zk: Client, out: Output, path: str, *, session_id: int | None = None) -> None:
+    """Delete the znodes with which one session holds the lock. Raises `CannotUnlock`."""
+    holders = await find_holders(zk, path, session_id)
+    sessions = {holder.stat.ephemeral_owner for holder in holders}
+    if len(sessions) > 1:
+        raise CannotUnlock(
+            f"{len(sessions)} sessions hold {path}; find the right one with `coord locks`, and pass "
+            "its id to --session"
+        )
+    out(
+        Note(
+            f"warning: if {holders[0].description} is still running, its work can overlap with that of the "
+            "next holder"
+        )
+    )
+    deleted = [holder for holder in holders if await delete_holder(zk, holder)]
+    out(UnlockResult(path, released=[holder for holder in holders if holder not in deleted], deleted=deleted))
+
+
+async def find_holders(zk: Client, path: str, session_id: int | None = None) -> list[ContenderStatus]:
+    """Return the current holders, or only those of one session. Raises `CannotUnlock` if there are none, or
+    if their znodes must not be changed."""
+    await zk.sync(path)  # a server that lags could show a former holder
+    status = await read_lock_status(zk, path)
+    if not status.holders:
+        raise CannotUnlock(f"nobody holds {path}; `coord locks /` lists the locks that are held")
+    await _check_is_lock(zk, status)
+    holders = [
+        holder for holder in _certain_holders(status) if session_id in (None, holder.stat.ephemeral_owner)
+    ]
+    if session_id is not None and not holders:
+        raise CannotUnlock(
+            f"session {in_hex(session_id)} does not hold {path}; `coord locks` shows the current holder"
+        )
+    for holder in holders:
+        if not holder.stat.ephemeral_owner:
+            raise CannotUnlock(
+                f"{path} is blocked by the persistent znode {holder.path}, which no session owns; if it is a "
+                "leftover, such as a copy, remove it with `coord delete`"
+            )
+    return holders
+
+
+async def delete_holder(zk: Client, holder: ContenderStatus) -> bool:
+    """Delete the holder's znode. Return False if it was already gone.
+
+    This continues after a connection loss, because a user who repeated the command could hit the successor.
+    """
+    retry = Retry()
+    while True:
+        with retry:
+            if await _still_exists(zk, holder):
+                with suppress(NoNode):
+                    await zk.delete(holder.path)
+                    return True
+            return retry.maybe_applied
+
+
+def _certain_holders(status: LockStatus) -> list[ContenderStatus]:
+    """Return the holders, except for a permit whose owner may still be waiting. Curator's semaphore creates
+    the permit of the first waiter before it waits for the number of permits to drop."""
+    holders = status.holders
+    newest = holders[-1]
+    first_waiter = next((contender for contender in status.contenders if not contender.holds), None)
+    is_curator_permit = newest.kind == Kind.PERMIT.value and newest.name.startswith(CURATOR.head)
+    if not is_curator_permit or len(holders) == 1 or first_waiter is None:
+        return holders
+    is_same_session = newest.stat.ephemeral_owner == first_waiter.stat.ephemeral_owner
+    if is_same_session and newest.stat.czxid > first_waiter.stat.czxid:
+        return holders[:-1]
+    return holders
+
+
+async def _check_is_lock(zk: Client, status: LockStatus) -> None:
+    """Raise `CannotUnlock` if the supposed holders are waiters of another recipe, or not contenders."""
+    path = status.path
+    if not any(map(_is_recognized, status.contenders)):
+        raise CannotUnlock(
+            f"{path} does not look like a lock of coord, kazoo or Curator; if {status.holders[0].path} does "
+            "block one, remove it with `coord delete`"
+        )
+    parent, _, name = path.rpartition("/")
+    if name == "waiters" and status.holders[0].data.isdigit():
+        raise CannotUnlock(f"{path} is the wait queue of the rate limiter {parent or '/'}, and has no holder")
+    semaphore = await _semaphore_of_queue(zk, status)
+    if semaphore is not None:
+        raise CannotUnlock(f"{path} is the wait queue of a semaphore; use the semaphore's path, {semaphore}")
+
+
+async def _semaphore_of_queue(zk: Client, status: LockStatus) -> str | None:
+    """Return the path of the semaphore whose wait queue is at `status.path`, if there is one."""
+    path = status.path
+    kazoo = path.rpartition("-")[0].rstrip("/")
+    if kazoo and semaphore_paths(KAZOO, kazoo).queue == path:
+        return kazoo
+    curator = path.rpartition("/")[0] or "/"
+    paths = semaphore_paths(CURATOR, curator)
+    if paths.queue == path and status.holders[0].name.startswith(CURATOR.head):
+        return curator if await zk.exists(paths.permits) is not None else None
+    return None
+
+
+def _is_recognized(contender: ContenderStatus) -> bool:
+    if contender.kind == Kind.PERMIT.value:
+        return is_named_like_permit(contender.name)
+    return contender.kind != Kind.UNKNOWN.value
+
+
+def _needs_bare_marker(holder: ContenderStatus) -> bool:
+    name = parse_contender(holder.name)
+    return name is not None and name.family in REVOCABLE_IN_CURATOR
+
+
+async def _set_data(zk: Client, holder: ContenderStatus, data: bytes) -> None:
+    with suppress(NoNode):  # it has already released the lock
+        await zk.set(holder.path, data)
+
+
+async def _still_exists(zk: Client, holder: ContenderStatus) -> bool:
+    """Whether the holder's znode exists. A name without a GUID can be reused, so the czxid must match."""
+    stat = await zk.exists(holder.path)
+    return stat is not None and stat.czxid == holder.stat.czxid
+
+
+async def _wait_until_gone(zk: Client, holder: ContenderStatus) -> None:
+    while True:
+        with zk.watch() as watch:
+            if await zk.exists(holder.path, watch=watch) is None:
+                return
+            await watch.wait()

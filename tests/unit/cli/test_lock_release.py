@@ -1,0 +1,282 @@
+"""`coord unlock`: it asks or removes the holder of a lock, and never affects anyone else."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+
+import pytest
+import trio
+
+import coord
+from coord import Client, in_hex
+from coord.testing import EmbeddedServer, embedded_server
+from coord.tools.lock_release import (
+    CannotUnlock,
+    StillHeld,
+    delete_holder,
+    find_holders,
+    force_unlock,
+    unlock,
+)
+from coord.tools.lock_search import read_lock_status
+from recipes import (
+    CURATOR,
+    CURATOR_LATCH,
+    KAZOO,
+    Election,
+    GrantLost,
+    Layout,
+    Lock,
+    Once,
+    RateLimiter,
+    ReadWriteLock,
+    Semaphore,
+)
+from tests.integration.cli.recorder import Recorder
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.trio
+
+GUID = "0" * 32
+DASHED = "_c_00000000-0000-0000-0000-000000000000"
+
+
+class Clients:
+    """Starts contenders, each in a session of its own. `zk` is the operator's client."""
+
+    def __init__(self, server: EmbeddedServer, zk: Client, nursery: trio.Nursery) -> None:
+        self.server = server
+        self.zk = zk
+        self._nursery = nursery
+
+    async def connect(self) -> Client:
+        async def keep(task_status: trio.TaskStatus[Client]) -> None:
+            async with coord.connect(self.server.connect_string) as zk:
+                task_status.started(zk)
+                await trio.sleep_forever()
+
+        client: Client = await self._nursery.start(keep)
+        return client
+
+    async def contend(self, path: str, acquire: Callable[[Client], Any], *, revocable: bool = False) -> int:
+        """Start a contender, wait until it holds or waits at `path`, and return its session id."""
+        zk = await self.connect()
+
+        async def run() -> None:
+            with suppress(GrantLost):
+                async with acquire(zk) as grant:
+                    if revocable:
+                        await grant.wait_revoked()
+                    else:
+                        await trio.sleep_forever()
+
+        async def has_joined() -> bool:
+            status = await read_lock_status(self.zk, path)
+            return any(entry.stat.ephemeral_owner == zk.session.id for entry in status.contenders)
+
+        self._nursery.start_soon(run)
+        await until(has_joined)
+        await trio.sleep(0.1)  # lets the first waiter of a semaphore take a free permit
+        return zk.session.id
+
+    async def holders(self, path: str) -> list[int]:
+        return [holder.stat.ephemeral_owner for holder in (await read_lock_status(self.zk, path)).holders]
+
+    async def until_held_by(self, path: str, *sessions: int) -> None:
+        async def is_held() -> bool:
+            return await self.holders(path) == list(sessions)
+
+        await until(is_held)
+
+
+@pytest.fixture
+async def clients() -> AsyncIterator[Clients]:
+    async with (
+        embedded_server() as server,
+        coord.connect(server.connect_string) as zk,
+        trio.open_nursery() as nursery,
+    ):
+        yield Clients(server, zk, nursery)
+        nursery.cancel_scope.cancel()
+
+
+RECIPES: dict[str, tuple[str, Callable[[Client], Any]]] = {
+    "lock": ("/x", lambda zk: Lock(zk, "/x").acquire()),
+    "curator lock": ("/x", lambda zk: Lock(zk, "/x", layout=CURATOR).acquire()),
+    "writer": ("/x", lambda zk: ReadWriteLock(zk, "/x", layout=CURATOR).write.acquire()),
+    "election": ("/x", lambda zk: Election(zk, "/x").lead()),
+    "latch": ("/x", lambda zk: Election(zk, "/x", layout=CURATOR_LATCH).lead()),
+    "semaphore": ("/x", lambda zk: Semaphore(zk, "/x", 1).acquire()),
+    "curator semaphore": ("/x", lambda zk: Semaphore(zk, "/x", 1, layout=CURATOR).acquire()),
+    "once": ("/x/lock", lambda zk: Once(zk, "/x").turn(str(zk.session.id))),
+}
+
+
+@pytest.mark.parametrize("recipe", RECIPES)
+async def test_a_request_frees_a_cooperative_holder_only(clients: Clients, recipe: str) -> None:
+    path, acquire = RECIPES[recipe]
+    first = await clients.contend(path, acquire, revocable=True)
+    second = await clients.contend(path, acquire, revocable=True)
+    out = Recorder()
+    await unlock(clients.zk, out, path)
+    assert f"session {in_hex(first)}" in str(out.lines[0])
+    assert str(out.lines[0]).endswith(f" no longer holds {path}")
+    await trio.sleep(5)
+    assert await clients.holders(path) == [second]
+
+
+@pytest.mark.parametrize("recipe", RECIPES)
+async def test_force_removes_a_holder_that_ignores_the_request(clients: Clients, recipe: str) -> None:
+    path, acquire = RECIPES[recipe]
+    first = await clients.contend(path, acquire)
+    second = await clients.contend(path, acquire)
+    out = Recorder()
+    with pytest.raises(StillHeld, match="--force"):
+        await unlock(clients.zk, out, path)
+    assert await clients.holders(path) == [first]
+    await force_unlock(clients.zk, out, path)
+    asked, warning, deleted = map(str, out.lines)
+    assert asked.endswith(f"was asked, but still holds {path}")
+    assert "overlap" in warning
+    assert deleted.endswith("its znode was deleted")
+    await clients.until_held_by(path, second)
+
+
+@pytest.mark.parametrize("layout", [KAZOO, CURATOR, CURATOR_LATCH], ids=lambda layout: layout.name)
+async def test_a_leader_that_stays_keeps_its_data(clients: Clients, layout: Layout) -> None:
+    await clients.contend("/x", lambda zk: Election(zk, "/x", b"host7:80", layout=layout).lead())
+    for _ in range(2):
+        with pytest.raises(StillHeld):
+            await unlock(clients.zk, Recorder(), "/x")
+    (leader,) = await Election(clients.zk, "/x", layout=layout).contenders()
+    assert leader.data == b"host7:80"
+    assert (await read_lock_status(clients.zk, "/x")).text().endswith("  (asked to release)")
+
+
+async def test_curators_holder_gets_the_exact_marker_of_its_revoker(clients: Clients) -> None:
+    java = await clients.connect()
+    znode = await java.create(f"/x/{DASHED}-lock-0000000000", b"10.0.0.7", ephemeral=True, make_parents=True)
+    async with trio.open_nursery() as nursery:
+        with java.watch() as watch:
+            await java.get(znode, watch=watch)
+            nursery.start_soon(unlock, clients.zk, Recorder(), "/x")
+            await watch.wait()
+        assert (await java.get(znode))[0] == b"__REVOKE__"
+        await java.delete(znode)
+
+
+async def test_force_needs_a_session_if_there_are_several_holders(clients: Clients) -> None:
+    readers = [await clients.contend("/x", lambda zk: ReadWriteLock(zk, "/x").read) for _ in range(2)]
+    writer = await clients.contend("/x", lambda zk: ReadWriteLock(zk, "/x").write)
+    with pytest.raises(CannotUnlock, match=r"2 sessions hold /x.*--session"):
+        await force_unlock(clients.zk, Recorder(), "/x")
+    with pytest.raises(CannotUnlock, match=f"session {in_hex(writer)} does not hold /x"):
+        await force_unlock(clients.zk, Recorder(), "/x", session_id=writer)
+    await force_unlock(clients.zk, Recorder(), "/x", session_id=readers[1])
+    assert await clients.holders("/x") == readers[:1]
+
+
+async def test_force_deletes_all_permits_of_the_session(clients: Clients) -> None:
+    await clients.contend("/x", lambda zk: Semaphore(zk, "/x", 2).acquire(permits=2))
+    out = Recorder()
+    await force_unlock(clients.zk, out, "/x")
+    assert len(out.results[-1].json()["deleted"]) == 2
+    assert await clients.holders("/x") == []
+
+
+async def test_the_permit_of_a_waiting_curator_client_is_kept(clients: Clients) -> None:
+    await clients.contend("/x", lambda zk: Semaphore(zk, "/x", 1, layout=CURATOR).acquire())
+    java = await clients.connect()
+    for prefix in (f"/x/locks/{DASHED}-lock-", f"/x/leases/{DASHED}-lease-"):
+        await java.create(prefix, ephemeral=True, sequential=True, make_parents=True)
+    await force_unlock(clients.zk, Recorder(), "/x")
+    assert await clients.holders("/x") == [java.session.id]
+
+
+async def test_a_successor_with_the_same_name_is_kept(clients: Clients) -> None:
+    zk = clients.zk
+    znode = await zk.create("/x/a__lock__0000000000", ephemeral=True, make_parents=True)
+    (holder,) = await find_holders(zk, "/x")
+    await zk.delete(znode)
+    await zk.create(znode, ephemeral=True)
+    assert not await delete_holder(zk, holder)
+    assert await zk.exists(znode)
+
+
+async def test_a_lost_connection_does_not_make_force_hit_the_successor(clients: Clients) -> None:
+    zk = clients.zk
+    await zk.create("/x")
+    await zk.create(f"/x/{GUID}__lock__", ephemeral=True, sequential=True)
+    for steps in range(25):
+        successor = await zk.create(f"/x/{GUID}__lock__", ephemeral=True, sequential=True)
+        (holder,) = await find_holders(zk, "/x")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(delete_holder, zk, holder)
+            for _ in range(steps):
+                await trio.lowlevel.checkpoint()
+            clients.server.drop_connections()
+        await trio.sleep(1)
+        assert await zk.children("/x") == [successor.removeprefix("/x/")]
+
+
+async def assert_refused(zk: Client, path: str, message: str) -> None:
+    """Check that both forms of the command fail, and write nothing."""
+    before = await read_lock_status(zk, path)
+    for command in (unlock, force_unlock):
+        with pytest.raises(CannotUnlock, match=message):
+            await command(zk, Recorder(), path)
+    assert (await read_lock_status(zk, path)).contenders == before.contenders
+
+
+@pytest.mark.parametrize(
+    ("znode", "ephemeral", "path", "message"),
+    [
+        ("/x/0000000001", False, "/x", "nobody holds /x"),
+        ("/x/" + "f" * 32, True, "/x", "nobody holds /x"),
+        (f"/x/y/{GUID}__lock__0000000001", True, "/x", "nobody holds /x"),
+        (f"/x/{GUID}__lock__0000000001", False, "/x", "persistent znode"),
+        ("/x/member-0000000001", True, "/x", "does not look like a lock"),
+        ("/x/leases/host7", True, "/x", "does not look like a lock"),
+    ],
+)
+async def test_other_znodes_are_left_alone(
+    clients: Clients, znode: str, ephemeral: bool, path: str, message: str
+) -> None:
+    await clients.zk.create(znode, ephemeral=ephemeral, make_parents=True)
+    await assert_refused(clients.zk, path, message)
+
+
+async def test_a_foreign_holder_that_blocks_a_lock_can_be_removed(clients: Clients) -> None:
+    await clients.zk.create("/x/other-", ephemeral=True, sequential=True, make_parents=True)
+    waiter = await clients.contend("/x", lambda zk: Lock(zk, "/x"))
+    await force_unlock(clients.zk, Recorder(), "/x")
+    assert await clients.holders("/x") == [waiter]
+
+
+@pytest.mark.parametrize(("layout", "queue"), [(KAZOO, "/x-__lock__"), (CURATOR, "/x/locks")])
+async def test_the_first_waiter_of_a_semaphore_is_no_holder(
+    clients: Clients, layout: Layout, queue: str
+) -> None:
+    for _ in range(2):
+        await clients.contend("/x", lambda zk: Semaphore(zk, "/x", 1, layout=layout).acquire())
+    await assert_refused(clients.zk, queue, "use the semaphore's path, /x$")
+
+
+async def test_the_first_waiter_of_a_rate_limiter_is_no_holder(clients: Clients) -> None:
+    @asynccontextmanager
+    async def permitted(zk: Client) -> AsyncIterator[None]:
+        await RateLimiter(zk, "/x", 1, 3600).acquire()
+        yield
+
+    async with permitted(clients.zk):
+        await clients.contend("/x/waiters", permitted)
+    await assert_refused(clients.zk, "/x/waiters", "rate limiter /x")
+
+
+@pytest.mark.parametrize("path", ["/x/locks", "/x/waiters", "/x-y", "/"])
+async def test_locks_with_similar_paths_can_be_unlocked(clients: Clients, path: str) -> None:
+    await clients.contend(path, lambda zk: Lock(zk, path, layout=CURATOR))
+    await force_unlock(clients.zk, Recorder(), path)
+    assert await clients.holders(path) == []

@@ -18,6 +18,8 @@ finished calls, watch events and session changes. It does not interpret znodes o
 from __future__ import annotations
 
 import logging
+import os
+import socket
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, NoReturn
@@ -57,6 +59,7 @@ from coord.errors import (
 )
 from coord.signal_safe import Scheduler, current_scheduler
 from coord.urgent_warning import warn
+from coord.wire.client_names import name_of_process
 from coord.wire.records import Op, in_hex
 
 logger = logging.getLogger("coord.client")
@@ -108,6 +111,7 @@ class Connector:
         if self.closed or self._owner_process is not None:
             raise RuntimeError("a client can be entered only once: call `connect` again to get a new one")
         self._owner_process = this_process()
+        self._core.set_client_name(name_of_process(socket.gethostname(), os.getpid()))
         self._call_soon = current_scheduler()
         if self._handoff.begin(self._core.id, self._core.password):
             logger.info("session %s was taken over by another client", in_hex(self._core.id))

@@ -62,6 +62,7 @@ from coord.errors import (
     SessionExpired,
 )
 from coord.limits import FRAME_BYTES_MAX, PENDING_REQUESTS_MAX, REPLY_FRAME_BYTES_MAX
+from coord.wire.client_names import pack_announcement
 from coord.wire.fast_client import read_event, suffix_of_event
 from coord.wire.frames import FrameBuffer, FrameTooLarge, pack_frame
 from coord.wire.records import (
@@ -138,6 +139,7 @@ class Session:
         self._liveness_requests = LivenessRequests(self.lease)
         self.liveness = self._liveness_requests.check
         self.read_only = read_only
+        self._announcement = b""  # follows each ConnectRequest
         self.id, self.password = handle or SessionHandle(0, NO_PASSWORD)
         self.generation = 1 if handle else 0  # the number of sessions so far
         if handle and handle.timeout:
@@ -242,6 +244,10 @@ class Session:
 
     # -- the connection -----------------------------------------------------------------------------
 
+    def set_client_name(self, name: bytes) -> None:
+        """Announce this name in all later handshakes, so that `owner_names` can identify the client."""
+        self._announcement = pack_announcement(name)
+
     def attach(self, now: float) -> None:
         """Start the handshake on a new connection."""
         assert self._phase is _Phase.DISCONNECTED
@@ -251,7 +257,7 @@ class Session:
         timeout_ms = round(self.requested_timeout * 1000)
         read_only = self.read_only and not self._must_sync  # a server without a quorum cannot sync
         request = ConnectRequest(0, self.last_zxid, timeout_ms, self.id, self.password, read_only)
-        self._outbox = [pack_frame(request.encode())]
+        self._outbox = [pack_frame(request.encode(), self._announcement)]
 
     def detach(self) -> None:
         """Handle the end of the connection: fail unanswered writes, and requeue unanswered reads."""

@@ -18,7 +18,9 @@ from coord.config import Config, Member
 from coord.config.membership import READ_REPLICA_ID_STEP
 from coord.errors import ConfigError
 from coord.operating.readers.processes import read_replica_config
-from coord.wire.records import Op
+from coord.wire.client_names import OWNER_QUERY
+from coord.wire.jute import Reader
+from coord.wire.records import STAT_BYTES, Op, PathWatchRequest
 from tests.support.rawclient import Closed, RawClient
 from tests.support.servers import HOST, Flavour, ServerProcess, free_ports
 from tests.support.waiting import wait_until
@@ -94,6 +96,15 @@ def test_clients_of_different_processes_share_data_and_watches(server: ServerPro
             assert writer.set(path, b"2").err == 0
             _, event = reader.receive_event()
             assert event.path == path
+
+
+def test_each_process_names_the_clients_of_the_other(server: ServerProcess) -> None:
+    with clients_of(server) as (one, other):
+        for owner, asker, path in ((one, other, "/owned-a"), (other, one, "/owned-b")):
+            assert owner.create(path, flags=1).err == 0
+            assert asker.path(Op.SYNC, path).err == 0
+            reply = asker.ask(Op.EXISTS, PathWatchRequest(path, False).encode() + OWNER_QUERY)
+            assert Reader(reply.body, STAT_BYTES).read_string() == f"{HOST}:{owner.sock.getsockname()[1]}"
 
 
 def test_a_session_moves_to_another_process_when_its_own_is_killed(server: ServerProcess) -> None:

@@ -20,7 +20,7 @@ from coord.recipes.kafka.records import BROKERS, CONTROLLER, TopicPartition
 from coord.tools.brokers import BrokerLine, read_controller_value
 from coord.tools.lock_release import CannotUnlock, delete_holder, find_holders
 from coord.tools.lock_search import LockSearch, read_lock_status
-from coord.tools.lock_status import LockStatus
+from coord.tools.lock_status import ContenderStatus, LockStatus
 from coord.tools.scheduled_jobs import (
     JOB_CHILDREN,
     JOB_COMMANDS,
@@ -63,8 +63,8 @@ async def release_lock(zk: Client, fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def lock_json(status: LockStatus) -> dict[str, Any]:
-    def contender_json(contender: Any) -> dict[str, Any]:
-        return {**contender.json(), "who": contender.label}
+    def contender_json(contender: ContenderStatus) -> dict[str, Any]:
+        return {**contender.json(), "who": contender.data_text or contender.owner or contender.label}
 
     return {
         "path": status.path,

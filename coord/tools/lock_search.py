@@ -12,7 +12,17 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from coord import Client, CoordError, NoAuth, NoNode, Watch, filter_persistent, get_many, read_or_watch
+from coord import (
+    Client,
+    CoordError,
+    NoAuth,
+    NoNode,
+    Watch,
+    filter_persistent,
+    get_many,
+    owner_names,
+    read_or_watch,
+)
 from coord.recipes import KAZOO, Kind
 from coord.recipes.base.contender_names import ambiguous_names, parse_contenders
 from coord.recipes.semaphore.layout import semaphore_paths
@@ -125,5 +135,10 @@ async def _read_contenders(
 ) -> list[ContenderStatus]:
     """Read the znode of each (name, kind, holds) below `parent`, and skip those that were deleted."""
     paths = [f"{parent.rstrip('/')}/{name}" for name, _, _ in entries]
-    nodes = zip(entries, paths, await get_many(zk, paths), strict=True)
-    return [ContenderStatus(holds, kind.value, path, *node) for (_, kind, holds), path, node in nodes if node]
+    owners = await owner_names(zk, paths)
+    nodes = await get_many(zk, paths)
+    contenders: list[ContenderStatus] = []
+    for (_, kind, holds), path, node, owner in zip(entries, paths, nodes, owners, strict=True):
+        if node is not None:
+            contenders.append(ContenderStatus(holds, kind.value, path, node.data, node.stat, owner))
+    return contenders

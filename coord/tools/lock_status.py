@@ -73,6 +73,8 @@ class ContenderStatus:
     path: str
     data: bytes
     stat: Stat
+    owner: str = ""
+    """The client that owns the znode: HOST:PID, a network address, or "" if the server does not know."""
 
     @property
     def name(self) -> str:
@@ -96,8 +98,9 @@ class ContenderStatus:
     @property
     def description(self) -> str:
         """What is known about the contender, for use in a sentence."""
-        session = f"session {in_hex(self.stat.ephemeral_owner)}"
-        return f"{self.data_text} ({session})" if self.data_text else session
+        facts = [self.data_text, printable(self.owner), f"session {in_hex(self.stat.ephemeral_owner)}"]
+        first, *others = dict.fromkeys(filter(None, facts))  # the data is often HOST:PID, too
+        return f"{first} ({', '.join(others)})" if others else first
 
     def json(self) -> dict[str, Any]:
         return {
@@ -108,16 +111,18 @@ class ContenderStatus:
             "session": in_hex(self.stat.ephemeral_owner),
             "token": self.stat.czxid,  # the fencing token
             "since_ms": self.stat.ctime,
+            "owner": self.owner or None,
         }
 
     def line(self, now_ms: int, verbs: tuple[str, str]) -> str:
         """Return the contender's line of text. `verbs` has the verbs for a holder and for a waiter."""
         stat = self.stat
+        owner = f"  owner {printable(self.owner)}" if self.owner not in ("", self.label) else ""
         requested = "  (asked to release)" if self.data.endswith(REVOKE) else ""
         return (
             f"{verbs[not self.holds]:6}  {self.kind:9}  {format_time(stat.ctime)}  "
             f"{format_age(now_ms - stat.ctime):>7}  session {in_hex(stat.ephemeral_owner)}  {self.label}"
-            f"{requested}"
+            f"{owner}{requested}"
         )
 
 

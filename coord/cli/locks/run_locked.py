@@ -18,8 +18,8 @@ from __future__ import annotations
 import os
 import random
 import signal
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -27,7 +27,7 @@ from typing import Final
 
 import trio
 
-from coord import Client, in_hex
+from coord import Client, CoordError, in_hex
 from coord.cli.job import ExitWith
 from coord.cli.locks.deadline import Deadlines, compute_deadlines, grace_period
 from coord.cli.locks.supervisor import (
@@ -42,7 +42,6 @@ from coord.cli.locks.supervisor import (
 from coord.client.protocol.requests import check_path
 from coord.recipes import (
     KAZOO,
-    Contender,
     Election,
     Grant,
     Layout,
@@ -55,6 +54,7 @@ from coord.recipes.base.background_task import background_task
 from coord.recipes.election import PAUSE_SECONDS
 from coord.tools import tls
 from coord.tools.command_io import Output
+from coord.tools.lock_search import read_lock_status
 
 LOST: Final = 123
 NOT_ACQUIRED: Final = 124
@@ -120,7 +120,7 @@ async def lock(
             return (await command.acquire_and_run(acquire)).status
         except (trio.WouldBlock, trio.TooSlowError):
             raise ExitWith(
-                options.conflict_code, f"lock {path} is not free{await _describe_holder(recipe.contenders)}"
+                options.conflict_code, f"lock {path} is not free{await _describe_holder(zk, path)}"
             ) from None
 
 
@@ -148,7 +148,7 @@ async def elect(
                 with trio.fail_after(options.wait) as limit:
                     result = await command.acquire_and_run(election.lead, limit)
             except trio.TooSlowError:
-                holder = await _describe_holder(election.contenders)
+                holder = await _describe_holder(zk, path)
                 raise ExitWith(
                     options.conflict_code, f"not elected within {options.wait:g} s{holder}"
                 ) from None
@@ -162,11 +162,11 @@ async def elect(
             await trio.sleep(random.uniform(0, PAUSE_SECONDS))
 
 
-async def _describe_holder(contenders: Callable[[], Awaitable[list[Contender]]]) -> str:
-    """Return the current holder for an error message, or "" if the server does not answer soon."""
-    with trio.move_on_after(HOLDER_LOOKUP_SECONDS):
-        for holder in await contenders():
-            return f": held by {holder.data.decode(errors='replace') or holder.path.rpartition('/')[2]}"
+async def _describe_holder(zk: Client, path: str) -> str:
+    """Return the current holder for an error message, or "" if the server does not name one soon."""
+    with trio.move_on_after(HOLDER_LOOKUP_SECONDS), suppress(CoordError):
+        for holder in (await read_lock_status(zk, path)).holders:
+            return f": held by {holder.description}"
     return ""
 
 

@@ -13,15 +13,16 @@ run. `GuardedCommand` runs the process, and stops it before the held lock (the *
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from math import inf
 from typing import Final
 
 import trio
 
-from coord import Client, SessionState
+from coord import Client, CoordError, SessionState, owner_names
 from coord.cli.job import ExitWith
-from coord.cli.locks.run_locked import FAILED, LOST, GuardedCommand, LockOptions
+from coord.cli.locks.run_locked import FAILED, HOLDER_LOOKUP_SECONDS, LOST, GuardedCommand, LockOptions
 from coord.cli.locks.supervisor import (
     SIGNALLED,
     TERMINATION_SIGNALS,
@@ -38,6 +39,7 @@ from coord.recipes.timetables.schedules import Schedule, latest_due_times
 from coord.recipes.timetables.worker import ClockSkewError, JobWorker, Worker, WorkerClock, time_limit_error
 from coord.retry import Retry
 from coord.tools.command_io import Output
+from coord.tools.formats import printable
 
 TIMED_OUT: Final = 124
 """The exit code after `--time-limit`, as in timeout(1)."""
@@ -86,7 +88,8 @@ async def once(
             raise ExitWith(FAILED, f"{path}: stopped waiting at the next scheduled time: {outage}")
         print_error(f"{path}: the result may not have been recorded, so the run may be repeated: {outage}")
     if command.status is None and not quiet:
-        print_error(f"{path}: {_why_not_run(worker.znode.state, due)}")
+        owner = await _owner_of_claim(zk, worker)
+        print_error(f"{path}: {printable(_why_not_run(worker.znode.state, due, owner))}")
     return command.status or 0
 
 
@@ -179,11 +182,24 @@ class _ScheduledCommand:
         print_error(f"{str(loss).removeprefix(f'{loss.path}: ')}; the command was stopped")
 
 
-def _why_not_run(state: JobState, due: int) -> str:
+async def _owner_of_claim(zk: Client, worker: JobWorker) -> str:
+    """Return the name of the client that runs the job, or "" if the server does not name one soon."""
+    if worker.znode.state.run is not None:
+        with trio.move_on_after(HOLDER_LOOKUP_SECONDS), suppress(CoordError):
+            (owner,) = await owner_names(zk, [worker.znode.claim])
+            return owner
+    return ""
+
+
+def _why_not_run(state: JobState, due: int, owner: str) -> str:
+    """`owner` is the client that runs the job. It is omitted if it equals the worker's name."""
     if state.paused is not None:
         return f"paused by {state.paused.by}"
     if state.run is not None:
-        return f"running on {state.run.worker} since {_time(state.run.began_ms / 1000)}"
+        worker = state.run.worker
+        if owner not in ("", worker):
+            worker += f" ({owner})"
+        return f"running on {worker} since {_time(state.run.began_ms / 1000)}"
     last = state.last
     if last is None or last.due_s < due:
         return f"no run is scheduled for {_time(due)}"

@@ -31,9 +31,12 @@ def locks(path: str, watch: bool) -> Job:
 
     Examples: coord locks /jobs/nightly, or coord locks /
 
-    Works with the locks, read/write locks and semaphores of coord, kazoo and Curator. The time shown is when
-    each contender joined the wait queue. The search skips subtrees that you may not read. --watch shows only
-    the lock at PATH. The exit code is 1 if PATH itself has no holder, whichever locks are below it.
+    Works with the locks, read/write locks and semaphores of coord, kazoo and Curator. Each line shows when
+    the contender joined the wait queue, its session and its data. On a coord server, it also shows the
+    owner: the client's HOST:PID or network address.
+
+    The search skips subtrees that you may not read, and --watch shows only the lock at PATH. The exit code is
+    1 if PATH itself has no holder, even if locks below it are held.
     """
     return long_running(with_client(lock_listing.locks, path, watch=watch))
 

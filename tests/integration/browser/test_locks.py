@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import socket
 from contextlib import suppress
 from typing import Any
 
@@ -12,6 +14,7 @@ from tests.integration.browser.console_thread import NARROW, expect
 from tests.integration.browser.test_editor import hold
 
 GUID = "0" * 32
+OWNER = f"{socket.gethostname()}:{os.getpid()}"
 WATCHING = "**/api/live"
 
 
@@ -23,7 +26,9 @@ def test_a_stuck_lock_is_released_after_confirmation(
         page.goto(f"{address}#/locks")
         card = page.locator(".lock", has_text=root)
         expect(card.locator(".holder")).to_contain_text("stuck")
+        expect(card.locator(".holder .contender-owner")).to_have_text(OWNER)
         card.get_by_role("button", name="Release").click()
+        expect(page.get_by_role("dialog")).to_contain_text(f"stuck ({OWNER}) holds")
         expect(page.get_by_role("dialog")).to_contain_text("make sure that it has exited")
         page.get_by_role("button", name="Cancel").click()
         assert zk.children(f"{root}/lock") != []
@@ -52,6 +57,7 @@ def test_long_names_stay_inside_the_card(
     page.goto(f"{address}#/locks")
     card = page.locator(".lock", has_text=root)
     expect(card.get_by_role("button", name="Release")).to_be_visible()
+    expect(card.locator(".holder .contender-name")).to_have_text(OWNER)
     assert card.evaluate(OVERFLOWING) == []
     assert card.evaluate("card => card.getBoundingClientRect().right <= innerWidth")
 

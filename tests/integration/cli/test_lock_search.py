@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import socket
 from typing import Any
 
 import pytest
 import trio
 
-from coord import CREATOR_ACL, Client
+from coord import CREATOR_ACL, Client, in_hex
 from coord.tools.lock_listing import locks
 from coord.tools.subtrees.search_walk import SearchWalk
 from recipes import CURATOR, KAZOO, Election, Layout, Lock, Once, Semaphore
@@ -85,6 +87,18 @@ async def test_a_persistent_child_is_not_mistaken_for_the_holder(child: str) -> 
         async with Lock(zk, "/jobs", b"ann"):
             assert await locks(zk, out, "/jobs") == 0
         assert seen(out) == [("holds", "exclusive", "ann")]
+
+
+async def test_the_owner_is_shown_unless_the_data_names_it() -> None:
+    owner = f"{socket.gethostname()}:{os.getpid()}"
+    async with several(1) as (zk,), Lock(zk, "/plain") as grant, Lock(zk, "/named", owner):
+        out = Recorder()
+        await locks(zk, out, "/plain")
+        await locks(zk, out, "/named")
+    plain, named = map(str, out.lines)
+    assert plain.endswith(f"  {grant.path.removeprefix('/plain/')}  owner {owner}")
+    assert named.endswith(f"session {in_hex(grant.session_id)}  {owner}")
+    assert [result.json()["holders"][0]["owner"] for result in out.results] == [owner, owner]
 
 
 async def test_leases_are_not_mistaken_for_permits() -> None:

@@ -6,6 +6,7 @@ import os
 import re
 import select
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -15,6 +16,7 @@ from pathlib import Path
 import pytest
 from trio.testing import MockClock
 
+from coord import in_hex
 from recipes import Contender, Election, Lock
 from tests.integration.cli.conftest import Coord, Refused
 from tests.integration.cli.terminal import CTRL_C, Terminal
@@ -213,11 +215,14 @@ def test_a_refused_lock_names_its_holder(
     one = Beating(tmp_path, "one")
     holder = begin(lasting, "lock", "/taken", "--data", "ann", "--", *one.command())
     wait_until(one.beats)
-    taken = "lock /taken is not free: held by ann"
+    owner = f"{socket.gethostname()}:{holder.pid}"
+    session = in_hex(in_line(lasting, "/taken")[0].session_id)
+    held = f"held by ann ({owner}, session {session})"
+    taken = f"lock /taken is not free: {held}"
     assert refused("lock -n /taken -- true") == (124, taken)
     assert refused("lock -w 0.1 -E 9 /taken -- true") == (9, taken)
-    assert refused("elect -w 0.1 /taken -- true") == (124, "not elected within 0.1 s: held by ann")
-    assert re.match(r"holds   exclusive  .*  session 0x[0-9a-f]+  ann\n\Z", ok("locks /taken"))
+    assert refused("elect -w 0.1 /taken -- true") == (124, f"not elected within 0.1 s: {held}")
+    assert re.match(rf"holds   exclusive  .*  session {session}  ann  owner {owner}\n\Z", ok("locks /taken"))
     holder.send_signal(signal.SIGTERM)
     assert ended(holder)[0] == 143
 

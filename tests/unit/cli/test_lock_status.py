@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from coord import Stat
 from coord.tools.formats import format_age
-from coord.tools.lock_status import lock_paths, ordered_queue
+from coord.tools.lock_status import ContenderStatus, lock_paths, ordered_queue
 
 GUID = "c04e2b1c5b0d4a7d8f6e1a2b3c4d5e6f"
 DASHES = "c04e2b1c-5b0d-4a7d-8f6e-1a2b3c4d5e6f"
@@ -39,6 +42,17 @@ def test_semaphores_keep_permits_apart_from_the_queue() -> None:
     curator = lock_paths("/s", ["leases", "locks"])
     assert (curator.queue, curator.permits) == ("/s/locks", "/s/leases")
     assert curator.is_permit(f"_c_{DASHES}-lease-0000000001")
+
+
+def test_a_contender_is_described_by_what_is_known() -> None:
+    stat = Stat(*[0] * 11)._replace(ephemeral_owner=0x1F)
+    unknown = ContenderStatus(True, "exclusive", "/a/znode", b"", stat)
+    assert unknown.description == "session 0x1f"
+    assert unknown.line(0, ("holds", "waits")).endswith("  session 0x1f  znode")
+    assert unknown.json()["owner"] is None
+    hostile = replace(unknown, data=b"a\nb", owner="c\x1b[2J")
+    assert hostile.description == "a·b (c·[2J, session 0x1f)"
+    assert hostile.line(0, ("holds", "waits")).endswith("  a·b  owner c·[2J")
 
 
 def test_ages_have_two_units_at_most_and_are_never_negative() -> None:

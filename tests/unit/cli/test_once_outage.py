@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import socket
+
 import pytest
 import trio
 import trio.testing
@@ -51,3 +54,26 @@ async def wait_during_an_outage() -> float:
 def test_it_gives_up_at_the_next_scheduled_time() -> None:
     waited = trio.run(wait_during_an_outage, clock=trio.testing.MockClock(autojump_threshold=0))
     assert 10 < waited < 60
+
+
+@pytest.mark.trio
+async def test_it_names_the_client_that_is_still_running_the_job(capsys: pytest.CaptureFixture[str]) -> None:
+    began = trio.Event()
+
+    async def work(run: Run) -> None:
+        began.set()
+        await trio.sleep_forever()
+
+    async with (
+        embedded_server() as server,
+        coord.connect(server.connect_string) as zk,
+        coord.connect(server.connect_string) as other,
+        trio.open_nursery() as nursery,
+    ):
+        timetable = Timetable(other, "/jobs", identifier="ann\x1b[2J")
+        timetable.add("report", work, every=60)
+        nursery.start_soon(timetable.run)
+        await began.wait()
+        await once(zk, None, "/jobs/report", ["true"], schedule_from(every=60), LockOptions(b"me"))
+        nursery.cancel_scope.cancel()
+    assert f"running on ann·[2J ({socket.gethostname()}:{os.getpid()}) since " in capsys.readouterr().err

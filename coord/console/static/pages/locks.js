@@ -133,7 +133,9 @@ function lockCard({ path, holders, waiting }, writable) {
 }
 
 /** `release` opens the dialog that releases the lock, or is false if the lock cannot be released. */
-function contenderRow({ who, path, kind, since_ms, session }, rank, verb, release = false) {
+function contenderRow({ who, owner, path, kind, since_ms, session }, rank, verb, release = false) {
+    const showsOwner = Boolean(owner) && owner !== who;
+    const title = [who, showsOwner && owner, `session ${session}`].filter(Boolean).join("\n");
     const state = kind === "read" || kind === "write" ? `${verb} (${kind})` : verb;
     return element(
         "li",
@@ -141,8 +143,9 @@ function contenderRow({ who, path, kind, since_ms, session }, rank, verb, releas
         element("span", { class: "contender-rank", "aria-hidden": "true" }, rank),
         element(
             "a",
-            { class: "contender-name", href: linkTo("tree", path), title: `${who}\nsession ${session}` },
+            { class: "contender-name", href: linkTo("tree", path), title },
             who,
+            showsOwner && element("span", { class: "contender-owner" }, owner),
         ),
         element("span", { class: "soft" }, state, " · requested ", timeAgo(since_ms)), // no grant time is stored
         release && button("Release", { class: "button release", name: path, onclick: release }),

@@ -7,13 +7,13 @@ import { notice } from "../notices.js";
 import { timeAgo } from "../format.js";
 
 /** The second argument is one of the `holders` in the response of /api/lock. */
-export function openRelease(lock, { path, who, since_ms, session }) {
+export function openRelease(lock, { path, who, owner, since_ms, session }) {
     const content = [
         element(
             "p",
             {},
             element("strong", {}, who),
-            " holds ",
+            owner && owner !== who ? ` (${owner}) holds ` : " holds ",
             element("strong", { class: "mono" }, lock),
             " in session ",
             element("code", {}, session),

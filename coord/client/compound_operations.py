@@ -103,8 +103,8 @@ async def owner_names(zk: Operations, paths: Sequence[str]) -> list[str]:
     is missing, persistent or unreadable, or if the server does not know the name, as Apache ZooKeeper never
     does. Clients choose their own names, so use them only for diagnosis.
 
-    If no server replies for `OWNER_NAMES_SECONDS`, the remaining names are "". An outage therefore does not
-    block the caller. Raises the errors of `Client.exists` except `NoAuth`.
+    If a batch of requests is not answered within `OWNER_NAMES_SECONDS`, the remaining names are "", so an
+    outage does not block the caller. Raises the errors of `Client.exists` except `NoAuth`.
     """
     results: list[str | CoordError] = []
     for start in range(0, len(paths), READS_IN_FLIGHT):

@@ -141,7 +141,8 @@ class Replica:
             self, config, peer, machine, self.totals, begin_sasl
         )
         self.sessions, self.watches, self.scheduler = context.sessions, context.watches, context.scheduler
-        self._slow_requests, self._names = context.slow_requests, context.names
+        self._slow_requests = context.slow_requests
+        self._names = context.names
         self._proposed: dict[int, Batch] = {}  # by first zxid, until it is passed to the disk
         self._unapplied: deque[Batch] = deque(history)
         self.batches_to_count: list[Batch] = []  # applied, but not in the statistics yet

@@ -26,7 +26,9 @@ from coord.zab.peer import Peer
 
 class SessionNames:
     def __init__(self, peer: Peer, machine: Machine, sessions: SessionTracker) -> None:
-        self._peer, self._machine, self._sessions = peer, machine, sessions
+        self._peer = peer
+        self._machine = machine
+        self._sessions = sessions
         self._names: dict[int, bytes] = {}  # by session id
         self._is_supported = True  # whether the last leader that this member joined supports names
         self._subscribers: list[Link] = []

@@ -282,10 +282,10 @@ def _function(node: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[str]:
     returns = _annotation(node.returns) if node.returns else "None"
     if is_context_manager:
         returns = re.sub(r"^Iterator\[", "AbstractContextManager[", returns)
+    if node.name == "acquire":
+        _add_blocking(args)
     if "returns_grant" in decorators:  # the method acquires at once, and returns the held lock
         returns = "_Grants" if "tuple[" in returns else "Grant"
-        if node.name == "acquire":
-            _add_blocking(args)
         _add_keyword(args, "on_lost", "Callable[[Grant], object] | None")
     yield f"def {node.name}({ast.unparse(args)}) -> {returns}: ..."
 

@@ -37,8 +37,8 @@ from coord.bridge.proxy import Proxy
 from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_innermost_block
 from coord.errors import ClientClosed
 from coord.proxy_markers import is_grant_method
-from coord.recipes import GrantLost
-from coord.values import seconds_of
+from coord.recipes import GrantLost, RateLimiter
+from coord.recipes.base.timeouts import timeout_seconds
 
 logger = logging.getLogger("coord.bridge")
 
@@ -47,7 +47,7 @@ ACQUIRE_DOCSTRING_SUFFIX: Final = """
         This method acquires immediately and returns the grant, which is truthy. Call its `release`, or use it
         in a `with` block. If the grant is not acquired in time, or would have to wait, the result is falsy,
         and entering it raises the error named above. If the grant is lost, `on_lost(grant)` is called once,
-        in its own thread. As in `threading`, `acquire` also takes ``blocking=False`` and ``timeout=-1``.
+        in its own thread. As in `threading`, `acquire` also takes `False` or ``blocking=False``.
 """
 
 
@@ -58,6 +58,18 @@ def gives_grants(original: type) -> bool:
 class ThreadSideWithGrants(ThreadSide):
     """Extends `ThreadSide` so that the methods marked with `returns_grant` acquire immediately."""
 
+    def wrap_async_method(self, name: str, original: Callable[..., Any]) -> Callable[..., Any]:
+        method = super().wrap_async_method(name, original)
+        if original is not RateLimiter.acquire:
+            return method
+
+        @functools.wraps(method)
+        def acquire(self: Proxy, *args: Any, **kwargs: Any) -> Any:
+            args, kwargs = _from_threading_style(args, kwargs)
+            return method(self, *args, **kwargs)
+
+        return acquire
+
     def wrap_sync_method(self, name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         if not is_grant_method(original):
             return super().wrap_sync_method(name, original)
@@ -67,8 +79,8 @@ class ThreadSideWithGrants(ThreadSide):
             if name == "acquire":
                 args, kwargs = _from_threading_style(args, kwargs)
             real_args, real_kwargs = self._factory.unwrap_arguments(self._portal, original, args, kwargs)
-            is_nonblocking = "wait" in signature.parameters and seconds_of(kwargs.get("timeout")) == 0
-            if is_nonblocking:  # do not wait for other holders, but do wait for the server's reply
+            is_nonblocking = "wait" in signature.parameters and timeout_seconds(kwargs.get("timeout")) == 0
+            if is_nonblocking:  # so that an outage raises `ConnectionLost`, and is not taken for a busy lock
                 real_kwargs |= {"timeout": None, "wait": False}
             open_manager = functools.partial(getattr(self._real, name), *real_args, **real_kwargs)
             try:
@@ -93,15 +105,13 @@ class ThreadSideWithGrants(ThreadSide):
 
 
 def _from_threading_style(args: Any, kwargs: dict[str, Any]) -> tuple[Any, dict[str, Any]]:
-    """Translate the arguments of `threading.Lock.acquire`: ``(blocking, timeout)``, where -1 is no limit."""
+    """Translate the arguments of `threading.Lock.acquire`: ``(blocking, timeout)``."""
     if args and isinstance(args[0], bool):
         args, kwargs = args[2:], dict(**dict(zip(("blocking", "timeout"), args, strict=False)), **kwargs)
     if "blocking" in kwargs:
         if "wait" in kwargs:
             raise TypeError("got both `blocking` and `wait`, which mean the same: pass only one")
         kwargs["wait"] = kwargs.pop("blocking")
-    if kwargs.get("timeout") == -1:
-        kwargs["timeout"] = None
     return args, kwargs
 
 

@@ -50,6 +50,7 @@ from coord.bridge.proxy import (
     END,
     NEXT_EVENT_METHODS,
     RECEIVE_METHODS,
+    TRIO_PACKAGES,
     Proxy,
     Side,
     keep_unread,
@@ -60,11 +61,13 @@ from coord.bridge.proxy import (
 from coord.bridge.thread_callback import ThreadCallback, thread_state
 from coord.bridge.thread_deadlines import Cancelled, Timeout, earliest_deadline, has_deadline
 from coord.callbacks import check_synchronous
+from coord.recipes.base.attempts import CONTENTION_SECONDS, contention_of, one_attempt
 from coord.recipes.base.background_task import background_task
 from coord.recipes.base.reentrancy import runs_event_loop
+from coord.recipes.base.timeouts import timeout_seconds
 from coord.recipes.timetables.run import RunTransaction
 from coord.urgent_warning import warn
-from coord.values import Duration, seconds_of
+from coord.values import Duration
 
 T = TypeVar("T")
 
@@ -200,6 +203,27 @@ def call(
             if channel is not None:
                 keep_unread(channel, task_call)
         raise
+
+
+def _with_zero_timeout(
+    fn: Callable[[], Awaitable[T]], method: Callable[..., Any], target: object
+) -> tuple[Callable[[], Awaitable[T]], float]:
+    """Return the function and the timeout for `call`, given that `fn` calls `method` with a timeout of 0.
+
+    A method that waits for others makes one attempt. A user's method gets a fixed time, because its waits for
+    others cannot be told from its requests. For all other methods, the timeout has already expired.
+    """
+    if (contention := contention_of(method)) is not None:
+        return partial(_attempt, fn, method.__name__, target, contention), inf
+    is_users_method = method.__module__.partition(".")[0] not in TRIO_PACKAGES
+    return fn, CONTENTION_SECONDS if is_users_method else 0
+
+
+async def _attempt(fn: Callable[[], Awaitable[T]], call_name: str, target: object, contention: float) -> T:
+    zk = getattr(target, "_zk", None)  # a cache or a configuration answers without a server
+    with one_attempt(inf if zk is None else zk.session.timeout, contention):
+        return await fn()
+    raise TooSlowError(f"timed out after 0 s: {call_name}{_outage_of(target)}")
 
 
 def _only_ctrl_c_interrupts() -> bool:
@@ -342,18 +366,19 @@ class ThreadSide(Side):
             channel = self if name in RECEIVE_METHODS else None
             if channel is not None and (unread := take_unread(channel)) is not END:
                 return unread
-            timeout = None if has_own_timeout else kwargs.pop("timeout", None)
+            seconds = inf if has_own_timeout else timeout_seconds(kwargs.pop("timeout", None))
             real_args, real_kwargs = self._factory.unwrap_arguments(self._portal, original, args, kwargs)
-            if make_request and timeout is None and accepts_keywords(kwargs) and _only_ctrl_c_interrupts():
+            if make_request and seconds == inf and accepts_keywords(kwargs) and _only_ctrl_c_interrupts():
                 request = make_request(self._real, *real_args, **real_kwargs)
                 return run_fast_call(self._portal, request, name, _blocked_loop_hook(name))
             if next_event and _only_ctrl_c_interrupts():
                 event = next_event(self._real, *real_args, **real_kwargs)
                 # The fast path has no timer, so a timeout is allowed only if the event is ready.
-                if timeout is None or (seconds_of(timeout) > 0 and event.is_decided()):
+                if seconds == inf or (seconds > 0 and event.is_decided()):
                     return receive_event(self._portal, event, name, _blocked_loop_hook(name))
-            fn = partial(getattr(self._real, name), *real_args, **real_kwargs)
-            seconds = inf if timeout is None else seconds_of(timeout)
+            fn: Callable[[], Awaitable[Any]] = partial(getattr(self._real, name), *real_args, **real_kwargs)
+            if seconds == 0:
+                fn, seconds = _with_zero_timeout(fn, original, self._real)
             result = call(self._portal, fn, name, seconds, target=self._real, channel=channel)
             return self._factory.wrap(self._portal, result)
 
@@ -481,8 +506,9 @@ class StoppableGrant(Proxy):
                     async with background_task(partial(_cancel_after, wait_for_stop, scope)):
                         await self._real.verify()
 
-        seconds = inf if timeout is None else seconds_of(timeout)
-        call(self._portal, verify, "verify", seconds, target=self._real, result_notifies=True)
+        call(
+            self._portal, verify, "verify", timeout_seconds(timeout), target=self._real, result_notifies=True
+        )
         self.ensure(even_if_ending=even_if_ending)
 
     def wait_lost(self, timeout: Duration | None = None) -> bool:
@@ -500,8 +526,7 @@ class StoppableGrant(Proxy):
             return self._record_notification(lost or self._stop_requested)
 
         try:
-            seconds = inf if timeout is None else seconds_of(timeout)
-            return call(self._portal, wait, "wait_lost", seconds, result_notifies=True)
+            return call(self._portal, wait, "wait_lost", timeout_seconds(timeout), result_notifies=True)
         except TooSlowError:
             return self.lost
 

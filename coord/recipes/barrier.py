@@ -23,6 +23,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from coord import ACL, Client, NoAuth, NodeExists, NoNode, NotReadOnly
+from coord.recipes.base.attempts import allows_attempts
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.retry import Retry
@@ -72,13 +73,14 @@ class Barrier:
             with Retry():
                 return await self._zk.exists(self.path, linearizable=True) is not None
 
-    async def wait(self) -> None:
-        """Return when the barrier is open, or was opened since this call."""
+    @allows_attempts()
+    async def wait(self) -> bool:
+        """Return True when the barrier is open, or was opened since this call."""
         closed, long_wait = None, LongWait(f"the barrier {self.path} to be opened")
         while True:
             with Retry(), self._zk.watch() as watch:
                 # Linearizable, so that a barrier closed just before this call does not look open.
                 stat = await self._zk.exists(self.path, watch=watch, linearizable=True)
                 if stat is None or stat.czxid != (closed := closed or stat).czxid:
-                    return
+                    return True
                 await long_wait.wait(watch.wait)

@@ -32,6 +32,7 @@ from coord import Client, Node, NoNode, Stat
 from coord.callbacks import check_synchronous
 from coord.errors import NOT_PICKLABLE
 from coord.proxy_markers import internal_members
+from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.background_task import background_task
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
@@ -74,12 +75,13 @@ class LiveConfig(Generic[T]):
     def value(self) -> T:
         return self._values.value
 
+    @allows_attempts()
     async def wait_value(self, holds: Callable[[T], bool], *, held_for: Duration = 0.0) -> T:
         """Return the first value, from now on, for which ``holds(value)`` is true (and stays true for
         `held_for` seconds)."""
         wait = partial(_wait_until, partial(self._values.wait_value, held_for=seconds_of(held_for)), holds)
         if held_for:  # `LongWait` restarts its wait once, which would reset `held_for`
-            return await wait()
+            return await wait_for_others(wait)
         return await LongWait(f"a matching value of {self.path}", expected=True).wait(wait)
 
     async def wait_transition(self, holds: Callable[[T, T], bool] = _always) -> tuple[T, T]:

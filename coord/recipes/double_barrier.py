@@ -70,10 +70,10 @@ from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant
 from coord.recipes.base.names import checked_name, stripped_path
 from coord.recipes.base.reentrancy import Claim
-from coord.recipes.base.timeouts import LongWait, timeout_with_reason
+from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BarrierLost, MemberNameTaken
 from coord.retry import Retry
-from coord.values import Duration, bytes_of, seconds_of
+from coord.values import Duration, bytes_of
 
 READY: Final = "ready"
 
@@ -208,19 +208,23 @@ class DoubleBarrier(SharedContextManager[Grant]):
     ) -> AsyncIterator[Grant]:
         """Wait until `count` members have arrived, run the block, and leave together with the others.
 
-        `timeout` (in seconds; None for no limit) bounds only the wait for the others to arrive, and raises
-        `trio.TooSlowError`. When the membership can no longer be guaranteed, the block is cancelled and
-        raises `BarrierLost`; the others then continue without us. A block that raises or is cancelled leaves
-        at once. Entering raises `BarrierLost` if the member may have missed its round, `MemberNameTaken` if a
-        newer member takes its name, and RuntimeError if this task is already in the barrier.
+        `timeout` (in seconds; None or -1 for no limit) bounds only the wait for the others to arrive, and
+        raises `trio.TooSlowError`. With 0, the member enters only if it does not have to wait for anyone.
+        When the membership can no longer be guaranteed, the block is cancelled and raises `BarrierLost`; the
+        others then continue without us. A block that raises or is cancelled leaves at once. Entering raises
+        `BarrierLost` if the member may have missed its round, `MemberNameTaken` if a newer member takes its
+        name, and RuntimeError if this task is already in the barrier.
         """
+        limit = WaitLimit.start(timeout)
         claim = Claim(self, self._zk, self.path)  # in-process, to detect self-deadlock
-        if any(other.recipe is self for other in claim.enclosing):
+        # `timeout` does not count as a limit here, because leaving would wait for the outer block.
+        if any(other.recipe is self for other in claim.enclosing) and claim.may_wait_forever(
+            is_bounded=False
+        ):
             raise RuntimeError(f"this task is already inside {self!r}")
-        claim.check_deadlock(None)  # through a second object, leaving would wait for the outer block
+        claim.check_deadlock(is_bounded=False)
         with claim:
-            failure, timeout = f"did not reach {self.count} members", seconds_of(timeout)
-            async with timeout_with_reason(self._zk, self.path, failure, timeout=timeout, wait=True):
+            async with limit.enforce(self._zk, self.path, f"did not reach {self.count} members"):
                 own_znode, horizon = await self._enter(bytes_of(self.data if data is None else data))
             what = f"place in the double barrier {self.path}"
             async with hold_grant(

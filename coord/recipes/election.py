@@ -41,6 +41,7 @@ import trio
 from coord import ACL, Client, CoordError, Loss, SessionExpired, States, Watch
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks, returns_grant
+from coord.recipes.base.attempts import allows_attempts, end_attempt
 from coord.recipes.base.contender_names import KAZOO, ContenderName, Layout
 from coord.recipes.base.contender_queue import Contender, ContenderQueue
 from coord.recipes.base.grant import REVOKE, Grant
@@ -126,13 +127,14 @@ class Election:
         """Wait until this candidate is elected, and lead during the block. If the term ends first, the block
         is cancelled and raises `LeadershipLost`.
 
-        `timeout` (in seconds; None for no limit) bounds the campaign, not the term, and raises
-        `trio.TooSlowError`. If `wait` is false and there is a leader, this raises `trio.WouldBlock`. `data`
-        overrides the election's data for this term. If `on_loss` is "move_on", a lost term ends the block
-        without an error, and `Grant.lost` is true.
+        `timeout` (in seconds; 0 for one attempt; None or -1 for no limit) bounds the campaign, not the term,
+        and raises `trio.TooSlowError`. If `wait` is false and there is a leader, this raises
+        `trio.WouldBlock`. `data` overrides the election's data for this term. If `on_loss` is "move_on", a
+        lost term ends the block without an error, and `Grant.lost` is true.
         """
         return self._candidacy.acquire(wait=wait, timeout=timeout, data=data, on_loss=on_loss)
 
+    @allows_attempts()
     @async_callbacks("fn")
     async def run(
         self, fn: Callable[[Grant], Awaitable[T]], *, pause: Duration = PAUSE_SECONDS, again: bool = False
@@ -150,10 +152,11 @@ class Election:
         fn, pause = AsyncFunction(fn, "Election.run"), seconds_of(pause)
         if not 0 <= pause < math.inf:
             raise ValueError(f"pause must be a finite number of seconds, at least 0, got {pause}")
+        timeout = 0 if end_attempt() else None
         while True:
             term: Grant | None = None
             try:
-                async with self.lead() as term:
+                async with self.lead(timeout=timeout) as term:
                     return await fn(term)
             except (CoordError, ExceptionGroup) as failure:
                 if not _ends_only_term(failure, lost=term is not None and term.lost, again=again):

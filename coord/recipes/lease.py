@@ -27,6 +27,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple, TypeVar
 
 from coord import BadVersion, Client, NodeExists, NoNode, Stat
+from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.json_data import parse_json
 from coord.recipes.base.names import stripped_path
@@ -116,6 +117,7 @@ class Lease:
                 held, _ = await self._read(linearizable=linearizable)
                 return held if held is not None and self._clock() < held.end else None
 
+    @allows_attempts(contention=CONTENTION_SECONDS)
     async def take(self) -> datetime | None:
         """Take or extend the lease. Returns its end (UTC), or None if another holder has it.
 
@@ -124,6 +126,7 @@ class Lease:
         """
         return await self._locked(self._take)
 
+    @allows_attempts(contention=CONTENTION_SECONDS)
     async def release(self) -> None:
         """Give up the lease before its end, if it is ours."""
         await self._locked(self._release)
@@ -182,6 +185,7 @@ class MultiLease:
         """Raises ValueError for a `count` or `seconds` below 1."""
         if count < 1:
             raise ValueError(f"count must be at least 1 for a MultiLease, got {count}")
+        self._zk = zk
         self.path = path
         parent = stripped_path(path or "/")
         self._leases = [Lease(zk, f"{parent}/{n}", seconds, holder, clock=clock) for n in range(count)]
@@ -193,6 +197,7 @@ class MultiLease:
         """The current holders, in the order of the leases' numbers."""
         return [held for lease in self._leases if (held := await lease.current()) is not None]
 
+    @allows_attempts(contention=CONTENTION_SECONDS)
     async def take(self) -> datetime | None:
         """Extend our lease, or take the first free one. Returns its end, or None if all are taken.
 
@@ -209,6 +214,7 @@ class MultiLease:
                 return end
         return None
 
+    @allows_attempts(contention=CONTENTION_SECONDS)
     async def release(self) -> None:
         """Give up every lease that is ours."""
         for lease in self._leases:

@@ -5,7 +5,7 @@ these two steps, also for semaphores and elections. `MultiLock` acquires several
 
 - *Contenders*, the clients that want the lock, get it in order of arrival.
 - A `Lock` can be reused and shared by tasks, and each `async with` yields a new `Grant`, the holder's handle.
-  A task that enters a lock that it already holds gets a RuntimeError, as with `trio.Lock`.
+  A task that would wait without a limit for a lock that it already holds gets a RuntimeError.
 - A `reentrant` lock can be entered again unless it was lost, and is released by its outermost block.
 - If the session may have expired, the block is cancelled and raises `LockLost`. This does not stop work in an
   *outer* nursery, in threads or in shielded scopes. Protect such work with `Grant.token`.
@@ -40,7 +40,7 @@ from coord.recipes.base.contender_names import KAZOO, Kind, Layout
 from coord.recipes.base.contender_queue import Contender, ContenderQueue
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant, release_znode
 from coord.recipes.base.reentrancy import Claim, is_grant_deadline, qualified_path
-from coord.recipes.base.timeouts import LongWait, timeout_with_reason
+from coord.recipes.base.timeouts import LongWait, WaitLimit, checked_timeout
 from coord.recipes.errors import GrantLost, LockLost
 from coord.values import Duration, bytes_of, seconds_of
 
@@ -54,12 +54,8 @@ class _DefaultTimeout(float):
 DEFAULT_TIMEOUT: Final[float] = _DefaultTimeout(inf)
 
 
-def check_options(
-    timeout: float | None = None, data: bytes = b"", on_loss: OnLoss = "raise", hold_at_most: float = math.inf
-) -> None:
+def check_options(data: bytes = b"", on_loss: OnLoss = "raise", hold_at_most: float = math.inf) -> None:
     """Validate the options of an acquisition before it sends any request."""
-    if timeout is not None and not timeout >= 0:
-        raise ValueError(f"timeout must be a non-negative number of seconds or None, got {timeout}")
     if on_loss not in ("raise", "move_on"):
         raise ValueError(f"on_loss must be 'raise' or 'move_on', got {on_loss!r}")
     if not hold_at_most > 0:
@@ -105,32 +101,30 @@ class QueuedRecipe(Acquirable[Grant]):
         return await self._queue.holders(watch)
 
     def _set_default_timeout(self, timeout: Duration | None) -> None:
-        self._default_timeout = None if timeout == -1 else seconds_of(timeout)
-        check_options(self._default_timeout)
+        self._default_timeout = checked_timeout(timeout)
 
-    def _with_default(self, wait: bool, timeout: Duration | None) -> tuple[bool, float | None]:
-        """Apply the default timeout to `wait` and `timeout`. A default of 0 means one attempt."""
+    def _start_wait(self, wait: bool, timeout: Duration | None) -> WaitLimit:
+        """Return the limit of an acquisition. A default timeout of 0 fails like ``wait=False``."""
         if timeout is not DEFAULT_TIMEOUT:
-            return wait, seconds_of(timeout)
-        return (False, None) if self._default_timeout == 0 else (wait, self._default_timeout)
+            return WaitLimit.start(timeout, wait=wait)
+        if self._default_timeout == 0:
+            return WaitLimit.start(None, wait=False)
+        return WaitLimit.start(self._default_timeout, wait=wait)
 
     @asynccontextmanager
     async def _hold(
         self,
         claim: Claim,  # the in-process record of this request, which detects self-deadlock
         take: Callable[[LongWait], Awaitable[list[OwnZnode]]],
-        wait: bool,
-        timeout: float | None,
+        limit: WaitLimit,
         on_loss: OnLoss,
         hold_at_most: float,
     ) -> AsyncIterator[Grant]:
         """Acquire znodes with `take`, and hold them. If they are lost before the block begins, requeue."""
-        zk, deadline = self._zk, trio.current_time() + (math.inf if timeout is None else timeout)
+        zk = self._zk
         with claim:
             while claim.grant is None:
-                async with timeout_with_reason(
-                    zk, self.path, "was not granted", timeout=timeout, wait=wait, reason=self._held_by
-                ):
+                async with limit.enforce(zk, self.path, "was not granted", reason=self._held_by):
                     describe = partial(self._describe_wait, trio.current_effective_deadline())
                     first, *others = await take(LongWait(describe, expected=self._expects_long_waits))
                 hold_deadline, other_paths = (
@@ -155,7 +149,6 @@ class QueuedRecipe(Acquirable[Grant]):
                 except GrantLost:
                     if claim.grant is not None or trio.current_time() >= hold_deadline:
                         raise
-                    timeout = max(0.0, deadline - trio.current_time())
 
     async def _held_by(self, *, with_znode: bool = False) -> str:
         """Describe the holders for a message. Returns "" if there are none."""
@@ -180,9 +173,9 @@ class Lock(QueuedRecipe):
     Contenders of another known layout cause `LayoutConflict`. The lock waits for contenders of an unknown
     layout, but they may not wait for it. With `strict`, they cause `LayoutConflict` as well.
 
-    `timeout` is the default of `acquire`, and so also limits the wait of ``async with lock:``. As in
-    filelock, -1 means no limit, and 0 means ``wait=False``. Unlike in redis-py, it does not limit how long
-    the lock is held; `hold_at_most` does that.
+    `timeout` is the default of `acquire`, and so also limits the wait of ``async with lock:``. A default of
+    0 means ``wait=False``, so a busy lock raises `trio.WouldBlock`. Unlike in redis-py, `timeout` does not
+    limit how long the lock is held; `hold_at_most` does that.
     """
 
     _kind = Kind.EXCLUSIVE
@@ -220,33 +213,33 @@ class Lock(QueuedRecipe):
     ) -> AbstractAsyncContextManager[Grant]:
         """Hold the lock during the block.
 
-        `timeout` (in seconds; None for no limit) bounds the acquisition, not the block, and raises
-        `trio.TooSlowError`. If `wait` is false, this raises `trio.WouldBlock` if the lock is not free, and
-        `ConnectionLost` if no server answers within the session timeout. If `on_loss` is "move_on", a lost
-        lock ends the block without an error, and `Grant.lost` is true. `hold_at_most` protects against a
-        holder that hangs while its session stays alive: after that many seconds, the lock is lost and soon
-        passes to the next contender.
+        `timeout` (in seconds; 0 for one attempt; None or -1 for no limit) bounds the acquisition, not the
+        block, and raises `trio.TooSlowError`. If `wait` is false, this raises `trio.WouldBlock` if the lock
+        is not free, and `ConnectionLost` if no server answers within the session timeout. If `on_loss` is
+        "move_on", a lost lock ends the block without an error, and `Grant.lost` is true. `hold_at_most`
+        protects against a holder that hangs while its session stays alive: after that many seconds, the lock
+        is lost and soon passes to the next contender.
 
         Raises `LayoutConflict`, RuntimeError if the task would wait for itself forever, and `NoAuth` at the
         end of the block if the server does not let us delete our znode.
         """
         data, hold_at_most = bytes_of(self.data if data is None else data), seconds_of(hold_at_most)
-        wait, timeout = self._with_default(wait, timeout)
-        check_options(timeout, data, on_loss, hold_at_most)
+        limit = self._start_wait(wait, timeout)
+        check_options(data, on_loss, hold_at_most)
         claim = Claim(self, self._zk, self.path, self._kind)
         if self._reentrant and (held := self._enclosing_grant(claim)) is not None:
             held.ensure()
             return nullcontext(held)
         for other in claim.enclosing:
-            if other.recipe in self._siblings:
+            if other.recipe in self._siblings and claim.may_wait_forever(limit.is_bounded):
                 raise RuntimeError(claim.conflict(other))
-        if wait:
-            claim.check_deadlock(timeout)
+        if limit.wait:
+            claim.check_deadlock(limit.is_bounded)
 
         async def take(long_wait: LongWait) -> list[OwnZnode]:
-            return [await self._queue.reach_front(data, wait=wait, long_wait=long_wait)]
+            return [await self._queue.reach_front(data, wait=limit.wait, long_wait=long_wait)]
 
-        return self._hold(claim, take, wait, timeout, on_loss, hold_at_most)
+        return self._hold(claim, take, limit, on_loss, hold_at_most)
 
     def _enclosing_grant(self, claim: Claim) -> Grant | None:
         held = [other for other in claim.enclosing if other.grant is not None and other.kind is self._kind]
@@ -304,19 +297,18 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
     ) -> AsyncIterator[tuple[Grant, ...]]:
         """Hold all locks during the block.
 
-        `timeout` (in seconds) bounds the whole acquisition and raises `trio.TooSlowError`. With `wait` False
-        it raises `trio.WouldBlock` if one of the locks is not free. Locks acquired so far are then released.
-        Without `timeout`, each lock's own default applies.
+        `timeout` is as for `Lock.acquire`, and bounds the whole acquisition. If `wait` is false, this raises
+        `trio.WouldBlock` if one of the locks is not free. Locks acquired so far are then released. Without
+        `timeout`, each lock's own default applies.
         """
-        timeout = seconds_of(timeout)
+        if timeout is not DEFAULT_TIMEOUT:
+            timeout = WaitLimit.start(timeout, wait=wait).as_timeout()
         for lock in self._locks:
-            check_options(timeout, bytes_of(lock.data))
-        deadline = inf if timeout is None else trio.current_time() + timeout
+            check_options(bytes_of(lock.data))
         grants: dict[Lock, Grant] = {}
         async with AsyncExitStack() as stack:
             for lock in self._in_order:
-                left = timeout if timeout is DEFAULT_TIMEOUT else max(0.0, deadline - trio.current_time())
-                grants[lock] = await stack.enter_async_context(lock.acquire(wait=wait, timeout=left))
+                grants[lock] = await stack.enter_async_context(lock.acquire(wait=wait, timeout=timeout))
             for grant in grants.values():
                 grant.ensure()  # a lost lock cancels this task only at its next await
             yield tuple(grants[lock] for lock in self._locks)

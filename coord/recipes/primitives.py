@@ -11,6 +11,7 @@ from trio_util import AsyncBool
 from coord import ACL, Client, CoordError, NodeExists
 from coord.proxy_markers import returns_grant
 from coord.recipes.base import ephemeral_node
+from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_queue import Contender
 from coord.recipes.base.grant import Grant
 from coord.recipes.read_write_lock import ReadWriteLock
@@ -61,6 +62,7 @@ class ContenderQueue:
         self._lock = ReadWriteLock(zk, path, acl=acl)
 
     @returns_grant
+    @acquire_method
     def acquire(
         self,
         *,

@@ -15,15 +15,14 @@ from typing import Any, Final, Literal, NamedTuple
 import trio
 
 from coord import BadVersion, Client, Stat, get_many
-from coord.recipes.base.acquire import check_client
+from coord.recipes.base.acquire import check_client, check_permits_not_false
 from coord.recipes.base.contender_names import KAZOO
 from coord.recipes.base.contender_queue import ContenderQueue
 from coord.recipes.base.grant import release_znode
 from coord.recipes.base.json_data import encode_json, parse_json
 from coord.recipes.base.names import stripped_path
-from coord.recipes.base.timeouts import LongWait, timeout_with_reason
+from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import LayoutConflict
-from coord.recipes.lock import check_options
 from coord.retry import Retry
 from coord.values import Duration, seconds_of
 
@@ -66,26 +65,29 @@ class RateLimiter:
         self._estimated: set[str] = set()  # the ids that `_estimate_ages` can skip
         self._clock: trio.abc.Clock | None = None  # the clock of the trio run that these fields belong to
 
-    async def acquire(self, permits: int = 1, *, wait: bool = True, timeout: Duration | None = None) -> None:
-        """Take `permits`, in order of arrival. This is a plain call, because there is nothing to release.
+    async def acquire(self, permits: int = 1, *, wait: bool = True, timeout: Duration | None = None) -> bool:
+        """Take `permits`, in order of arrival, and return True. There is nothing to release.
 
-        Raises `trio.TooSlowError` after `timeout` seconds, `trio.WouldBlock` instead of waiting if `wait` is
-        false, and `LayoutConflict` if the path has another `period` or `monotonic_only`.
+        Raises `trio.TooSlowError` after `timeout` seconds (0 for one attempt; None or -1 for no limit),
+        `trio.WouldBlock` instead of waiting if `wait` is false, and `LayoutConflict` if the path has another
+        `period` or `monotonic_only`.
         """
         check_client(self._zk, "RateLimiter.acquire()")
+        check_permits_not_false(permits)
         if type(permits) is not int or not 1 <= permits <= self._limit:
             raise ValueError(f"permits must be an integer from 1 to the limit {self._limit}, got {permits!r}")
-        check_options(timeout := seconds_of(timeout))
+        limit = WaitLimit.start(timeout, wait=wait)
         if self._clock is not (clock := trio.lowlevel.current_clock()):  # a `LazyClient` outlives a trio run
             self._clock, self._mutex, self._expiry, self._estimated = clock, trio.Lock(), {}, set()
         sent: set[str] = set()  # the ids of the entries that this call may have written
         try:
-            async with timeout_with_reason(self._zk, self.path, "gave no permit", timeout=timeout, wait=wait):
-                await self._take(permits, sent, wait)
+            async with limit.enforce(self._zk, self.path, "gave no permit"):
+                await self._take(permits, sent, limit.wait)
         except BaseException:
             if sent:
                 self._zk.janitor.defer(self._state_path, partial(self._refund, permits, sent))
             raise
+        return True
 
     async def _take(self, permits: int, sent: set[str], wait: bool) -> None:
         while not wait:

@@ -4,7 +4,8 @@
   together. A writer waits for its nearest predecessor of either kind.
 - `downgrade` turns a writer into a reader without admitting another writer. One transaction replaces the
   writer's znode by a reader's znode with the same sequence number.
-- A reader cannot upgrade, because two that tried would deadlock. A task that tries gets a RuntimeError.
+- A reader cannot upgrade, because two that tried would deadlock. A task that tries without a time limit gets
+  a RuntimeError.
 - kazoo's plain `Lock` ignores readers. If there are readers, use kazoo's `WriteLock` or coord's `Lock`.
 
 Synopsis::
@@ -33,6 +34,7 @@ from coord.recipes.base.contender_names import KAZOO, Kind, Layout, downgraded_n
 from coord.recipes.base.contender_queue import Contender
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.reentrancy import Claim
+from coord.recipes.base.timeouts import WaitLimit
 from coord.recipes.lock import Lock, OnLoss, check_options
 from coord.retry import Retry
 from coord.values import Duration
@@ -107,7 +109,7 @@ class ReadWriteLock:
             raise ValueError(f"{grant!r} is not a grant of {self.write!r}")
         path = f"{parent}/{downgraded_name(self._layout, uuid4(), name)}"
         claim = Claim(self.read, self._zk, self.path, Kind.READ)
-        return self.read._hold(claim, lambda _: self._swap(grant, path), True, None, on_loss, inf)
+        return self.read._hold(claim, lambda _: self._swap(grant, path), WaitLimit.start(None), on_loss, inf)
 
     async def _swap(self, grant: Grant, path: str) -> list[OwnZnode]:
         """Replace the writer's znode by a reader's at `path`."""

@@ -8,12 +8,13 @@ kazoo says ``if lock.acquire():`` and would otherwise continue without the lock.
 from __future__ import annotations
 
 import functools
+import inspect
 import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, ParamSpec, TypeVar
 
 import trio
 
@@ -23,6 +24,8 @@ from coord.callbacks import check_async
 P = ParamSpec("P")
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
+
+_NOT_BLOCKING_ADVICE: Final = "use `wait=False` for one attempt, because acquire(False) is only for threads"
 
 
 class AsyncWithOnly:
@@ -122,15 +125,30 @@ def check_client(zk: object, what: str) -> None:
         )
 
 
+def _check_not_blocking(what: str, args: Sequence[object], keywords: Collection[str]) -> None:
+    """Raise TypeError for the arguments of ``threading.Lock.acquire(False)``. `what` names the method."""
+    if (args and args[0] is False) or "blocking" in keywords:
+        raise TypeError(f"{what} got `False` or `blocking`: {_NOT_BLOCKING_ADVICE}")
+
+
+def check_permits_not_false(permits: object) -> None:
+    """Raise ValueError for ``acquire(False)`` on a recipe whose first parameter is `permits`."""
+    if permits is False:
+        raise ValueError(f"permits must be a number, got False: {_NOT_BLOCKING_ADVICE}")
+
+
 def acquire_method(acquire: Callable[P, AbstractAsyncContextManager[T]]) -> Callable[P, AcquireContext[T]]:
     """Decorate a method that returns an async context manager, so that it returns an `AcquireContext`."""
     name = acquire.__qualname__
+    takes_permits = "permits" in inspect.signature(acquire).parameters
 
     @functools.wraps(acquire)
     def acquiring(*args: P.args, **kwargs: P.kwargs) -> AcquireContext[T]:
         recipe: Any = args[0]
         zk = getattr(recipe, "_zk", None)
         check_client(zk, f"{name}()")
+        if acquire.__name__ == "acquire":
+            _check_not_blocking(f"{name}()", () if takes_permits else args[1:], kwargs)
         make_block = functools.partial(acquire, *args, **kwargs)
         if zk is None:  # a composite recipe, whose parts have their own clients
             return AcquireContext(make_block, name)

@@ -16,14 +16,13 @@ import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from math import inf
 from typing import Final
 from weakref import WeakKeyDictionary
 
-import trio
 from trio.lowlevel import Task, current_task
 
 from coord import Client
+from coord.recipes.base.caller_deadline import has_deadline
 from coord.recipes.base.contender_names import Kind, blocks
 from coord.recipes.base.grant import Grant
 from coord.urgent_warning import warn
@@ -129,33 +128,46 @@ class Claim:
         if not _claims[self._owner, self._where]:
             del _claims[self._owner, self._where]
 
+    @property
+    def is_unbound(self) -> bool:
+        """Whether its grant was acquired outside a `with` block, so that any thread may release it."""
+        return self.grant is not None and self.grant.unbound
+
     def conflict(self, held: Claim) -> str:
         """Return the error message for requesting this claim inside the block of `held`."""
         advice = _ADVICE.get((held.kind, self.kind), "")
         return f"this task already holds or is waiting for {held.recipe!r}{advice}"
 
-    def check_deadlock(self, timeout: float | None, limit: int = 1) -> None:
+    def may_wait_forever(self, is_bounded: bool) -> bool:
+        """Whether no visible limit ends this claim's wait. `is_bounded` says whether the call has its own."""
+        if is_bounded:
+            return False
+        clients = [claim.zk for claim in (self, *self.enclosing)]
+        return not has_deadline(clients, _claimed_grants())
+
+    def check_deadlock(self, is_bounded: bool, limit: int = 1) -> None:
         """Raise RuntimeError if the task would wait for itself forever. If a deadline or another thread may
         end the wait, only log a warning. `limit` is the total number of permits."""
-        owner, is_unbounded = self._owner, timeout in (None, inf)
+        owner = self._owner
         if self.enclosing and (blocking := self._blocking(self.enclosing, limit)):
             # An asyncio task may have a deadline that is not visible here.
             is_asyncio = isinstance(owner, Caller) and not isinstance(owner.runner, threading.Thread)
-            if is_unbounded and not is_asyncio and all(map(_is_endless_wait, blocking)):
+            is_stuck = not any(held.is_unbound for held in blocking)
+            if is_stuck and not is_asyncio and self.may_wait_forever(is_bounded):
                 raise RuntimeError(self.conflict(blocking[0]))
             path, why = getattr(self.recipe, "path", self._where), self.conflict(blocking[0])
-            # An `unbound` grant was acquired outside a `with` block, so any thread may release it.
-            if not any(held.grant and held.grant.unbound for held in blocking):
+            if is_stuck:
                 warn(logger, "%s will never be granted: %s", path, why)
             elif path not in (warned := _warned.setdefault(self.zk, set())):
                 warned.add(path)
                 warn(logger, "%s will never be granted unless another thread releases it: %s", path, why)
-        if is_unbounded and isinstance(owner, Caller) and owner.blocks_loop:
+        if isinstance(owner, Caller) and owner.blocks_loop and self.may_wait_forever(is_bounded):
             same_loop = [
                 claim
                 for (other, where), claims in _claims.items()
                 if where == self._where and isinstance(other, Caller) and other.runner == owner.runner
-                for claim in filter(_is_endless_wait, claims)
+                for claim in claims
+                if not claim.is_unbound
             ]
             if blocking := self._blocking(same_loop, limit):
                 raise RuntimeError(
@@ -170,14 +182,11 @@ class Claim:
         return blocking if sum(held.permits for held in blocking) + self.permits > limit else []
 
 
-def _is_endless_wait(held: Claim) -> bool:
-    """Whether waiting for `held` would deadlock. It would if no other thread can release it, and the task's
-    only deadline is that of the grant, which is extended continually."""
-    deadline, grant = trio.current_effective_deadline(), held.grant
-    return deadline == inf if grant is None else deadline in (inf, grant.valid_until) and not grant.unbound
-
-
 def is_grant_deadline(deadline: float) -> bool:
     """Whether `deadline` is a held grant's, which can stay fixed for minutes and look like a timeout."""
-    claims = [claim for group in list(_claims.values()) for claim in group]
-    return any(claim.grant is not None and claim.grant.valid_until == deadline for claim in claims)
+    return any(grant.valid_until == deadline for grant in _claimed_grants())
+
+
+def _claimed_grants() -> list[Grant]:
+    claims = [claim for group in list(_claims.values()) for claim in group]  # other threads may add claims
+    return [claim.grant for claim in claims if claim.grant is not None]

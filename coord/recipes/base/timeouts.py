@@ -1,4 +1,12 @@
-"""Explains slow waits in recipes: timeouts whose errors give a reason, and a log message for long waits.
+"""The meaning of `timeout` and `wait` in all recipes, and the messages that explain slow waits.
+
+A recipe turns the two arguments into a `WaitLimit`, and never interprets them itself:
+
+- None and -1 mean no limit.
+- A timeout of 0 and ``wait=False`` both mean one attempt, which waits for the server for up to the session
+  timeout, but not for other participants. They differ only in their errors. With a timeout of 0, every
+  failure is a `trio.TooSlowError`. With ``wait=False``, it is `trio.WouldBlock` or `ConnectionLost`.
+- A positive timeout is a deadline. Once it has passed, nested calls fail; they do not make an attempt.
 
 A typical error is "/jobs was not granted within 5 s: held by session …".
 """
@@ -8,13 +16,22 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
-from typing import Final, TypeVar
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
+from dataclasses import dataclass
+from typing import Final, Self, TypeVar
 
 import trio
 
 from coord import Client, ConnectionLost, CoordError, SessionState
+from coord.recipes.base.attempts import one_attempt, wait_for_others
 from coord.urgent_warning import warn
+from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 
@@ -46,14 +63,14 @@ class LongWait:
     async def wait(self, until: Callable[[], Awaitable[T]]) -> T:
         """Return ``await until()``. That call may be cancelled and repeated once."""
         with trio.move_on_at(self._due):
-            return await until()
+            return await wait_for_others(until)
         self._due = math.inf
         what = self._what if isinstance(self._what, str) else await _try_describe(self._what)
         if what and self._expected:
             logger.info("still waiting for %s", what)
         elif what:
             warn(logger, "still waiting for %s", what)
-        return await until()
+        return await wait_for_others(until)
 
 
 async def _try_describe(describe: Describe) -> str:
@@ -63,57 +80,108 @@ async def _try_describe(describe: Describe) -> str:
         return ""  # a failed lookup must not end the wait or replace its error
 
 
-@contextmanager
-def bounded_wait(zk: Client, path: str, *, timeout: float | None, wait: bool) -> Iterator[None]:
-    """Raise `trio.TooSlowError` if the block takes more than `timeout` seconds (None for no limit).
+def timeout_seconds(timeout: Duration | None) -> float:
+    """Convert a `timeout` argument to seconds, with `math.inf` for no limit. It is not validated."""
+    return math.inf if timeout is None or timeout == -1 else seconds_of(timeout)
 
-    If `wait` is false, the caller does not wait for other clients. The block then also raises
-    `ConnectionLost` if no server replies within the session timeout.
-    """
-    with trio.fail_after(math.inf if timeout is None else timeout):
-        with trio.move_on_after(math.inf if wait else zk.session.timeout) as scope:
-            yield
+
+def checked_timeout(timeout: Duration | None) -> float:
+    """Like `timeout_seconds`, but raise ValueError for NaN or a negative timeout other than -1."""
+    seconds = timeout_seconds(timeout)
+    if not seconds >= 0:
+        raise ValueError(
+            f"timeout must be a non-negative number of seconds, or None or -1 for no limit, got {seconds}"
+        )
+    return seconds
+
+
+@dataclass(frozen=True, slots=True)
+class WaitLimit:
+    """How long one call of a recipe may wait. `start` creates it from the call's arguments."""
+
+    wait: bool
+    """Whether the call may wait for other participants. If not, it makes one attempt."""
+    timeout: float
+    """The caller's timeout in seconds."""
+    deadline: float
+    """The trio time at which a positive timeout expires, or `math.inf`."""
+    busy_error: type[Exception]
+    """What an attempt raises if the resource is not free."""
+
+    @classmethod
+    def start(cls, timeout: Duration | None, *, wait: bool = True) -> WaitLimit:
+        """Return the limit of a call that begins now. Raises ValueError for an invalid `timeout`."""
+        if isinstance(timeout, _SharedTimeout):
+            return timeout.limit
+        seconds = checked_timeout(timeout)
+        if seconds == 0:
+            return cls(False, seconds, math.inf, trio.TooSlowError)
+        return cls(wait, seconds, trio.current_time() + seconds, trio.WouldBlock)
+
+    @property
+    def is_bounded(self) -> bool:
+        return not self.wait or self.deadline < math.inf
+
+    def as_timeout(self) -> float:
+        """Return a `timeout` argument that makes a nested call share this limit."""
+        return _SharedTimeout(self)
+
+    def enforce(
+        self,
+        zk: Client,
+        path: str,
+        failure: str,
+        *,
+        reason: Describe | None = None,
+        grace: float = 0.0,
+        contention: float = 0.0,
+    ) -> AbstractAsyncContextManager[None]:
+        """Apply the limit to a block. A timeout has the message "`path` `failure` within … s: `reason`".
+
+        If the client is not connected, the message says so instead of calling `reason`. A block that applies
+        `deadline` to its own waits can get `grace` additional seconds. In an attempt, the block either raises
+        `trio.WouldBlock` itself, or is cancelled when it has waited for others for `contention` seconds.
+        """
+        if not self.is_bounded:
+            return nullcontext()
+        return self._explain(zk, f"{path} {failure}", reason, self._bound(zk, path, grace, contention))
+
+    @contextmanager
+    def _bound(self, zk: Client, path: str, grace: float, contention: float) -> Iterator[None]:
+        with trio.fail_at(self.deadline + grace):
+            with trio.CancelScope() if self.wait else one_attempt(zk.session.timeout, contention) as scope:
+                yield
+        if scope.cancelled_caught and self.timeout == 0:
+            raise trio.TooSlowError
         if scope.cancelled_caught:
             raise ConnectionLost("no server has answered in time", path=path, operation="acquire")
 
-
-def timeout_with_reason(
-    zk: Client,
-    path: str,
-    failure: str,
-    *,
-    timeout: float | None,
-    wait: bool,
-    reason: Describe | None = None,
-    grace: float = 0.0,
-) -> AbstractAsyncContextManager[None]:
-    """Like `bounded_wait`, with the error message "`path` `failure` within `timeout` s: `reason`".
-
-    If the client is not connected, the message says so instead of calling `reason`. A block that applies the
-    timeout to its own waits can get `grace` additional seconds.
-    """
-    if wait and timeout in (None, math.inf):
-        return nullcontext()
-    return _explained_timeout(zk, path, failure, timeout, wait, reason, grace)
+    @asynccontextmanager
+    async def _explain(
+        self, zk: Client, failure: str, reason: Describe | None, bound: AbstractContextManager[None]
+    ) -> AsyncIterator[None]:
+        try:
+            with bound:
+                yield
+        except trio.TooSlowError:
+            why = await _timeout_reason(zk, reason)
+            text = f"{failure} within {self.timeout:g} s" + (f": {why}" if why else "")
+            raise trio.TooSlowError(text) from None
+        except trio.WouldBlock as busy:
+            if isinstance(busy, self.busy_error):
+                raise
+            raise self.busy_error(*busy.args) from None
 
 
-@asynccontextmanager
-async def _explained_timeout(
-    zk: Client,
-    path: str,
-    failure: str,
-    timeout: float | None,
-    wait: bool,
-    reason: Describe | None,
-    grace: float,
-) -> AsyncIterator[None]:
-    try:
-        with bounded_wait(zk, path, timeout=None if timeout is None else timeout + grace, wait=wait):
-            yield
-    except trio.TooSlowError:
-        why = await _timeout_reason(zk, reason)
-        text = f"{path} {failure} within {timeout:g} s" + (f": {why}" if why else "")
-        raise trio.TooSlowError(text) from None
+class _SharedTimeout(float):
+    """A `timeout` argument that stands for the `limit` of an enclosing call."""
+
+    limit: WaitLimit
+
+    def __new__(cls, limit: WaitLimit) -> Self:
+        timeout = super().__new__(cls, limit.timeout)
+        timeout.limit = limit
+        return timeout
 
 
 async def _timeout_reason(zk: Client, reason: Describe | None) -> str:

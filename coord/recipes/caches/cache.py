@@ -60,6 +60,7 @@ from coord import Events as WatchEvents
 from coord.callbacks import check_synchronous
 from coord.proxy_markers import internal_members
 from coord.recipes.base.acquire import SharedContextManager
+from coord.recipes.base.attempts import allows_attempts
 from coord.recipes.base.background_task import background_task
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
@@ -212,6 +213,7 @@ class CachedTree(Mapping[str, Node]):
             reader.end()
         return reader
 
+    @allows_attempts()
     async def until(self, holds: Callable[[CachedTree], object]) -> None:
         """Return once ``holds(self)`` is true. It is called after each change (also of `stale`).
 

@@ -33,10 +33,11 @@ from trio_util import AsyncBool, AsyncValue
 from coord import Client, CoordError, Loss, NodeExists, NoNode, SessionExpired, Stat, States, Watch
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
+from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt
 from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import OwnZnode, new_attempt_id, release_znode
 from coord.recipes.base.names import stripped_path
-from coord.recipes.base.timeouts import LongWait, timeout_with_reason
+from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BrokerIdTaken, ControllerMoved, EndpointTaken
 from coord.recipes.kafka.controller_term import Term, as_controller
 from coord.recipes.kafka.records import (
@@ -144,10 +145,13 @@ class BrokerRegistry:
         partition that has other replicas. Then end the block of `register`.
 
         It waits while a partition has no other in-sync replica or there is no controller, and logs the
-        reason. After `timeout` seconds, it raises `trio.TooSlowError` with the reason. A timeout or a
-        cancellation withdraws the request.
+        reason. After `timeout` seconds (None or -1 for no limit), it raises `trio.TooSlowError` with the
+        reason. With 0, the controller has one second to answer. A timeout or a cancellation withdraws the
+        request.
         """
-        me.request = await _request_shutdown(self._zk, self.chroot, me.id, me.epochs, seconds_of(timeout))
+        me.request = await _request_shutdown(
+            self._zk, self.chroot, me.id, me.epochs, WaitLimit.start(timeout)
+        )
 
     async def _new_id(self) -> int:
         """Generate a broker id from the version of a znode that every new broker writes to, as Kafka does."""
@@ -194,6 +198,7 @@ class BrokerRegistry:
 
     # -- the controller -----------------------------------------------------------------------------
 
+    @allows_attempts()
     @async_callbacks("fn")
     async def run_controller(
         self, broker_id: int, fn: Callable[[Term], Awaitable[T]], *, policy: Loss = Loss.DEADLINE
@@ -209,6 +214,7 @@ class BrokerRegistry:
             term: Term | None = None
             try:
                 async with as_controller(self._zk, self.chroot, broker_id, policy) as term:
+                    end_attempt()
                     return await fn(term)
             except ControllerMoved:
                 pass
@@ -225,7 +231,7 @@ PARTITIONS_SHOWN: Final = 10
 
 
 async def _request_shutdown(
-    zk: Client, chroot: str, broker_id: int, epochs: AsyncValue[int], timeout: float | None
+    zk: Client, chroot: str, broker_id: int, epochs: AsyncValue[int], limit: WaitLimit
 ) -> OwnZnode:
     """Request a controlled shutdown, and return the request's znode once granted. Cancelling withdraws it.
 
@@ -244,9 +250,7 @@ async def _request_shutdown(
         return f"the controlled shutdown of broker {broker_id}: {await obstacle()}"
 
     long_wait, path = LongWait(describe, SHUTDOWN_WARN_SECONDS), chroot + broker_path(broker_id)
-    async with timeout_with_reason(
-        zk, path, "could not shut down", timeout=timeout, wait=True, reason=obstacle
-    ):
+    async with limit.enforce(zk, path, "could not shut down", reason=obstacle, contention=CONTENTION_SECONDS):
         while True:
             request = ShutdownRequest(broker_id, epochs.value)
             own_znode = OwnZnode(chroot + request.path, request.broker_epoch, zk.session.id)

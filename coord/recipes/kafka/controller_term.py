@@ -126,7 +126,7 @@ async def as_controller(client: Client, chroot: str, broker_id: int, policy: Los
     before the block."""
     term: Term | None = None
     claim = Claim(chroot + CONTROLLER, client, chroot + CONTROLLER)  # to detect self-deadlock
-    claim.check_deadlock(None)
+    claim.check_deadlock(is_bounded=False)
     with claim, new_attempt_id() as attempt_id:
         try:
             elected = await campaign(client, chroot, broker_id, attempt_id)

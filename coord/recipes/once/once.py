@@ -23,7 +23,6 @@ Synopsis::
 from __future__ import annotations
 
 import logging
-import math
 import random
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -51,13 +50,14 @@ from coord import (
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.acquire import acquire_method
+from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt
 from coord.recipes.base.contender_names import KAZOO, at_front, in_order, parse_contenders
 from coord.recipes.base.exit_status import RECORD_SECONDS, DelayedExit, call_job
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.base.grant import RELEASE_SECONDS, Grant
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.reentrancy import Claim
-from coord.recipes.base.timeouts import LongWait, bounded_wait
+from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.lock import Lock
 from coord.recipes.once.layout import (
     DONE,
@@ -137,21 +137,20 @@ class Once:
     ) -> AsyncIterator[Grant | None]:
         """Return the block in which to run the job. It yields a grant, or None if this turn is already done.
 
-        `name` identifies the turn, for example by its date. `timeout` (in seconds) bounds the wait for other
-        workers, and raises `trio.TooSlowError`. If `wait` is false, the block also yields None if another
-        worker is running this turn, and raises `trio.WouldBlock` if the job is busy with a different turn.
+        `name` identifies the turn, for example by its date. `timeout` (in seconds; 0 for one attempt; None or
+        -1 for no limit) bounds the wait for other workers, and raises `trio.TooSlowError`. If `wait` is
+        false, the block also yields None if another worker is running this turn, and raises `trio.WouldBlock`
+        if the job is busy with a different turn.
 
         Raises ValueError if there is neither a name nor `within`, and TypeError if the name is not a string,
         an integer or a date.
         """
-        name, timeout = self._name(name), seconds_of(timeout)
-        if timeout is not None and not timeout >= 0:
-            raise ValueError(f"timeout must not be negative, got {timeout} (job {self.path})")
+        name, limit = self._name(name), WaitLimit.start(timeout, wait=wait)
         requested_at = trio.current_time()
         delayed_exit = DelayedExit()
         turn: _PendingTurn | None = None
         async with AsyncExitStack() as stack:
-            grant = await self._enter(stack, name, wait=wait, timeout=timeout)
+            grant = await self._enter(stack, turn_key(name), limit)
             if grant is not None:
                 turn = await self._records.pending(grant, name, requested_at)
             if grant is not None and turn is not None:
@@ -165,6 +164,7 @@ class Once:
         await self._records.delete_expired(turn)
         delayed_exit.reraise()
 
+    @allows_attempts()
     @async_callbacks("fn")
     async def run(
         self, fn: Callable[[Grant], Awaitable[T]], name: str | int | date | None = None
@@ -172,7 +172,7 @@ class Once:
         """Return ``await fn(grant)``, or None if the turn is already done. Raises TypeError if `fn` is not
         async. If that shows only after `fn` has run, the turn is recorded first."""
         job = AsyncFunction(fn, "Once.run")
-        async with self.turn(name) as grant:
+        async with self.turn(name, timeout=0 if end_attempt() else None) as grant:
             try:
                 return None if grant is None else await call_job(job, grant)
             except TypeError as error:
@@ -192,38 +192,61 @@ class Once:
 
     # -- the job's lock -------------------------------------------------------------------------------
 
-    async def _enter(
-        self, stack: AsyncExitStack, name: str | None, *, wait: bool, timeout: float | None
-    ) -> Grant | None:
-        """Acquire this turn's lock on `stack`. Returns None if another worker has it and `wait` is false."""
-        key = turn_key(name)
-        deadline = trio.current_time() + (math.inf if timeout is None else timeout)
+    async def _enter(self, stack: AsyncExitStack, key: str, limit: WaitLimit) -> Grant | None:
+        """Acquire the lock on `stack`. Returns None if ``wait=False`` finds this turn running elsewhere."""
         while True:
             if self._parallel:
-                self._refuse_reentry(stack, key)
-            remaining = None if timeout is None else max(0.0, deadline - trio.current_time())
-            try:
-                grant = await stack.enter_async_context(self._lock(key).acquire(wait=wait, timeout=remaining))
-            except trio.WouldBlock:
-                grant = None
-            if grant is None:
-                if await self._is_running(key):
-                    return None
-                await stack.aclose()
-                continue
-            other = await self._rival_znode(grant, key) if self._parallel else None
-            if other is None:
+                self._refuse_reentry(stack, key, limit)
+            if limit.wait:
+                grant: Grant | None = await self._acquire(stack, key, limit)
+            else:
+                grant = await self._try_lock(stack, key, limit)
+            if grant is None or not self._parallel:
+                return grant
+            if (other := await self._rival_znode(grant, key)) is None:
                 return grant
             await stack.aclose()
-            if not wait:
+            if limit.timeout == 0:
+                raise limit.busy_error(self._busy_message(is_same_turn=True))
+            if not limit.wait:
                 return None
-            with trio.fail_at(deadline):
+            async with limit.enforce(self._zk, self.path, "did not finish the same turn on another worker"):
                 await self._wait_until_deleted(other)
 
-    def _refuse_reentry(self, stack: AsyncExitStack, key: str) -> None:
-        """Raise RuntimeError if this task is already in this turn. An exclusive lock checks that itself."""
+    async def _acquire(self, stack: AsyncExitStack, key: str, limit: WaitLimit) -> Grant:
+        return await stack.enter_async_context(self._lock(key).acquire(timeout=limit.as_timeout()))
+
+    async def _try_lock(self, stack: AsyncExitStack, key: str, limit: WaitLimit) -> Grant | None:
+        """Like `_acquire`, for one attempt. A holder whose turn is done is about to release the lock, so the
+        job is not busy, and the attempt waits in the queue for up to `CONTENTION_SECONDS`."""
+        has_queued = False
+        while True:
+            with suppress(trio.WouldBlock):
+                return await self._acquire(stack, key, replace(limit, busy_error=trio.WouldBlock))
+            async with limit.enforce(self._zk, self.path, "was not granted"):
+                holders = await self._keys_of_holders()
+                if key in holders and limit.timeout > 0:
+                    return None
+                if not holders:
+                    continue
+                if has_queued or not holders <= await self._records.recent_keys():
+                    raise trio.WouldBlock(self._busy_message(is_same_turn=key in holders))
+            has_queued = True
+            seconds = min(CONTENTION_SECONDS, limit.deadline - trio.current_time())
+            if seconds > 0:
+                with suppress(trio.TooSlowError):
+                    return await self._acquire(stack, key, WaitLimit.start(seconds))
+
+    def _busy_message(self, *, is_same_turn: bool) -> str:
+        if is_same_turn:
+            return f"{self.path} is busy with the requested turn on another worker"
+        return f"{self.path} is busy with another turn, and the requested turn has not run yet"
+
+    def _refuse_reentry(self, stack: AsyncExitStack, key: str, limit: WaitLimit) -> None:
+        """Raise RuntimeError if this task would wait forever for its own turn. An exclusive lock checks that
+        itself."""
         claim = Claim(self, self._zk, f"{self._lock_path}/{key}")
-        if claim.enclosing:
+        if claim.enclosing and claim.may_wait_forever(limit.is_bounded):
             raise RuntimeError(f"this task is already inside the same turn of {self.path}")
         stack.enter_context(claim)
 
@@ -235,21 +258,12 @@ class Once:
             ).read
         return Lock(self._zk, self._lock_path, self._data, layout=layout, policy=policy, acl=acl)
 
-    async def _is_running(self, key: str) -> bool:
-        """Called if the lock was busy: return whether a worker is running this turn, or False if the queue is
-        now empty. Raises `trio.WouldBlock` if the holders are running other turns."""
-        with bounded_wait(self._zk, self.path, timeout=None, wait=False):
-            # Wait until our lock znode is deleted, so that two losers do not mistake each other for holders.
-            await self._zk.janitor.idle()
-            keys = [
-                contender.name.partition("-")[0]
-                for contender in at_front(parse_contenders(await self._contender_names()))
-            ]
-        if keys and key not in keys:
-            raise trio.WouldBlock(
-                f"{self.path} is busy with another turn, and the requested turn has not run yet"
-            )
-        return bool(keys)
+    async def _keys_of_holders(self) -> set[str]:
+        """Return the keys of the turns for which workers hold the lock."""
+        # Wait until our lock znode is deleted, so that two losers do not mistake each other for holders.
+        await self._zk.janitor.idle()
+        holders = at_front(parse_contenders(await self._contender_names()))
+        return {holder.name.partition("-")[0] for holder in holders}
 
     async def _rival_znode(self, grant: Grant, key: str) -> str | None:
         """Return the lock znode of an earlier parallel worker that wants the same turn, if there is one."""
@@ -461,6 +475,12 @@ class _TurnRecords:
                     recorded.add(suffix)
 
     # -- without the lock -----------------------------------------------------------------------------
+
+    async def recent_keys(self) -> set[str]:
+        """Return the keys of the latest completed turns that have a name."""
+        (job,) = await get_many(self._zk, [self._job])
+        summary = JobSummary.decode(job.data if job else b"", self._job)
+        return {turn_key(name) for name in summary.names}
 
     async def delete_expired(self, turn: _PendingTurn) -> None:
         """Delete a few expired records, if there are any. Whatever fails is left to the next worker."""

@@ -37,6 +37,7 @@ import logging
 import math
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, closing, suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 from uuid import uuid4
@@ -67,7 +68,7 @@ from coord.recipes.base.contender_queue import ContenderQueue
 from coord.recipes.base.exit_status import DelayedExit
 from coord.recipes.base.grant import RELEASE_SECONDS, OwnZnode, hold_grant, release_znode
 from coord.recipes.base.reentrancy import Caller, current_owner
-from coord.recipes.base.timeouts import LongWait, timeout_with_reason
+from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import ItemLost, LayoutConflict, OutcomeUnknown
 from coord.recipes.queues.delays import DELAY_MAX, DelayedItems
 from coord.recipes.queues.front import Listing, QueueFront
@@ -273,21 +274,19 @@ class Queue:
     async def take(self, *, wait: bool = True, timeout: Duration | None = math.inf) -> AsyncIterator[Item]:
         """Hold the next item for the block, which consumes it by ending normally or exiting with status 0.
 
-        `timeout` (in seconds; None for no limit) bounds the wait for an item, not the block, and raises
-        `trio.TooSlowError`. An available item is taken even with a timeout of 0. With `wait` False it ignores
-        the backoff of a failed item if there is no other, but never the `delay` of `put`. It then raises
-        `trio.WouldBlock` if there is no item, and `ConnectionLost` if no server answers within the session's
-        timeout. When the item can no longer be guaranteed, the block is cancelled and raises `ItemLost`:
-        another consumer then gets the item, unless our request to consume it was applied.
+        `timeout` (in seconds; 0 for one attempt; None or -1 for no limit) bounds the wait for an item, not
+        the block, and raises `trio.TooSlowError`. Only with `wait` False does this ignore the backoff of a
+        failed item if there is no other, but never the `delay` of `put`. It then raises `trio.WouldBlock` if
+        there is no item, and `ConnectionLost` if no server answers within the session's timeout. When the
+        item can no longer be guaranteed, the block is cancelled and raises `ItemLost`: another consumer then
+        gets the item, unless our request to consume it was applied.
         """
-        if (timeout := seconds_of(timeout)) is not None and not timeout >= 0:
-            raise ValueError(f"timeout must be at least 0 seconds, got {timeout} (queue {self.path})")
-        deadline = trio.current_time() + (math.inf if timeout is None else timeout)
+        limit = WaitLimit.start(timeout, wait=wait)
+        if not wait:  # also with a timeout of 0
+            limit = replace(limit, busy_error=trio.WouldBlock)
         grace = CLAIM_SECONDS if self._is_connected else 0.0
-        async with timeout_with_reason(
-            self._zk, self.path, "had no item", timeout=timeout, wait=wait, grace=grace
-        ):
-            claim = await self._claim_next(deadline, wait=wait)
+        async with limit.enforce(self._zk, self.path, "had no item", grace=grace):
+            claim = await self._claim_next(limit.deadline, wait=limit.wait, may_ignore_backoff=not wait)
         item: Item | None = None
         owner = current_owner()
 
@@ -336,7 +335,9 @@ class Queue:
                 except CoordError as error:
                     logger.warning("could not dead-letter item %s of %s: %s", item.name, self.path, error)
 
-    async def _claim_next(self, deadline: float, *, wait: bool) -> ItemClaim:
+    async def _claim_next(
+        self, deadline: float, *, wait: bool, may_ignore_backoff: bool = False
+    ) -> ItemClaim:
         """Wait for an item and claim it. The wait continues across reconnects and new sessions."""
         taken, idle_path = self._layout.taken, self._layout.idle_queues
         if taken is None or idle_path is None:
@@ -352,7 +353,7 @@ class Queue:
                     if not ready and wait:
                         ready = await self._wait_for_items(taken, consumer, long_wait, deadline)
                     elif not ready:
-                        ready, ignore_delay = await self._available_now(taken)
+                        ready, ignore_delay = await self._available_now(taken, may_ignore_backoff)
                     if len(ready) > 1:
                         consumer.close()  # there is more work, so let the next idle consumer watch
                     with self._front.choose(ready) as name:
@@ -406,14 +407,14 @@ class Queue:
             await self._check_layout(watch)
             await watch.wait()
 
-    async def _available_now(self, taken: str) -> tuple[list[str], bool]:
+    async def _available_now(self, taken: str, may_ignore_backoff: bool) -> tuple[list[str], bool]:
         """The items that can be taken now, and whether they are delayed ones. Raises `trio.WouldBlock` if
         there is none."""
         await self._zk.sync(self._layout.entries)
         while True:
             more_are_due = await self._delayed.move_due(force=True) <= trio.current_time()
             unclaimed, ready = await self._list_unclaimed(taken)
-            if unclaimed:
+            if ready or (unclaimed and may_ignore_backoff):
                 break
             if not more_are_due:
                 raise trio.WouldBlock(f"{self.path} has no item")

@@ -7,6 +7,7 @@ Clients wait in a `ContenderQueue`, like those of a lock, and the head of the qu
   not changed. No permit is therefore issued beyond the stored limit, and nobody is overtaken.
 - Several permits are acquired together or not at all. A client that waits for many delays those behind it. A
   head that wants more than the limit raises an error, because it would block the queue.
+- An attempt that may not wait still passes through the queue, within the limits of `queue_wait`.
 - If the reply to the transaction is lost, the client looks for the GUIDs of its permits, and accepts only
   those that its current session owns.
 - On first use, the given limit must equal the stored one, as in kazoo. Afterwards the stored limit applies,
@@ -31,6 +32,7 @@ import math
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
+from functools import partial
 from operator import attrgetter
 from typing import Final
 from uuid import UUID, uuid4
@@ -52,7 +54,7 @@ from coord import (
     read_or_watch,
 )
 from coord.proxy_markers import returns_grant
-from coord.recipes.base.acquire import acquire_method
+from coord.recipes.base.acquire import acquire_method, check_permits_not_false
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
 from coord.recipes.base.contender_queue import (
     Contender,
@@ -64,10 +66,11 @@ from coord.recipes.base.contender_queue import (
 )
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.reentrancy import Claim
-from coord.recipes.base.timeouts import LongWait
+from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import LayoutConflict, PermitLost, SemaphoreMismatch
 from coord.recipes.lock import DEFAULT_TIMEOUT, OnLoss, QueuedRecipe, check_options
 from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths, whole_number
+from coord.recipes.semaphore.queue_wait import QueueWait
 from coord.retry import Retry
 from coord.values import Duration, bytes_of, seconds_of
 
@@ -144,19 +147,19 @@ class Semaphore(QueuedRecipe):
     ) -> AbstractAsyncContextManager[Grant]:
         """Hold `permits` permits for the block. The block gets the handle of the first permit.
 
-        `timeout` (in seconds; None for no limit) bounds the acquisition, not the block, and raises
-        `trio.TooSlowError`. With `wait` False it raises `trio.WouldBlock` instead of waiting, and
-        `ConnectionLost` if no server answers within the session's timeout. With `on_loss` "move_on" a loss
-        ends the block without an error, and `Grant.lost` is true. `hold_at_most` is as for `Lock.acquire`.
+        The options are those of `Lock.acquire`. An attempt (``wait=False`` or a timeout of 0) fails at once
+        if too few permits are free. Otherwise it waits for the clients that are taking permits ahead of it:
+        for a second if they make no progress, and for at most half the session timeout.
 
         Raises `SemaphoreMismatch` if the stored limit is not the given one, ValueError for more permits than
         the limit (also if it is lowered meanwhile), `LayoutConflict` for holders or contenders of another
         layout, and RuntimeError if the task's own permits would make it wait forever.
         """
+        check_permits_not_false(permits)
         permits = whole_number(permits, "permits", self.path)
         data, hold_at_most = bytes_of(self.data if data is None else data), seconds_of(hold_at_most)
-        wait, timeout = self._with_default(wait, timeout)
-        check_options(timeout, data, on_loss, hold_at_most)
+        wait_limit = self._start_wait(wait, timeout)
+        check_options(data, on_loss, hold_at_most)
         if not self._is_limit_verified and self._limit is not None:
             self._refuse_too_many(permits, self._limit)
         claim = Claim(self, self._zk, self._paths.queue, Kind.PERMIT, permits)
@@ -164,16 +167,18 @@ class Semaphore(QueuedRecipe):
         async def take(long_wait: LongWait) -> list[OwnZnode]:
             while True:
                 with Retry():  # suppresses transient errors, so the loop repeats
-                    await self._check_before_queueing(claim, wait, timeout)
+                    await self._check_before_queueing(claim, wait_limit)
                     break
+            if not wait_limit.wait:
+                long_wait = QueueWait(self._zk, self.path, self._queue, partial(self._check_free, permits))
             return await self._queue.serve_at_front(
                 data,
-                lambda queue_znode: self._take_permits(queue_znode, permits, data, wait, long_wait),
-                wait,
+                lambda znode: self._take_permits(znode, permits, data, wait_limit.wait, long_wait),
+                True,
                 long_wait,
             )
 
-        return self._hold(claim, take, wait, timeout, on_loss, hold_at_most)
+        return self._hold(claim, take, wait_limit, on_loss, hold_at_most)
 
     async def set_limit(self, limit: int) -> None:
         """Store a new limit for all clients. With 0, no permits are given out until it is raised again.
@@ -294,18 +299,25 @@ class Semaphore(QueuedRecipe):
 
     # -- taking permits -------------------------------------------------------------------------------
 
-    async def _check_before_queueing(self, claim: Claim, wait: bool, timeout: float | None) -> None:
-        """Fail early if the request cannot succeed. With `wait`, a known limit is reread only if too low."""
-        if not wait:
+    async def _check_before_queueing(self, claim: Claim, wait_limit: WaitLimit) -> None:
+        """Fail early if the request cannot succeed. A caller that waits rereads a known limit only if it is
+        too low."""
+        if not wait_limit.wait:
             await self._zk.sync(self._paths.permits)  # permits released before this call count as free
+            await self._check_free(claim.permits)
+            return
         needed = claim.permits + sum(held.permits for held in claim.enclosing)  # plus those that we hold
-        if not wait or not self._is_limit_verified or needed > (self._limit or 0):
-            names, limit = ([], await self._current_limit()) if wait else await self._permits_and_limit()
+        if not self._is_limit_verified or needed > (self._limit or 0):
+            limit = await self._current_limit()
             self._refuse_too_many(claim.permits, max(limit.value, 1))
-            if not wait:
-                await self._is_full(names, limit.value, claim.permits, wait)
-        if wait and self._limit:  # a limit of 0 only pauses the semaphore
-            claim.check_deadlock(timeout, self._limit)
+        if self._limit:  # a limit of 0 only pauses the semaphore
+            claim.check_deadlock(wait_limit.is_bounded, self._limit)
+
+    async def _check_free(self, permits: int) -> None:
+        """Raise `trio.WouldBlock` unless `permits` permits are free."""
+        names, limit = await self._permits_and_limit()
+        self._refuse_too_many(permits, max(limit.value, 1))
+        await self._is_full(names, limit.value, permits, wait=False)
 
     def _refuse_too_many(self, permits: int, limit: int) -> None:
         if permits > limit:
@@ -338,7 +350,8 @@ class Semaphore(QueuedRecipe):
     ) -> _Limit | None:
         """Wait until enough permits are free. Returns the limit, or None if `queue_znode` was lost."""
         zk, brief_until = self._zk, trio.current_time() + BRIEF_WAIT_SECONDS
-        should_watch = queue_znode.deletion_watch is not None  # a contender that had to queue expects to wait
+        # A contender that had to queue expects to wait.
+        should_watch = wait and queue_znode.deletion_watch is not None
         while not queue_znode.is_deleted and queue_znode.session_id == zk.session.id:
             watch.clear()
             names, limit = await self._permits_and_limit(watch if should_watch else None)

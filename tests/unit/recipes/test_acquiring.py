@@ -27,6 +27,8 @@ from recipes import (
     Lock,
     LockLost,
     MultiLock,
+    Once,
+    Queue,
     ReadWriteLock,
     Semaphore,
 )
@@ -60,7 +62,7 @@ async def test_bad_options_have_no_side_effect(zk: Client, recipe: Any) -> None:
     before = await zk.children("/")
     with pytest.raises(TypeError, match="data must be bytes or str, not int"):
         await enter(recipe(zk, data=7)())
-    for timeout in (-1, math.nan):
+    for timeout in (-2, math.nan):
         with pytest.raises(ValueError, match="timeout must be a non-negative"):
             await enter(recipe(zk)(timeout=timeout))
     assert await zk.children("/") == before
@@ -116,6 +118,50 @@ async def test_a_task_does_not_wait_for_itself(zk: Client, recipe: Any) -> None:
     await enter(recipe(zk)())
 
 
+@every_recipe
+@pytest.mark.parametrize("offset", [-1, 0, 1])
+async def test_a_deadline_counts_however_it_compares_with_that_of_a_grant(
+    hosts: str, zk: Client, recipe: Any, offset: float
+) -> None:
+    async with coord.connect(hosts, timeout=4) as first, Lock(first, "/outer") as outer, recipe(first)():
+        with trio.move_on_at(outer.valid_until + offset) as limit:
+            await enter(recipe(zk)())
+        assert limit.cancelled_caught
+
+
+@every_recipe
+async def test_the_deadlines_of_other_grants_do_not_bound_a_wait(hosts: str, zk: Client, recipe: Any) -> None:
+    await Queue(zk, "/queue").put(b"item")
+    async with (
+        coord.connect(hosts, timeout=4) as other,
+        Lock(other, "/outer"),
+        Queue(zk, "/queue").take(),
+        recipe(zk)(),
+    ):
+        with pytest.raises(RuntimeError, match="already holds"):
+            await enter(recipe(zk)())
+
+
+async def test_a_deadline_outside_a_shield_does_not_bound_a_wait(zk: Client) -> None:
+    async with Lock(zk, PATH):
+        with trio.move_on_after(5), trio.CancelScope(shield=True), pytest.raises(RuntimeError):
+            await enter(Lock(zk, PATH))
+
+
+@pytest.mark.parametrize(
+    "make_acquire", [*ACQUIRE.values(), lambda zk: Once(zk, PATH, within=1, parallel=True).turn]
+)
+async def test_a_bounded_wait_through_the_same_object_is_not_refused(zk: Client, make_acquire: Any) -> None:
+    acquire = make_acquire(zk)
+    async with acquire():
+        for timeout in (0, 0.5):
+            with pytest.raises(trio.TooSlowError):
+                await enter(acquire(timeout=timeout))
+        with trio.move_on_after(0.5) as limit:
+            await enter(acquire())
+        assert limit.cancelled_caught
+
+
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
 async def test_permits_can_be_nested_up_to_the_limit(
     zk: Client, layout: Any, caplog: pytest.LogCaptureFixture
@@ -157,7 +203,7 @@ async def test_a_controller_does_not_wait_for_itself(zk: Client) -> None:
     async def campaign_again(term: object) -> None:
         await BrokerRegistry(zk).run_controller(2, enter)
 
-    with time_limit("the inner campaign is refused"), pytest.raises(RuntimeError, match="already holds"):
+    with pytest.raises(RuntimeError, match="already holds"):
         await BrokerRegistry(zk).run_controller(1, campaign_again)
 
 

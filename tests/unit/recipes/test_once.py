@@ -363,10 +363,10 @@ async def test_errors_have_a_message(zk: Client) -> None:
     for remember in (0, -1, float("nan"), float("inf")):
         with pytest.raises(ValueError, match=f"remember must be greater than 0 .*job {PATH}"):
             Once(zk, PATH, remember=remember)
-    for seconds in (-1, float("nan")):
+    for seconds in (-2, float("nan")):
         with pytest.raises(ValueError, match="within must not be negative"):
             Once(zk, PATH, within=seconds)
-        with pytest.raises(ValueError, match="timeout must not be negative"):
+        with pytest.raises(ValueError, match="timeout must be a non-negative"):
             async with Once(zk, PATH).turn("monday", timeout=seconds):
                 pytest.fail("the timeout is invalid")
     with pytest.raises(ValueError, match=f"a turn of {PATH} needs a name"):

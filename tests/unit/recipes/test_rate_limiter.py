@@ -136,7 +136,7 @@ async def test_invalid_arguments_change_nothing(zk):
     with pytest.raises(ValueError, match="it must start"):
         RateLimiter(zk, "rate", 1, 1)
     limiter = RateLimiter(zk, PATH, 2, 1)
-    for option, values in (("permits", (0, 3, 1.0, False)), ("timeout", (-1, math.nan))):
+    for option, values in (("permits", (0, 3, 1.0, False)), ("timeout", (-2, math.nan))):
         for value in values:
             with pytest.raises(ValueError, match=f"{option} must be"):
                 await limiter.acquire(**{option: value})

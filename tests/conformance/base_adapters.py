@@ -3,6 +3,7 @@
 `flavors` loads this file again for threads, so the restrictions in `adapters` apply here too.
 """
 
+from contextlib import nullcontext
 from types import MappingProxyType
 
 import trio
@@ -132,6 +133,27 @@ class Adapter:
     async def use_with_timeout(self):
         async with self.actor.timeout():
             await self.use()
+
+    async def make_call(self):
+        """Make the `WaitingCall` in the option `call`, and run the body with its result."""
+        call = self.options["call"]
+        async with call.target(self) as target:
+            result = call.make(self, target, *self.options["args"], **self.options["keywords"])
+            if hasattr(type(result), "__aenter__") or hasattr(type(result), "__enter__"):
+                async with result as handle:
+                    await self.body(handle)
+            else:
+                await self.body(await result)
+
+    async def make_call_twice(self):
+        """Make the call inside its own block, under the option `deadline` if there is one."""
+        call, seconds = self.options["call"], self.options.get("deadline")
+        async with (
+            self.api.Lock(self.zk, f"{self.path}-outer"),
+            call.make(self, self.make()),
+            nullcontext() if seconds is None else self.actor.timeout(seconds),
+        ):
+            await self.make_call()
 
     async def follow(self):
         async with self.watch() as states:

@@ -1,4 +1,4 @@
-"""The checks of the eight rules. Each is written once, and takes a `Scene` with any recipe and flavor.
+"""The checks of the nine rules. Each is written once, and takes a `Scene` with any recipe and flavor.
 
 `check` registers a function under its rule, with the attribute that an adapter needs for the check to apply.
 The general checks, which `coord.testing.check_recipe` also runs on users' recipes, are only registered here.
@@ -11,19 +11,23 @@ import pickle
 from collections.abc import Callable
 from contextlib import contextmanager
 from dataclasses import dataclass
+from datetime import timedelta
 from enum import Enum
+from functools import partial
 from multiprocessing.reduction import ForkingPickler
 from typing import Any
 
 import trio
 
-from coord import BadArguments
+from coord import BadArguments, ConnectionLost
+from coord.recipes.base.attempts import CONTENTION_SECONDS
 from coord.testing import conformance as general
 from coord.testing.scene import SESSION_SECONDS, STEP_SECONDS, TIMEOUT_SECONDS
 from recipes import CURATOR, KAZOO, GrantLost, LayoutConflict
 from tests.conformance.adapters import BAD_DATA
 from tests.conformance.flavors import FLAVORS, current_actor
 from tests.conformance.neighbors import neighbors_of
+from tests.conformance.waiting_calls import calls_of
 from tests.support.extent import NIGHTLY
 
 LONG_WAIT_SECONDS = 65.0
@@ -37,6 +41,9 @@ BRIDGED = ("asyncio", "threads")
 
 REJECTIONS = (TypeError, ValueError, BadArguments)
 
+RAISE_IN_THREADS = ("Once", "Queue", "RateLimiter")
+"""In threads, these recipes raise if an attempt fails. The others return a falsy value."""
+
 
 class Rule(Enum):
     GRANTS = "A block is never entered with a lost grant, and `lost` is true before anyone else can acquire."
@@ -47,6 +54,7 @@ class Rule(Enum):
     WAITING = "A long wait says what it waits for, and churn cannot stall it indefinitely."
     LAYOUTS = "Beside kazoo or Curator on the same path, a recipe interoperates or raises `LayoutConflict`."
     PROCESSES = "Passing a client or recipe to a spawned process works, or the error says what to do."
+    CONVENTIONS = "`timeout`, `wait` and the truth of a result mean the same in every call that can wait."
 
 
 @dataclass(frozen=True)
@@ -463,3 +471,141 @@ def pickling_says_to_connect_in_the_other_process(scene):
             else:
                 message = "it was pickled: extend this check to use it in a spawned process"
             assert "connect" in message, message
+
+
+# -- 9. conventions -------------------------------------------------------------------------------------
+
+
+def _each_call(scene, applies_to=lambda call: True):
+    """Yield the adapter's waiting calls, each with a new path."""
+    for call in filter(applies_to, calls_of(scene.adapter)):
+        if scene.actors:
+            scene.reset()
+        yield call
+
+
+def _has_call(applies_to):
+    return lambda adapter: any(map(applies_to, calls_of(adapter)))
+
+
+def _is_acquire(call):
+    return call.method == "acquire"
+
+
+def _has_timeout(scene, call):
+    return "timeout" in call.options or scene.flavor.name == "threads"
+
+
+def _attempts(scene, call):
+    """The arguments that mean one attempt, each with the error for a busy resource."""
+    attempts = []
+    if _has_timeout(scene, call):
+        attempts.append(((), {"timeout": 0}, call.zero_error))
+        attempts.append(((), {"timeout": timedelta(0)}, call.zero_error))
+    if "wait" in call.options:
+        attempts.append(((), {"wait": False}, trio.WouldBlock))
+    if _is_acquire(call) and scene.flavor.name == "threads":
+        attempts.append(((False,), {}, trio.WouldBlock))
+    return attempts
+
+
+def _start_call(scene, call, args, keywords):
+    return scene.start("make_call", call=call, args=args, keywords=keywords)
+
+
+def _assert_succeeds(scene, call, actor):
+    handle = scene.entered(actor).handle
+    assert handle or not call.acquires, f"the result {handle!r} is falsy"
+
+
+def _error_of(scene, actor, step=0):
+    scene.wait(lambda: actor.done or actor.entries, "the failure of the call", step)
+    assert not actor.entries, actor
+    return actor.error
+
+
+@check(Rule.CONVENTIONS, calls_of)
+def an_attempt_succeeds_if_the_resource_is_free(scene):
+    """A call without options is made as it is, for the truth of its result."""
+    for call in _each_call(scene):
+        for args, keywords, _ in _attempts(scene, call) or [((), {}, None)]:
+            with _case(f"{call.name} {args} {keywords}"):
+                scene.peer(call.allow)
+                _assert_succeeds(scene, call, _start_call(scene, call, args, keywords))
+            scene.reset()
+
+
+@check(Rule.CONVENTIONS, calls_of)
+def an_attempt_fails_at_once_and_minus_one_waits(scene):
+    """Virtual time stands still, so an attempt that waited for the peer would never end."""
+    for call in _each_call(scene, lambda call: _has_timeout(scene, call)):
+        rivals = [scene.occupy()] if call.occupy else []
+        for args, keywords, expected in _attempts(scene, call):
+            with _case(f"{call.name} {args} {keywords}"):
+                actor = _start_call(scene, call, args, keywords)
+                error = _error_of(scene, actor, CONTENTION_SECONDS * call.waits_for_contention)
+                assert isinstance(error, expected), actor
+                general.assert_nothing_is_left(scene)
+        with _case(f"{call.name} with a timeout of -1"):
+            waiter = scene.start_waiting("make_call", call=call, args=(), keywords={"timeout": -1})
+            scene.advance(TIMEOUT_SECONDS)
+            assert (waiter.done, waiter.entries) == (False, []), waiter
+            scene.stop(*rivals)
+            scene.peer(call.allow)
+            _assert_succeeds(scene, call, waiter)
+
+
+@check(Rule.CONVENTIONS, _has_call(lambda call: "wait" in call.options), nightly=("asyncio",))
+def an_attempt_without_a_connection_fails_after_the_session_timeout(scene):
+    """In threads, a method that returns a falsy value for a busy lock does not do so for an outage."""
+    call = calls_of(scene.adapter)[0]
+    is_falsy_if_busy = scene.flavor.name == "threads" and call.adapter.recipe not in RAISE_IN_THREADS
+    zero_error = ConnectionLost if is_falsy_if_busy else trio.TooSlowError
+    scene.disconnect()
+    with_zero = _start_call(scene, call, (), {"timeout": 0})
+    without_wait = _start_call(scene, call, (), {"wait": False})
+    assert isinstance(_error_of(scene, with_zero, SESSION_SECONDS), zero_error), with_zero
+    assert isinstance(_error_of(scene, without_wait, SESSION_SECONDS), ConnectionLost), without_wait
+
+
+@check(Rule.CONVENTIONS, _has_call(_is_acquire), flavors=("trio", "asyncio"))
+def acquire_false_is_only_for_threads(scene):
+    for call in _each_call(scene, _is_acquire):
+        actor = _start_call(scene, call, (False,), {})
+        assert "use `wait=False`" in str(_error_of(scene, actor))
+        _assert_rejected(scene, actor)
+
+
+def _is_exclusive(call):
+    return call.is_exclusive
+
+
+def _has_ended_or_warned(actor, records):
+    return actor.done or _is_logged(records, "will never be granted", logging.WARNING)
+
+
+def _start_nested_call(scene, call, **options):
+    return scene.start("make_call_twice", call=call, args=(), **{"keywords": {}, **options})
+
+
+@check(Rule.CONVENTIONS, _has_call(_is_exclusive))
+def a_bounded_wait_is_not_a_self_deadlock(scene):
+    """The deadlines are earlier and later than those of the grants that the actor holds."""
+    later = 2 * SESSION_SECONDS
+    for options in ({"deadline": TIMEOUT_SECONDS}, {"deadline": later}, {"keywords": {"timeout": later}}):
+        for call in _each_call(scene, _is_exclusive):
+            with _case(f"{call.name} {options}"):
+                records = scene.record_log()
+                actor = _start_nested_call(scene, call, **options)
+                scene.wait(partial(_has_ended_or_warned, actor, records), "the warning")
+                assert (actor.done, actor.entries) == (False, []), actor
+
+
+@check(Rule.CONVENTIONS, _has_call(_is_exclusive), flavors=("trio", "threads"))
+def an_unbounded_wait_for_itself_is_refused(scene):
+    """An asyncio task only gets a warning, because coord cannot see its deadlines."""
+    for keywords in ({}, {"timeout": -1}):
+        for call in _each_call(scene, _is_exclusive):
+            error = _error_of(scene, _start_nested_call(scene, call, keywords=keywords))
+            assert isinstance(error, RuntimeError), error
+            assert "already holds" in str(error)

@@ -134,8 +134,8 @@ class TrioActor(Actor):
             await program(self)
 
     @asynccontextmanager
-    async def timeout(self):
-        with trio.move_on_after(TIMEOUT_SECONDS):
+    async def timeout(self, seconds=TIMEOUT_SECONDS):
+        with trio.move_on_after(seconds):
             yield
 
     def expire_timeout(self):
@@ -177,7 +177,7 @@ class AsyncioActor(Actor):
             await program(self)
 
     @asynccontextmanager
-    async def timeout(self):
+    async def timeout(self, seconds=TIMEOUT_SECONDS):
         try:
             async with asyncio.timeout(None) as self._timeout:
                 yield
@@ -262,8 +262,8 @@ class ThreadActor(Actor):
         with self._running():
             program(self)
 
-    def timeout(self):
-        return blocking.move_on_after(TIMEOUT_SECONDS)
+    def timeout(self, seconds=TIMEOUT_SECONDS):
+        return blocking.move_on_after(seconds)
 
     def expire_timeout(self):
         """Nothing to do: the timeout expires when virtual time passes."""

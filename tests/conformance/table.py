@@ -45,6 +45,11 @@ NOT_APPLICABLE = {
         "kazoo and Curator have no such recipe.": """BrokerRegistry Controller Once RateLimiter Timetable
             Topics""",
     },
+    Rule.CONVENTIONS: {
+        "None of its calls waits for a resource. `waiting_calls.OTHER_CALLS` has the reason for each.": """
+            Counter Discovery EphemeralNode Partitioner Party ServiceProvider Timetable Topics""",
+        "Its waiting calls need a controller, so they are checked with `Controller`.": "BrokerRegistry",
+    },
 }
 """For each rule, the reasons why it cannot apply, and the recipes that each reason covers."""
 

@@ -1,4 +1,4 @@
-"""Every public recipe follows the same eight rules in trio, asyncio and threads.
+"""Every public recipe follows the same nine rules in trio, asyncio and threads.
 
 docs/design/testing.md ("Recipe conformance") describes the suite. To run one row or one cell::
 
@@ -8,7 +8,9 @@ docs/design/testing.md ("Recipe conformance") describes the suite. To run one ro
 
 from __future__ import annotations
 
+import inspect
 import json
+import re
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -17,11 +19,15 @@ from pathlib import Path
 import pytest
 
 import recipes
+from coord.bridge import proxied_classes
+from coord.proxy_markers import internal_members_of
+from coord.recipes.base.attempts import contention_of
 from tests.conformance import adapters
 from tests.conformance.checks import Rule
 from tests.conformance.flavors import FLAVORS
 from tests.conformance.scene import Scene, open_world
 from tests.conformance.table import NOT_RECIPES, RECIPES, cases, exempt_from
+from tests.conformance.waiting_calls import OTHER_CALLS, WAITING_CALLS
 from tests.support.extent import nightly_only
 from tests.support.waiting import WAIT_SECONDS
 
@@ -114,3 +120,37 @@ def test_every_cell_has_a_check_or_a_reason_but_not_both(rule, flavor):
     """Nightly checks do not count, so ``make test`` covers every cell in every flavor."""
     checked = {adapter.recipe for check, adapter in cases(rule, flavor) if flavor not in check.nightly}
     assert sorted([*checked, *exempt_from(rule)]) == RECIPES
+
+
+def _options_of(function):
+    return {"timeout", "wait"} & inspect.signature(function).parameters.keys()
+
+
+def _is_asynchronous(function):
+    result = str(inspect.signature(function).return_annotation)
+    return inspect.iscoroutinefunction(function) or re.match("Async|AbstractAsync", result)
+
+
+def _methods_that_may_wait():
+    """The recipes' public methods that are asynchronous or take a `timeout` or `wait`, by name."""
+    return {
+        f"{cls.__name__}.{name}": method
+        for cls in (*proxied_classes.RECIPES, *proxied_classes.RECIPE_OBJECTS)
+        for name, method in inspect.getmembers(cls, inspect.isfunction)
+        if name == "__init__" or not (name.startswith("_") or name in internal_members_of(cls))
+        if _is_asynchronous(method) or _options_of(method)
+    }
+
+
+def test_every_method_that_may_wait_is_checked_or_has_a_reason():
+    checked = [call.name for call in WAITING_CALLS if "." in call.name]
+    others = [name for names in OTHER_CALLS.values() for name in names.split()]
+    assert sorted([*checked, *others]) == sorted(_methods_that_may_wait())
+
+
+def test_every_option_for_waiting_is_checked():
+    options = {call.name: set(call.options) for call in WAITING_CALLS}
+    for name, method in _methods_that_may_wait().items():
+        if name not in ("ReadLock.__init__", "WriteLock.__init__"):
+            assert options.get(name, set()) == _options_of(method), name
+        assert contention_of(method) is None or name in options, name

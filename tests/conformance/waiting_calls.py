@@ -1,0 +1,203 @@
+"""Every call of a recipe that can wait, for the checks of `Rule.CONVENTIONS`.
+
+A call that waits for other participants is in `WAITING_CALLS`. Every other asynchronous method must be in
+`OTHER_CALLS`, with the reason, so a new method fails a test until it is in one of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import dataclass
+from typing import Any
+
+import trio
+
+from tests.conformance import adapters
+
+
+def _recipe(adapter):
+    return nullcontext(adapter.make())
+
+
+@dataclass(frozen=True)
+class WaitingCall:
+    """One way to wait. The functions take the actor's adapter, and work in all flavors."""
+
+    name: str
+    """The class and the method that take the options, or the name of a function."""
+    adapter: type
+    invoke: Callable[..., Any] | None = None
+    """Takes the adapter, the target and the options, and makes the call. By default it calls the method."""
+    target: Callable[[Any], Any] = _recipe
+    """Returns a context manager that yields the object whose method is called."""
+    options: tuple[str, ...] = ("timeout", "wait")
+    """The options in trio and asyncio. In threads, every call also has `timeout`."""
+    allow: str = "allow"
+    """The peer's program that makes the resource free."""
+    occupy: str | None = "occupy"
+    """The peer's program that makes the resource busy, or None if it is busy until `allow` runs."""
+    zero_error: type[Exception] = trio.TooSlowError
+    """What a timeout of 0 raises if the resource is busy."""
+    is_exclusive: bool = False
+    """Whether a second call inside the block of the first would wait for it."""
+    acquires: bool = True
+    """Whether the result stands for something that was acquired, and must therefore be truthy."""
+    waits_for_contention: bool = False
+    """Whether the attempt fails only after `CONTENTION_SECONDS`, given how the peer occupies the resource."""
+
+    @property
+    def method(self):
+        return self.name.rpartition(".")[2]
+
+    def make(self, adapter, target, *args, **options):
+        if self.invoke is None:
+            return getattr(target, self.method)(*args, **options)
+        return self.invoke(adapter, target, *args, **options)
+
+
+def _with_default(name, adapter, construct):
+    """The constructor's `timeout`, for which 0 has always meant ``wait=False``."""
+    return WaitingCall(
+        f"{name}.__init__",
+        adapter,
+        lambda own, _, **options: construct(getattr(own.api, name), own.zk, own.path, **options).acquire(),
+        options=("timeout",),
+        zero_error=trio.WouldBlock,
+    )
+
+
+def _decorator(name, adapter, *arguments):
+    def invoke(own, _, **options):
+        return getattr(own.api, name)(own.zk, own.path, *arguments, **options)(own.body)(None)
+
+    return WaitingCall(name, adapter, invoke, zero_error=trio.WouldBlock, acquires=False)
+
+
+def _registry(own):
+    return own.api.BrokerRegistry(own.zk, own.path)
+
+
+def _registered_broker(own):
+    return _registry(own).register(own.api.BrokerInfo(id=2, listeners=[("PLAINTEXT", "host", 9092)]))
+
+
+WAITING_CALLS = [
+    WaitingCall("Lock.acquire", adapters.Lock, is_exclusive=True),
+    WaitingCall("ReadLock.acquire", adapters.ReadLock),
+    WaitingCall("WriteLock.acquire", adapters.WriteLock, is_exclusive=True),
+    WaitingCall("MultiLock.acquire", adapters.MultiLock, is_exclusive=True),
+    WaitingCall("Semaphore.acquire", adapters.Semaphore, is_exclusive=True),
+    WaitingCall("ContenderQueue.acquire", adapters.ContenderQueue, is_exclusive=True),
+    WaitingCall("Election.lead", adapters.ElectionLead, is_exclusive=True),
+    WaitingCall(
+        "Once.turn",
+        adapters.OnceTurn,
+        lambda _, job, **options: job.turn("tuesday", **options),  # the peer runs Monday's turn
+        is_exclusive=True,
+    ),
+    WaitingCall("Queue.take", adapters.QueueTake),
+    WaitingCall("RateLimiter.acquire", adapters.RateLimiter),
+    WaitingCall("DoubleBarrier.enter", adapters.DoubleBarrier, options=("timeout",)),
+    WaitingCall(
+        "BrokerRegistry.leave",
+        adapters.Controller,
+        lambda own, broker, **options: _registry(own).leave(broker, **options),
+        target=_registered_broker,
+        options=("timeout",),
+        allow="use",
+        occupy=None,
+        acquires=False,
+        waits_for_contention=True,
+    ),
+    _with_default("Lock", adapters.Lock, lambda lock, *args, **options: lock(*args, **options)),
+    _with_default(
+        "ReadWriteLock", adapters.ReadLock, lambda both, *args, **options: both(*args, **options).read
+    ),
+    _with_default(
+        "Semaphore", adapters.Semaphore, lambda permits, *args, **options: permits(*args, 1, **options)
+    ),
+    _decorator("with_lock", adapters.Lock),
+    _decorator("with_semaphore", adapters.Semaphore, 1),
+    # The following calls have a timeout only in threads.
+    WaitingCall("Barrier.wait", adapters.Barrier, options=()),
+    *(
+        WaitingCall(
+            f"{adapter.recipe}.{method}",
+            adapter,
+            options=(),
+            acquires=method == "take",
+            waits_for_contention=True,
+        )
+        for adapter in (adapters.Lease, adapters.MultiLease)
+        for method in ("take", "release")
+    ),
+    WaitingCall(
+        "Election.run",
+        adapters.ElectionRun,
+        lambda own, election, **options: election.run(own.body, **options),
+        options=(),
+    ),
+    WaitingCall(
+        "Once.run",
+        adapters.OnceRun,
+        lambda own, job, **options: job.run(own.body, "tuesday", **options),
+        options=(),
+    ),
+    WaitingCall(
+        "BrokerRegistry.run_controller",
+        adapters.Controller,
+        lambda own, _, **options: _registry(own).run_controller(2, own.body, **options),
+        options=(),
+    ),
+    WaitingCall(
+        "CachedTree.until",
+        adapters.Cache,
+        lambda _, tree, **options: tree.until(len, **options),
+        target=lambda own: own.make(),
+        options=(),
+        allow="change",
+        occupy=None,
+        acquires=False,
+    ),
+    WaitingCall(
+        "LiveConfig.wait_value",
+        adapters.WatchConfig,
+        lambda _, config, **options: config.wait_value(lambda value: value == 1, **options),
+        target=lambda own: own.api.watch_config(own.zk, own.path, default=0),
+        options=(),
+        acquires=False,
+    ),
+]
+
+OTHER_CALLS = {
+    "It waits only for the server.": """
+        Barrier.close Barrier.closed Barrier.open BrokerRegistry.brokers CollectedWrites.commit
+        Consumption.commit ContenderQueue.contenders Counter.add Counter.compare_and_set Counter.set
+        Counter.update Counter.value Discovery.instances Discovery.names Election.contenders
+        Election.request_release EphemeralNode.update FencedTransaction.commit Grant.verify Item.set_aside
+        Item.verify Lease.current Lock.contenders Lock.locked Lock.request_release Membership.update
+        MultiLease.holders Party.members Queue.aside Queue.put Queue.put_all Queue.put_back Queue.size
+        ReadLock.contenders ReadLock.locked ReadLock.request_release ReadWriteLock.contenders
+        ReadWriteLock.downgrade Run.verify RunTransaction.commit Semaphore.contenders Semaphore.holders
+        Semaphore.set_limit ServiceMember.update Term.verify Timetable.history Timetable.jobs Timetable.pause
+        Timetable.remove Timetable.resume Timetable.skip Timetable.start Topics.add_partitions
+        Topics.assignments Topics.cancel_reassignment Topics.change_isr Topics.create Topics.delete
+        Topics.elect_preferred Topics.reassign Topics.records Topics.settle Topics.state Topics.states
+        Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
+        BrokerRegistry.watch Topics.watch CacheEvents.aclose PartyChanges.aclose ServiceChanges.aclose""",
+    "It has no timeout. It waits for a former owner of its name for a limited time.": """
+        BrokerRegistry.register Discovery.register EphemeralNode.keep Party.join""",
+    "It runs until it is cancelled, so a timeout limits its running time.": """
+        Controller.run Partitioner.run Timetable.run""",
+    "It waits for an event, and not for a resource that can be free.": """
+        CacheEvents.receive Grant.wait_lost Grant.wait_revoked LiveConfig.eventual_values
+        LiveConfig.transitions LiveConfig.wait_transition PartyChanges.receive ServiceChanges.receive
+        Term.wait_lost Term.wait_revoked""",
+    "Only ReadWriteLock calls it.": "ReadLock.__init__ WriteLock.__init__",
+}
+"""The methods to which the conventions do not apply, by reason."""
+
+
+def calls_of(adapter):
+    return [call for call in WAITING_CALLS if call.adapter is adapter]

@@ -104,7 +104,7 @@ crash: $(VENV)/.ready  ## kill -9 the server 200 times under load; nothing ackno
 	$(BIN)/python -m tests.robustness.crash.kill_loop --kills 200
 
 SEEDS ?= 1000
-sim: $(VENV)/.ready  ## simulate ensembles and clients in virtual time, with fault injection (1,000 seeds)
+sim: $(VENV)/.ready  ## simulate ensembles, clients and recipes in virtual time, with fault injection (1,000 seeds)
 	$(BIN)/python -m tests.robustness.simulation --seeds $(SEEDS)
 
 explore: $(VENV)/.ready  ## check every interleaving of events among three members, with one fault

@@ -1,7 +1,8 @@
 """Run many seeds of the simulator on all cores, or replay one seed with its trace.
 
-Each seed runs in three parts: consensus peers alone (`cluster`), full members with clients
-(`full_stack.ensemble`), and peers whose disks are rolled back (`stale_disks`).
+Each seed runs in four parts: consensus peers alone (`cluster`), full members with simulated clients
+(`full_stack.ensemble`), peers whose disks are rolled back (`stale_disks`), and the real recipes and clients
+on a real ensemble (`recipes.run`).
 
 Synopsis::
 
@@ -16,6 +17,7 @@ from __future__ import annotations
 
 import argparse
 import logging
+import os
 import sys
 import time
 from collections import Counter
@@ -27,7 +29,7 @@ HOURS_PER_TICK = 0.05 / 3600
 
 
 def main(argv: list[str] | None = None) -> int:
-    logging.getLogger("coord").addHandler(logging.NullHandler())  # the members' warnings are expected here
+    logging.getLogger().addHandler(logging.NullHandler())  # warnings are expected here
     parser = argparse.ArgumentParser(
         prog="python -m tests.robustness.simulation", description=__doc__.split("\n")[0]
     )
@@ -94,4 +96,6 @@ def _listed(counts: Counter[str]) -> str:
 
 
 if __name__ == "__main__":
+    if "PYTHONHASHSEED" not in os.environ:  # the order of sets of strings must repeat, too
+        os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "0"})
     sys.exit(main())

@@ -150,6 +150,11 @@ class Cluster:
         self.injected[fault] += 1
         action()
 
+    @property
+    def messages(self) -> Counter[str]:
+        """How many messages of each type were sent."""
+        return self.checker.messages
+
     def totals(self) -> Counter[str]:
         """Return the statistics of the run."""
         return Counter({"epochs": len(self.checker.epochs), "batches": len(self.checker.committed)})

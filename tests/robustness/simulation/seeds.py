@@ -15,12 +15,14 @@ from typing import Final, NamedTuple
 
 from tests.robustness.simulation.cluster import Cluster
 from tests.robustness.simulation.full_stack.ensemble import Ensemble
+from tests.robustness.simulation.recipes.run import RecipeRun
 from tests.robustness.simulation.stale_disks import StaleDisks
 
-PARTS: Final[dict[str, Callable[[int, Callable[[str], None] | None], Cluster]]] = {
+PARTS: Final[dict[str, Callable[[int, Callable[[str], None] | None], Cluster | RecipeRun]]] = {
     "peers": Cluster,
     "members": Ensemble,
     "stale": StaleDisks,
+    "recipes": RecipeRun,
 }
 
 
@@ -47,9 +49,7 @@ def run_seed(part: str, seed: int) -> Outcome:
     except Exception as error:
         at = traceback.extract_tb(error.__traceback__)[-1]
         failure = f"{type(error).__name__}: {error} ({os.path.basename(at.filename)}:{at.lineno})"
-    return Outcome(
-        part, seed, cluster.now, cluster.totals(), cluster.checker.messages, cluster.injected, failure
-    )
+    return Outcome(part, seed, cluster.now, cluster.totals(), cluster.messages, cluster.injected, failure)
 
 
 def outcomes(part: str, seeds: Iterable[int], processes: int | None = None) -> Iterator[Outcome]:

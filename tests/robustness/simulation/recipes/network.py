@@ -1,0 +1,159 @@
+"""The clients' connections to an embedded ensemble. A client can be moved to any member after any frame.
+
+The seed, and not the client's list of hosts, decides which member a connection reaches. It prefers members
+that lag, because those can show a client an older state.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter, deque
+from collections.abc import Callable
+from random import Random
+from typing import Final
+
+import trio
+from trio_util import AsyncValue
+
+from coord import Client, SessionHandle
+from coord.client.connection.connector import Connector
+from coord.client.connection.hosts import Address, Host, HostProvider
+from coord.client.protocol.requests import Chroot
+from coord.client.protocol.session import Session
+from coord.limits import REPLY_FRAME_BYTES_MAX
+from coord.testing import EmbeddedEnsemble, EmbeddedMember
+from coord.wire.frames import FrameBuffer, pack_frame
+from coord.wire.records import Op, Xid
+
+SESSION_SECONDS: Final = 10.0
+CONNECT_SECONDS: Final = 1.0
+LATENCY_SECONDS_MAX: Final = 0.01
+HOSTS: Final = [Host("127.0.0.1", port) for port in (1, 2, 3)]
+"""Placeholders. No connection is opened to them."""
+
+
+class Network:
+    """Creates clients, and decides the fate of their connections."""
+
+    def __init__(
+        self, ensemble: EmbeddedEnsemble, random: Random, note: Callable[[str], None], counts: Counter[str]
+    ) -> None:
+        self.ensemble = ensemble
+        self.random = random
+        self.note = note
+        self.faults = counts
+        self.messages: Counter[str] = Counter()
+        self.lagging: set[int] = set()
+        """The ids of the members that currently apply no commits."""
+        self.cut_off: set[str] = set()
+        """The names of the clients whose traffic is dropped."""
+        self.names: list[str] = []
+        self.newest_holder = AsyncValue("")
+        """The name of the client that has received a grant most recently."""
+        self.move_after_event = 0.0
+        """The probability that a connection breaks after an event."""
+        self.move_after_other = 0.0
+        """The same after a reply or a request."""
+
+    def client(self, name: str, session: SessionHandle | None = None) -> Client:
+        async def open_stream(_: Address) -> Connection:
+            member = self._choose_member()
+            self.note(f"{name} connects to member {member.id}")
+            return Connection(self, name, await trio.open_tcp_stream(member.host, member.port))
+
+        if name not in self.names:
+            self.names.append(name)
+        core = Session(SESSION_SECONDS, handle=session)
+        addresses = HostProvider(HOSTS, Random(self.random.random()))
+        connector = Connector(core, addresses, connect_timeout=CONNECT_SECONDS, open_stream=open_stream)
+        return Client(connector, core, Chroot(""))
+
+    def _choose_member(self) -> EmbeddedMember:
+        members = self.ensemble.members
+        weights = [4 if member.id in self.lagging else 1 for member in members]
+        return self.random.choices(members, weights)[0]
+
+
+class Connection(trio.abc.Stream):
+    """One connection of a client. It delivers one frame at a time, and may break after each."""
+
+    def __init__(self, network: Network, name: str, stream: trio.SocketStream) -> None:
+        self._network = network
+        self._name = name
+        self._stream = stream
+        self._requests = FrameBuffer(REPLY_FRAME_BYTES_MAX)
+        self._replies = FrameBuffer(REPLY_FRAME_BYTES_MAX)
+        self._undelivered: deque[bytes] = deque()
+        self._has_sent = False
+        self._has_received = False
+        self._is_broken = False
+        self._loses_frames = False
+        self._receiving = trio.CancelScope()
+
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
+        if not self._has_sent:  # a handshake or a four-letter word
+            self._has_sent = True
+            await self._forward(bytes(data))
+            return
+        self._requests.receive(bytes(data))
+        for frame in list(self._requests.frames()):
+            xid, op = struct.unpack_from(">ii", frame)
+            self._network.messages[Op(op).name] += 1
+            self._network.note(f"{self._name} sends {Op(op).name} (xid {xid}) {frame[8:120]!r}")
+            await self._forward(pack_frame(frame))
+            self._break_by_chance("move after a request", self._network.move_after_other)
+
+    async def _forward(self, data: bytes) -> None:
+        if not self._is_broken and not self._is_cut_off():
+            await self._stream.send_all(data)
+
+    async def wait_send_all_might_not_block(self) -> None:
+        await trio.lowlevel.checkpoint()
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes:
+        if not self._is_broken:
+            with trio.CancelScope() as self._receiving:
+                return await self._next_frame()
+        return b""
+
+    async def _next_frame(self) -> bytes:
+        while not self._undelivered:
+            data = await self._stream.receive_some()
+            await trio.sleep(self._network.random.uniform(0, LATENCY_SECONDS_MAX))
+            if self._is_cut_off():
+                await trio.sleep_forever()
+            if not self._has_received and not data.startswith(b"\0"):
+                return bytes(data)  # the answer to a four-letter word
+            if not data:
+                return b""
+            self._replies.receive(bytes(data))
+            self._undelivered += self._replies.frames()
+        frame = self._undelivered.popleft()
+        if self._has_received:
+            self._after_reply(frame)
+        self._has_received = True
+        return pack_frame(frame)
+
+    def _after_reply(self, frame: bytes) -> None:
+        network = self._network
+        xid, zxid, error = struct.unpack_from(">iqi", frame)
+        network.note(f"{self._name} receives xid {xid}, zxid {zxid:#x}, error {error}")
+        if xid == Xid.NOTIFICATION:
+            self._break_by_chance("move after an event", network.move_after_event)
+        else:
+            self._break_by_chance("move after a reply", network.move_after_other)
+
+    def _break_by_chance(self, fault: str, probability: float) -> None:
+        if not self._is_broken and self._network.random.random() < probability:
+            self._network.faults[fault] += 1
+            self._network.note(f"{self._name}: {fault}")
+            self._is_broken = True
+            self._receiving.cancel()
+
+    def _is_cut_off(self) -> bool:
+        """Once a frame was dropped, all later ones are, because TCP leaves no gaps."""
+        self._loses_frames |= self._name in self._network.cut_off
+        return self._loses_frames
+
+    async def aclose(self) -> None:
+        await self._stream.aclose()

@@ -1,0 +1,115 @@
+"""Runs the real recipes and clients against a real ensemble of three, in virtual time.
+
+A seed chooses one of the `scenarios`, its `faults`, and everything else that is random, including trio's
+scheduling. The scenario asserts its recipe's guarantee. It must also finish, and leave no ephemeral znode.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, ExitStack, contextmanager
+from typing import Final
+from unittest.mock import patch
+
+import trio
+from trio.testing import MockClock
+
+from coord.server.supervisor import leaf_exceptions
+from coord.testing import EmbeddedEnsemble, embedded_ensemble
+from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS, Faults
+from tests.robustness.simulation.recipes.network import SESSION_SECONDS, Network
+from tests.robustness.simulation.recipes.scenarios import SCENARIOS
+from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
+
+TICK_SECONDS: Final = 2.0
+FINISH_SECONDS: Final = FAULTY_SECONDS + 120
+SECONDS_PER_TICK: Final = 0.05
+"""The unit of `now`, as in the other parts of the simulator."""
+UNIX_TIME: Final = 1_800_000_000
+
+
+class RecipeRun:
+    """One seed. `trace` gets a line for everything that happens."""
+
+    def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:
+        self.scenario = list(SCENARIOS)[seed % len(SCENARIOS)]
+        self.injected: Counter[str] = Counter()
+        self.messages: Counter[str] = Counter()
+        self._done: Counter[str] = Counter()
+        self._seed = seed
+        self._trace = trace
+        self._clock = MockClock(autojump_threshold=0)
+
+    @property
+    def now(self) -> float:
+        return self._clock.current_time() / SECONDS_PER_TICK
+
+    def totals(self) -> Counter[str]:
+        return self._done
+
+    def run(self) -> None:
+        """Raise an error, usually an AssertionError, if the recipe violates its guarantee."""
+        try:
+            with _repeatable(self._seed, self._clock):
+                trio.run(self._main, clock=self._clock)
+        except ExceptionGroup as group:
+            first, *_ = leaf_exceptions(group)
+            first.args = (f"{self.scenario}: {first}",)
+            raise first from None
+
+    def _note(self, text: str) -> None:
+        if self._trace is not None:
+            self._trace(f"{self._clock.current_time():8.3f} {text}")
+
+    async def _main(self) -> None:
+        self._note(f"the scenario is {self.scenario}")
+        async with embedded_ensemble(tick_time=TICK_SECONDS) as ensemble, AsyncExitStack() as stack:
+            network = Network(ensemble, random.Random(self._seed), self._note, self.injected)
+            self.messages = network.messages
+            names = [f"client {number}" for number in range(CLIENTS)]
+            clients = [await stack.enter_async_context(network.client(name)) for name in names]
+            workload = Workload(network, clients, self._done)
+            await workload.prepare()
+            async with trio.open_nursery() as nursery:
+                faults = await nursery.start(Faults(network).run)
+                with trio.move_on_after(FINISH_SECONDS) as limit:
+                    await SCENARIOS[self.scenario](workload)
+                assert not limit.cancelled_caught, f"it is stuck, with the znodes {_ephemerals(ensemble)}"
+                faults.cancel()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(_check_nothing_is_left, ensemble)
+
+
+async def _check_nothing_is_left(ensemble: EmbeddedEnsemble) -> None:
+    """The clients are still open, so a leaked znode stays. Those of expired sessions go in time."""
+    with trio.move_on_after(4 * SESSION_SECONDS):
+        while True:
+            await ensemble.wait_leader()
+            if not _ephemerals(ensemble):
+                return
+            await trio.sleep(0.5)
+    raise AssertionError(f"all clients have finished, but {_ephemerals(ensemble)} still exist")
+
+
+def _ephemerals(ensemble: EmbeddedEnsemble) -> list[str]:
+    assert ensemble.leader is not None, "there is no leader, although the faults have ended"
+    machine = ensemble.leader.server.replica.machine
+    return [path for path, node in machine.tree.nodes.items() if node.owner in machine.sessions.timeouts]
+
+
+@contextmanager
+def _repeatable(seed: int, clock: MockClock) -> Iterator[None]:
+    """Derive trio's scheduling, the system's randomness and the wall clock from the seed and `clock`."""
+    entropy = random.Random(seed)
+    random.seed(seed)
+    trio._core._run._r.seed(seed)
+    with ExitStack() as stack:
+        stack.enter_context(patch.object(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True))
+        stack.enter_context(patch.object(os, "urandom", entropy.randbytes))
+        stack.enter_context(patch.object(random, "_urandom", entropy.randbytes))
+        stack.enter_context(patch.object(time, "time", lambda: UNIX_TIME + clock.current_time()))
+        yield

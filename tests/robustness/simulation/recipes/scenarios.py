@@ -1,0 +1,345 @@
+"""The scenarios: what the clients do with each recipe, and the guarantee that they assert.
+
+The assertions use knowledge that no client has, such as who is inside a block at this moment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from itertools import combinations_with_replacement
+from typing import Final
+
+import trio
+
+from coord import Client, NodeExists, SessionHandle
+from recipes import (
+    Barrier,
+    DoubleBarrier,
+    Election,
+    Grant,
+    Lock,
+    Once,
+    OutcomeUnknown,
+    Partitioner,
+    Queue,
+    RateLimiter,
+    ReadWriteLock,
+    Retry,
+    Semaphore,
+)
+from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
+
+PATH: Final = "/recipe"
+ROUNDS: Final = 5
+
+
+# -- locks ----------------------------------------------------------------------------------------------
+
+
+async def lock(work: Workload) -> None:
+    async def attempt(zk: Client) -> None:
+        async with Lock(zk, PATH).acquire(**work.wait_options()) as grant:
+            await work.write_exclusively(zk, grant)
+
+    await work.contend(attempt)
+
+
+async def election(work: Workload) -> None:
+    async def attempt(zk: Client) -> None:
+        async with Election(zk, PATH).lead() as grant:
+            await work.write_exclusively(zk, grant)
+
+    await work.contend(attempt)
+
+
+async def read_write_lock(work: Workload) -> None:
+    async def attempt(zk: Client) -> None:
+        both = ReadWriteLock(zk, PATH)
+        if work.random.random() < 0.5:
+            async with both.write.acquire(**work.wait_options()) as grant:
+                await work.write_exclusively(zk, grant)
+        else:
+            async with both.read.acquire(**work.wait_options()) as grant:
+                await work.read_shared(zk, grant, CLIENTS)
+
+    await work.contend(attempt)
+
+
+async def semaphore(work: Workload) -> None:
+    """A holder of all permits is a writer, and a holder of one is a reader."""
+    limit = 2
+
+    async def attempt(zk: Client) -> None:
+        permits = work.random.choice([1, 1, limit])
+        async with Semaphore(zk, PATH, limit).acquire(permits=permits, **work.wait_options()) as grant:
+            if permits == limit:
+                await work.write_exclusively(zk, grant)
+            else:
+                await work.read_shared(zk, grant, limit)
+
+    await work.contend(attempt)
+
+
+async def once(work: Workload) -> None:
+    """A turn is skipped only after it has run, and never runs again after a worker has completed it."""
+    is_parallel = work.random.random() < 0.5
+    runs: list[list[Grant]] = [[] for _ in range(CLIENTS)]
+    finished: set[int] = set()
+    completed: dict[int, Grant] = {}
+
+    async def take_turn(zk: Client, turn: int) -> None:
+        async with Once(zk, PATH, parallel=is_parallel).turn(turn) as grant:
+            if grant is None:
+                assert turn in finished, f"turn {turn} is skipped, but no worker has finished it"
+                await work.registers[turn if is_parallel else 0].read(zk, expected[turn])
+                return
+            runs[turn].append(grant)
+            register = turn if is_parallel else 0
+            await work.write_exclusively(zk, grant, register)
+            expected[turn] = expected[turn] or work.registers[register].acknowledged
+            finished.add(turn)
+        completed.setdefault(turn, grant)
+
+    async def take_all_turns(zk: Client) -> None:
+        turns = list(range(CLIENTS))
+        while turns:
+            await work.pause()
+            with work.tolerating_losses():
+                await take_turn(zk, turns[0])
+                del turns[0]
+
+    expected = [0] * CLIENTS  # for each turn, a version that its writes have reached
+    await work.on_all_clients(take_all_turns)
+    for turn, grant in completed.items():
+        assert runs[turn][-1] is grant, f"turn {turn} ran again after it was completed"
+
+
+async def partitioner(work: Workload) -> None:
+    """An item has one worker at a time while members come and go, and in the end every item has one."""
+    working: set[int] = set()
+    settled = 0
+
+    async def be_member(zk: Client) -> None:
+        nonlocal settled
+
+        async def work_on(item: int, grant: Grant) -> None:
+            await work.write_exclusively(zk, grant, item)
+            with work.sections[item].entered("writer", {}):
+                working.add(item)
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    working.remove(item)
+
+        member = Partitioner(zk, PATH, range(CLIENTS), "member", sticky=is_sticky, settle=0.3)
+        for _ in range(2):
+            await work.pause(2)
+            with trio.move_on_after(work.random.uniform(0, 4)):
+                await member.run(work_on)
+        settled += 1
+        await member.run(work_on)
+
+    is_sticky = work.random.random() < 0.5
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(work.on_all_clients, be_member)
+        await work.until(lambda: settled == CLIENTS)
+        await trio.sleep(1)
+        await work.until(lambda: len(working) == CLIENTS)
+        nursery.cancel_scope.cancel()
+
+
+# -- queues and limits ----------------------------------------------------------------------------------
+
+
+class Failure(Exception):
+    """A consumer's own error, after which the item returns to the queue."""
+
+
+async def queue(work: Workload) -> None:
+    """An item has one consumer at a time, and is consumed exactly once."""
+    put: set[int] = set()
+
+    async def produce(zk: Client) -> None:
+        for number in range(CLIENTS):
+            await work.pause(1)
+            with suppress(OutcomeUnknown):  # the item may or may not be in the queue
+                await Queue(zk, PATH).put(b"%d" % number, delay=work.random.choice([0, 0, 0.5]))
+                put.add(number)
+
+    async def consume_one(zk: Client) -> None:
+        async with Queue(zk, PATH).take() as item:
+            number = int(item.data)
+            await work.write_exclusively(zk, item, number)
+            if work.random.random() < 0.4:
+                raise Failure
+            try:
+                async with item.consume() as writes:
+                    writes.create(f"/consumed-{number}")
+            except NodeExists:
+                raise AssertionError(f"item {number} is consumed twice") from None
+
+    async def consume(zk: Client) -> None:
+        while True:
+            with work.tolerating_losses(), suppress(Failure):
+                await consume_one(zk)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(work.on_all_clients, consume)
+        await produce(work.clients[0])
+        await work.until(lambda: all(work.exists(f"/consumed-{number}") for number in put))
+        nursery.cancel_scope.cancel()
+
+
+async def rate_limiter(work: Workload) -> None:
+    """A permit is granted at some moment of its call, so no span of time can contain too many whole calls."""
+    limit, period = 3, 1.5
+    limiters = {zk: RateLimiter(zk, PATH, limit, period) for zk in work.clients}
+    calls: list[tuple[float, float]] = []
+
+    async def attempt(zk: Client) -> None:
+        began = trio.current_time()
+        await limiters[zk].acquire(**work.wait_options())
+        calls.append((began, trio.current_time()))
+        work.done["permits"] += 1
+
+    await work.contend(attempt)
+    moments = sorted(moment for call in calls for moment in call)
+    for start, end in combinations_with_replacement(moments, 2):
+        granted = sum(start <= began and ended <= end for began, ended in calls)
+        allowed = limit * (1 + (end - start + 0.002) // period)  # the server counts milliseconds
+        assert granted <= allowed, f"{granted} permits are granted from {start:.3f} to {end:.3f}"
+
+
+# -- barriers -------------------------------------------------------------------------------------------
+
+
+async def barrier(work: Workload) -> None:
+    """No waiter passes a closed barrier, and each one sees what was written before it was opened."""
+    register = work.registers[0]
+    is_closed = False
+
+    async def wait(zk: Client) -> None:
+        await work.pause()
+        await Barrier(zk, PATH).wait()
+        assert not is_closed, "a waiter passes the closed barrier"
+        work.done["passages"] += 1
+        with work.tolerating_losses():
+            await register.read(zk)
+
+    for _ in range(ROUNDS):
+        keeper = work.random.choice(work.clients)
+        await Barrier(keeper, PATH).close()
+        is_closed = True
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(work.on_all_clients, wait)
+            await work.pause(1)
+            await register.write(keeper)
+            is_closed = False
+            await Barrier(keeper, PATH).open()
+
+
+async def double_barrier(work: Workload) -> None:
+    """The rounds share a path, until one of them has lost a member that may linger."""
+    path = PATH
+    for number in range(ROUNDS):
+        if not await _pass_double_barrier(work, path):
+            path = f"{PATH}-{number}"
+
+
+async def _pass_double_barrier(work: Workload, path: str) -> bool:
+    """Members start after all have arrived, and end after all have finished or were lost. They see what the
+    others wrote before each of these points. Return whether no member was lost."""
+    generations = {zk: zk.session.generation for zk in work.clients}
+    registers = dict(zip(work.clients, work.registers, strict=True))
+    arrived: dict[Client, int] = {}  # the version of each member's register
+    finished: dict[Client, int] = {}
+    overtaken: set[Client] = set()
+    failed: set[Client] = set()
+
+    async def be_member(zk: Client) -> None:
+        await work.pause(1)
+        await registers[zk].write(zk)
+        arrived[zk] = registers[zk].acknowledged
+        failed.add(zk)
+        with work.tolerating_losses(), suppress(trio.TooSlowError):
+            async with DoubleBarrier(zk, path, CLIENTS).enter(timeout=60):
+                assert len(arrived) == CLIENTS, f"a member starts after {len(arrived)} have arrived"
+                other = work.random.choice(work.clients)
+                await registers[other].read(zk, arrived[other])
+                await work.pause(1)
+                await registers[zk].write(zk)
+                finished[zk] = registers[zk].acknowledged
+            overtaken.update(set(work.clients) - set(finished))
+            failed.remove(zk)
+            work.done["passages"] += 1
+            other = work.random.choice(list(finished))
+            await registers[other].read(zk, finished[other])
+
+    await work.on_all_clients(be_member)
+    lost = failed | {zk for zk in work.clients if zk.session.generation != generations[zk]}
+    assert overtaken <= lost, "a member ends before another one has finished"
+    return not lost
+
+
+# -- the client's own guarantees ------------------------------------------------------------------------
+
+
+async def watches(work: Workload) -> None:
+    """Every watcher learns of each znode that a transaction has changed."""
+    writer, *readers = work.clients
+    seen = {(zk, register.path): 0 for zk in readers for register in work.registers}
+
+    async def follow(zk: Client, path: str) -> None:
+        async for node in zk.watch_data(path):
+            assert node.stat.version >= seen[zk, path], "a watcher goes back to an older version"
+            seen[zk, path] = node.stat.version
+
+    async def write_all() -> int:
+        while True:
+            with Retry():
+                async with writer.transaction() as transaction:
+                    for register in work.registers:
+                        transaction.set(register.path, b"")
+                return transaction.results[0].version
+
+    async with trio.open_nursery() as nursery:
+        for zk, path in seen:
+            nursery.start_soon(follow, zk, path)
+        for _ in range(ROUNDS):
+            version = await write_all()
+            await work.until(lambda version=version: min(seen.values()) >= version)
+            work.done["transactions"] += 1
+        nursery.cancel_scope.cancel()
+
+
+async def resumed_session(work: Workload) -> None:
+    """A client that resumes a session sees what the session's earlier clients have written."""
+    register = work.registers[0]
+    handle = None
+    for _ in range(3 * ROUNDS):
+        await work.pause()
+        async with work.network.client("resumer", handle) as zk:
+            if handle is not None and zk.session.id == handle.id:
+                work.done["resumed sessions"] += 1
+                with work.tolerating_losses():
+                    await register.read(zk)
+            await register.write(zk)
+            id_and_password = tuple(await zk.detach())  # as a program may store it
+        handle = SessionHandle(*id_and_password)
+
+
+SCENARIOS: Final[dict[str, Callable[[Workload], Awaitable[None]]]] = {
+    "lock": lock,
+    "read-write lock": read_write_lock,
+    "semaphore": semaphore,
+    "election": election,
+    "once": once,
+    "queue": queue,
+    "barrier": barrier,
+    "double barrier": double_barrier,
+    "partitioner": partitioner,
+    "rate limiter": rate_limiter,
+    "watches": watches,
+    "resumed session": resumed_session,
+}

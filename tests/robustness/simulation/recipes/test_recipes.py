@@ -1,0 +1,50 @@
+"""A few seeds of the recipes on an ensemble, and planted bugs of the client. ``make sim`` runs 1,000.
+
+The seeds run in a process of the simulator, which fixes the hash seed so that a failure can be replayed.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.robustness.simulation.mutants import ROOT, make_copy, mutants, seen_by_seeds
+from tests.robustness.simulation.recipes.scenarios import SCENARIOS
+from tests.support.extent import extent, nightly_only
+
+REGRESSION = "recipes: the client forgets the zxid of an event"
+PLANTED_BUGS = {mutant.name: mutant for mutant in mutants() if mutant.part == "recipes"}
+
+
+def simulate(*arguments):
+    command = [sys.executable, "-m", "tests.robustness.simulation", "--part=recipes", *arguments]
+    run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert run.returncode == 0, run.stdout[-2000:] + run.stderr[-2000:]
+    return run.stdout
+
+
+def test_every_recipe_keeps_its_guarantee():
+    seeds = extent(10) * len(SCENARIOS)
+    report = simulate("--processes=1", f"--seeds={seeds}")
+    assert f"recipes: {seeds} seeds, 0 failed" in report
+    faults = ["lag", "move after an event", "move after a reply", "move after a request", "isolated leader"]
+    results = ["exclusive grants", "shared grants", "passages", "permits", "transactions", "resumed sessions"]
+    for counter in faults + results:
+        assert re.search(rf"\d {counter}\b", report), report
+
+
+def test_a_seed_repeats_exactly():
+    trace = simulate("--seed=2", "--trace")
+    assert trace.count("\n") > 100
+    assert simulate("--seed=2", "--trace") == trace
+
+
+@pytest.mark.parametrize(
+    "name", [name if name == REGRESSION else nightly_only(name) for name in PLANTED_BUGS]
+)
+def test_a_planted_bug_is_found(name, tmp_path):
+    make_copy(PLANTED_BUGS[name], tmp_path)
+    assert "AssertionError" in seen_by_seeds(tmp_path, "recipes", 1000)

@@ -74,7 +74,8 @@ class WatchTable:
 
     def __init__(self) -> None:
         self._tables: dict[WatchKind, dict[str, set[WatchReceiver]]] = {kind: {} for kind in WatchKind}
-        self._by_watcher: dict[WatchReceiver, set[tuple[WatchKind, str]]] = {}
+        self._by_watcher: dict[WatchReceiver, dict[tuple[WatchKind, str], None]] = {}
+        """Ordered sets, so that the order of removeWatches requests is repeatable."""
         self._reads_in_flight: dict[str, int] = {}
         self._unneeded: dict[tuple[WatchKind, str], None] = {}
         """The watches that the server still has, although their last receiver was unregistered."""
@@ -94,11 +95,11 @@ class WatchTable:
 
     def add(self, kind: WatchKind, path: str, watcher: WatchReceiver) -> None:
         self._tables[kind].setdefault(path, set()).add(watcher)
-        self._by_watcher.setdefault(watcher, set()).add((kind, path))
+        self._by_watcher.setdefault(watcher, {})[kind, path] = None
 
     def drop(self, watcher: WatchReceiver) -> list[tuple[WatchKind, str]]:
         """Remove all watches of `watcher` from the table, and return those that no other receiver uses."""
-        watches = self._by_watcher.pop(watcher, set())
+        watches = self._by_watcher.pop(watcher, {})
         for kind, path in watches:
             self._tables[kind][path].discard(watcher)
         unwatched = [(kind, path) for kind, path in watches if not self._tables[kind][path]]
@@ -156,7 +157,7 @@ class WatchTable:
         watchers = self._tables[kind].pop(path, set())
         for watcher in watchers:
             watches = self._by_watcher[watcher]
-            watches.discard((kind, path))
+            del watches[kind, path]
             if not watches:
                 del self._by_watcher[watcher]
         return watchers

@@ -18,6 +18,7 @@ from unittest.mock import patch
 import trio
 from trio.testing import MockClock
 
+from coord.server import environment
 from coord.server.supervisor import leaf_exceptions
 from coord.testing import EmbeddedEnsemble, embedded_ensemble
 from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS, Faults
@@ -56,8 +57,8 @@ class RecipeRun:
         try:
             with _repeatable(self._seed, self._clock):
                 trio.run(self._main, clock=self._clock)
-        except ExceptionGroup as group:
-            first, *_ = leaf_exceptions(group)
+        except Exception as error:
+            first, *_ = leaf_exceptions(ExceptionGroup("", [error]))
             first.args = (f"{self.scenario}: {first}",)
             raise first from None
 
@@ -80,8 +81,7 @@ class RecipeRun:
                     await SCENARIOS[self.scenario](workload)
                 assert not limit.cancelled_caught, f"it is stuck, with the znodes {_ephemerals(ensemble)}"
                 faults.cancel()
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(_check_nothing_is_left, ensemble)
+            await _check_nothing_is_left(ensemble)
 
 
 async def _check_nothing_is_left(ensemble: EmbeddedEnsemble) -> None:
@@ -103,7 +103,10 @@ def _ephemerals(ensemble: EmbeddedEnsemble) -> list[str]:
 
 @contextmanager
 def _repeatable(seed: int, clock: MockClock) -> Iterator[None]:
-    """Derive trio's scheduling, the system's randomness and the wall clock from the seed and `clock`."""
+    """Derive trio's scheduling, the system's randomness and its clocks from the seed and `clock`.
+
+    Worker threads would finish at any virtual time, so their work runs in the event loop.
+    """
     entropy = random.Random(seed)
     random.seed(seed)
     trio._core._run._r.seed(seed)
@@ -112,4 +115,11 @@ def _repeatable(seed: int, clock: MockClock) -> Iterator[None]:
         stack.enter_context(patch.object(os, "urandom", entropy.randbytes))
         stack.enter_context(patch.object(random, "_urandom", entropy.randbytes))
         stack.enter_context(patch.object(time, "time", lambda: UNIX_TIME + clock.current_time()))
+        stack.enter_context(patch.object(environment, "monotonic", clock.current_time))
+        stack.enter_context(patch.object(trio.to_thread, "run_sync", _run_without_thread))
         yield
+
+
+async def _run_without_thread(work: Callable[..., object], *arguments: object, **_: object) -> object:
+    await trio.lowlevel.checkpoint()
+    return work(*arguments)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from itertools import combinations_with_replacement
 from typing import Final
 
@@ -29,9 +30,12 @@ from recipes import (
     Semaphore,
 )
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
+from tests.support import waiting
 
 PATH: Final = "/recipe"
 ROUNDS: Final = 5
+
+until = partial(waiting.until, interval=0.1)
 
 
 # -- locks ----------------------------------------------------------------------------------------------
@@ -143,9 +147,9 @@ async def partitioner(work: Workload) -> None:
     is_sticky = work.random.random() < 0.5
     async with trio.open_nursery() as nursery:
         nursery.start_soon(work.on_all_clients, be_member)
-        await work.until(lambda: settled == CLIENTS)
+        await until(lambda: settled == CLIENTS)
         await trio.sleep(1)
-        await work.until(lambda: len(working) == CLIENTS)
+        await until(lambda: len(working) == CLIENTS)
         nursery.cancel_scope.cancel()
 
 
@@ -187,7 +191,7 @@ async def queue(work: Workload) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(work.on_all_clients, consume)
         await produce(work.clients[0])
-        await work.until(lambda: all(work.exists(f"/consumed-{number}") for number in put))
+        await until(lambda: all(work.exists(f"/consumed-{number}") for number in put))
         nursery.cancel_scope.cancel()
 
 
@@ -308,7 +312,7 @@ async def watches(work: Workload) -> None:
             nursery.start_soon(follow, zk, path)
         for _ in range(ROUNDS):
             version = await write_all()
-            await work.until(lambda version=version: min(seen.values()) >= version)
+            await until(lambda version=version: min(seen.values()) >= version)
             work.done["transactions"] += 1
         nursery.cancel_scope.cancel()
 

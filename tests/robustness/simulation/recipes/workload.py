@@ -74,10 +74,6 @@ class Workload:
         """Sleep for a random time, and often not at all."""
         await trio.sleep(max(0, self.random.uniform(-longest / 2, longest)))
 
-    async def until(self, condition: Callable[[], bool]) -> None:
-        while not condition():
-            await trio.sleep(0.1)
-
     def exists(self, path: str) -> bool:
         """Whether any member has applied the creation of this znode."""
         servers = (member.server for member in self.network.ensemble.members if member.running)

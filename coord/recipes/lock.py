@@ -33,11 +33,11 @@ from typing import Final, Literal
 
 import trio
 
-from coord import ACL, Client, Loss, States, Watch, in_hex
+from coord import ACL, Client, Loss, States, Watch
 from coord.proxy_markers import returns_grant
 from coord.recipes.base.acquire import Acquirable, acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
-from coord.recipes.base.contender_queue import Contender, ContenderQueue
+from coord.recipes.base.contender_queue import Contender, ContenderQueue, describe_holders
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant, release_znode
 from coord.recipes.base.reentrancy import Claim, is_grant_deadline, qualified_path
 from coord.recipes.base.timeouts import LongWait, WaitLimit, checked_timeout
@@ -152,11 +152,7 @@ class QueuedRecipe(Acquirable[Grant]):
 
     async def _held_by(self, *, with_znode: bool = False) -> str:
         """Describe the holders for a message. Returns "" if there are none."""
-        if not (holders := await self._holders()):
-            return ""
-        first, more = holders[0], f" and {len(holders) - 1} more" if len(holders) > 1 else ""
-        znode = f" ({first.path})" if with_znode else ""
-        return f"held by session {in_hex(first.session_id)} with the data {first.data[:100]!r}{znode}{more}"
+        return await describe_holders(self._zk, await self._holders(), with_znode=with_znode)
 
     async def _describe_wait(self, deadline: float) -> str:
         if deadline == trio.current_effective_deadline() < math.inf and not is_grant_deadline(deadline):

@@ -43,6 +43,8 @@ from coord import (
     create_and_list,
     filter_persistent,
     get_many,
+    in_hex,
+    owner_names,
     read_or_watch,
     select_children,
     siblings_at_deletion,
@@ -328,6 +330,23 @@ async def read_contenders(
                 Contender(len(contenders), path, data, owner, stat.czxid, owner == zk.session.id, kind)
             )
     return contenders
+
+
+async def describe_holders(zk: Client, holders: Sequence[Contender], *, with_znode: bool = False) -> str:
+    """Name the first of `holders` for a message, with its host and process if the server knows them.
+    Returns "" if there are no holders."""
+    if not holders:
+        return ""
+    first = holders[0]
+    text = f"held by session {in_hex(first.session_id)} with the data {first.data[:100]!r}"
+    if with_znode:
+        text += f" ({first.path})"
+    (owner,) = await owner_names(zk, [first.path])
+    if owner:
+        text += f", owner {owner}"
+    if len(holders) > 1:
+        text += f" and {len(holders) - 1} more"
+    return text
 
 
 async def wait_while_queued(

@@ -29,6 +29,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from datetime import date
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 import trio
@@ -51,7 +52,8 @@ from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt
-from coord.recipes.base.contender_names import KAZOO, at_front, in_order, parse_contenders
+from coord.recipes.base.contender_names import KAZOO, Kind, at_front, in_order, parse_contenders
+from coord.recipes.base.contender_queue import describe_holders, read_contenders
 from coord.recipes.base.exit_status import RECORD_SECONDS, DelayedExit, call_job
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.base.grant import RELEASE_SECONDS, Grant
@@ -210,8 +212,14 @@ class Once:
                 raise limit.busy_error(self._busy_message(is_same_turn=True))
             if not limit.wait:
                 return None
-            async with limit.enforce(self._zk, self.path, "did not finish the same turn on another worker"):
+            failure = "did not finish the same turn on another worker"
+            async with limit.enforce(self._zk, self.path, failure, reason=partial(self._held_by, other)):
                 await self._wait_until_deleted(other)
+
+    async def _held_by(self, znode: str) -> str:
+        """Describe the parallel worker with this lock znode, for a message."""
+        kinds = {znode.rpartition("/")[2]: Kind.READ}
+        return await describe_holders(self._zk, await read_contenders(self._zk, self._lock_path, kinds))
 
     async def _acquire(self, stack: AsyncExitStack, key: str, limit: WaitLimit) -> Grant:
         return await stack.enter_async_context(self._lock(key).acquire(timeout=limit.as_timeout()))

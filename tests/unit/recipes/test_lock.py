@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import logging
 import math
+import os
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, ExitStack
 from functools import partial
@@ -29,11 +30,13 @@ from recipes import (
     Lock,
     LockLost,
     MultiLock,
+    Once,
     Queue,
     ReadWriteLock,
     Semaphore,
 )
 from tests.support.proxy import Proxy, open_proxy
+from tests.support.servers import Flavour, chosen_flavour
 from tests.support.waiting import until
 from tests.unit.recipes.contenders import end_session, until_empty, until_waiting
 
@@ -122,7 +125,9 @@ async def test_pitfall_16_the_timeout_is_for_the_whole_acquisition(zk: Client) -
         pass
 
 
-HELD = rf"{PATH} was not granted within 5 s: held by session 0x[0-9a-f]+ with the data b'host7'$"
+OWNER = rf", owner \S+:{os.getpid()}" if chosen_flavour() is Flavour.COORD else ""
+HOLDER = f"held by session 0x[0-9a-f]+ with the data b'host7'{OWNER}$"
+HELD = f"{PATH} was not granted within 5 s: {HOLDER}"
 
 
 @pytest.mark.trio
@@ -148,6 +153,22 @@ async def test_a_timeout_says_what_was_not_granted_and_who_holds_it(
         with pytest.raises(trio.TooSlowError, match=message):
             async with recipe(zk):
                 pytest.fail("held twice")
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("parallel", [False, True])
+async def test_a_timeout_says_who_is_running_a_turn(zk: Client, parallel: bool) -> None:
+    async def run_turn(task_status: trio.TaskStatus) -> None:
+        async with Once(zk, PATH, data=b"host7", parallel=parallel).turn("monday"):
+            task_status.started()
+            await trio.sleep_forever()
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(run_turn)
+        with pytest.raises(trio.TooSlowError, match=f"within 1 s: {HOLDER}"):
+            async with Once(zk, PATH, parallel=parallel).turn("monday", timeout=1):
+                pytest.fail("the turn runs twice")
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.trio

@@ -63,6 +63,7 @@ from coord.bridge.thread_deadlines import Cancelled, Timeout, earliest_deadline,
 from coord.callbacks import check_synchronous
 from coord.recipes.base.attempts import CONTENTION_SECONDS, contention_of, one_attempt
 from coord.recipes.base.background_task import background_task
+from coord.recipes.base.grant import Grant
 from coord.recipes.base.reentrancy import runs_event_loop
 from coord.recipes.base.timeouts import timeout_seconds
 from coord.recipes.timetables.run import RunTransaction
@@ -220,7 +221,8 @@ def _with_zero_timeout(
 
 
 async def _attempt(fn: Callable[[], Awaitable[T]], call_name: str, target: object, contention: float) -> T:
-    zk = getattr(target, "_zk", None)  # a cache or a configuration answers without a server
+    # A cache or a configuration has no client, because it answers without a server.
+    zk = target._client if isinstance(target, Grant) else getattr(target, "_zk", None)
     with one_attempt(inf if zk is None else zk.session.timeout, contention):
         return await fn()
     raise TooSlowError(f"timed out after 0 s: {call_name}{_outage_of(target)}")

@@ -153,4 +153,5 @@ def test_every_option_for_waiting_is_checked():
     for name, method in _methods_that_may_wait().items():
         if name not in ("ReadLock.__init__", "WriteLock.__init__"):
             assert options.get(name, set()) == _options_of(method), name
-        assert contention_of(method) is None or name in options, name
+        if not name.endswith(".wait_revoked"):  # it needs a grant first; see test_thread_grants.py
+            assert contention_of(method) is None or name in options, name

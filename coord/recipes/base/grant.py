@@ -51,6 +51,7 @@ from coord import (
     in_hex,
 )
 from coord.proxy_markers import internal_members
+from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.background_task import background_task
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.errors import GrantLost
@@ -195,6 +196,7 @@ class Grant:
         """
         return await self._guard.wait_lost()
 
+    @allows_attempts()
     async def wait_revoked(self) -> None:
         """Wait until another client requests a release, with `Lock.request_release` or Curator's Revoker.
 
@@ -209,7 +211,7 @@ class Grant:
                         raise self.loss("its znode is gone")  # another client has reused the name
                     if data.endswith(REVOKE):  # `Election.request_release` appends it to the data
                         return
-                    await watch.wait()
+                    await wait_for_others(watch.wait)
                 except (NoNode, SessionExpired) as error:
                     raise self.loss("its znode is gone") from error
 

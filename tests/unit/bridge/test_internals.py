@@ -21,6 +21,7 @@ import trio
 
 from coord.bridge import fast_path
 from coord.bridge.asyncio_cancel import RepeatedCancel, _idle_wait_of, check_entered_in_body_task
+from coord.recipes.base.caller_deadline import _enclosing_scopes
 from coord.recipes.base.exit_status import is_deliberate_exit
 from coord.recipes.base.reentrancy import runs_event_loop
 from tests.support.waiting import WAIT_SECONDS, wait_until
@@ -295,3 +296,12 @@ def test_scopes_and_events_of_trio_can_be_prepared_and_read_in_other_threads():
             return await trio.to_thread.run_sync(lambda: (scope.deadline, event.is_set()))
 
     assert trio.run(main) == (1e9, True)
+
+
+def test_the_cancel_scopes_of_a_task_can_be_listed():
+    async def main():
+        with trio.CancelScope(), trio.CancelScope(shield=True) as shield, trio.CancelScope() as inner:
+            await trio.lowlevel.checkpoint()
+            assert list(_enclosing_scopes()) == [inner, shield]
+
+    trio.run(main)

@@ -16,6 +16,7 @@ import trio
 
 from coord import blocking
 from coord.blocking import Client, Grant, Lock, LockLost, connect
+from coord.testing import server_in_thread
 from tests.support.waiting import WAIT_SECONDS, wait_until
 from tests.unit.bridge.conftest import World, join
 
@@ -338,3 +339,13 @@ def test_an_on_lost_that_cannot_be_called_is_refused_at_once(world: World, zk: C
     with pytest.raises(TypeError, match="on_lost must"):
         Lock(zk, "/a").acquire(on_lost=listener)
     assert zk.exists("/a") is None
+
+
+def test_a_zero_timeout_asks_once_whether_a_release_was_requested():
+    with server_in_thread() as server, blocking.connect(server.connect_string, timeout=30) as zk:
+        lock = blocking.Lock(zk, "/job")
+        with lock as grant:
+            with pytest.raises(TimeoutError):
+                grant.wait_revoked(timeout=0)
+            lock.request_release()
+            grant.wait_revoked(timeout=0)

@@ -2,9 +2,9 @@
 
     python mixed_worker.py HOSTS JOURNAL NUMBER
 
-It uses only the API of the released version, except that the last worker names itself at the double barrier.
-Workers with even numbers run one version, and those with odd numbers the other. Each event is one JSON line
-that is appended to the journal, so the file shows the order of all events.
+It uses only the API of the released version. Workers with even numbers run one version, and those with odd
+numbers the other. Each event is one JSON line that is appended to the journal, so the file shows the order of
+all events.
 """
 
 import json

@@ -36,6 +36,7 @@ from celery import Celery
 from coord import blocking
 from coord.contrib.apscheduler import OnceExecutor
 from coord.contrib.celery import Scheduler
+from coord.recipes import CURATOR, KAZOO
 from tests.repository.released.server_interface import HOST, four_letter_word, running, serving
 from tests.support.archives import pack
 from tests.support.waiting import WAIT_SECONDS, wait_until
@@ -117,6 +118,36 @@ def fill_queue(zk: blocking.Client) -> None:
     for _ in range(3):
         with suppress(ZeroDivisionError), queue.take():
             raise ZeroDivisionError
+
+
+def queues_with_delays(zk: blocking.Client) -> list[blocking.Queue]:
+    """Return one queue for each layout, because the layout determines where delayed items are stored."""
+    return [
+        blocking.Queue(zk, "/delays/kazoo", layout=KAZOO),
+        blocking.Queue(zk, "/delays/curator", layout=CURATOR, lock_path="/delays/locks"),
+    ]
+
+
+def put_delayed_items(zk: blocking.Client) -> None:
+    """Leave three items that are due in fifty years, and one that is due in two hundred years."""
+    for queue in queues_with_delays(zk):
+        queue.put_all([b"first", b"second"], 5, delay=FIFTY_YEARS)
+        queue.put(b"urgent", 1, delay=FIFTY_YEARS)
+        queue.put(b"much later", 0, delay=4 * FIFTY_YEARS)
+
+
+def rate_limiters(zk: blocking.Client, limit: int) -> list[blocking.RateLimiter]:
+    return [
+        blocking.RateLimiter(zk, "/rates/default", limit, FIFTY_YEARS),
+        blocking.RateLimiter(zk, "/rates/monotonic", limit, FIFTY_YEARS, monotonic_only=True),
+    ]
+
+
+def take_permits(zk: blocking.Client) -> None:
+    """Take three of five permits. Only the second grant has no timestamp of the leader in the stored log."""
+    for limiter in rate_limiters(zk, 5):
+        limiter.acquire(2)
+        limiter.acquire(1)
 
 
 def run_beat(hosts: str, names: Sequence[str]) -> dict[str, object]:
@@ -259,6 +290,8 @@ def write_samples(archive: Path) -> None:
             run_timetable(hosts)
             blocking.Timetable(zk, "/jobs", identifier="operator").pause("paused")
             fill_queue(zk)
+            put_delayed_items(zk)
+            take_permits(zk)
             assert run_beat(hosts, ["report"])["sent"] == ["report"]
             assert run_apscheduler(hosts) == ["cron", "date", "interval", "without id"]
             (samples / "znodes").write_text(json.dumps(znodes(zk)))

@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "9dbd3dc9fdcbb2438628a4f4a48f33a08ba41630"
+RELEASE = "4a14853c2f5d8186a1fa9d788c7f13aff390df21"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -16,17 +18,20 @@ import trio
 
 import coord
 from coord import blocking
-from coord.testing import server_in_thread
+from coord.storage.metadata_files import load_lineage
+from coord.testing import embedded_server, server_in_thread
 from coord.tools import scheduled_jobs
 from tests.repository.released import stored_data
 from tests.repository.released.interface import RECORDS
 from tests.repository.released.server_interface import HOST
-from tests.repository.released.stored_data import coord_command
+from tests.repository.released.stored_data import FIFTY_YEARS, coord_command
 from tests.support.archives import unpack
 from tests.support.servers import free_ports
 from tests.support.waiting import wait_until
 
-RELEASES = ("9dbd3dc9",)
+RELEASES = ("9dbd3dc9", "4a14853c")
+"""The releases that have samples, oldest first."""
+
 CONFIG = b"\xff written by the release"
 
 
@@ -37,10 +42,25 @@ class Opened(NamedTuple):
     """The znodes before any test changed them."""
 
 
+def since(first: str) -> pytest.MarkDecorator:
+    """Run a test with a fresh copy of the samples of the release `first`, and of each later release."""
+    return pytest.mark.parametrize("own_samples", RELEASES[RELEASES.index(first) :], indirect=True)
+
+
+@pytest.fixture
+def own_samples(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return unpack(RECORDS / f"{request.param}.tar.xz", tmp_path)
+
+
 @pytest.fixture(scope="module", params=RELEASES)
-def samples(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def release(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def samples(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     assert {path.name for path in RECORDS.glob("*.tar.xz")} == {f"{name}.tar.xz" for name in RELEASES}
-    return unpack(RECORDS / f"{request.param}.tar.xz", tmp_path_factory.mktemp("samples"))
+    return unpack(RECORDS / f"{release}.tar.xz", tmp_path_factory.mktemp("samples"))
 
 
 @pytest.fixture(scope="module")
@@ -54,7 +74,7 @@ def test_a_local_directory_has_all_its_znodes(samples: Path, local: Opened) -> N
     assert local.znodes == json.loads((samples / "znodes").read_text())
 
 
-def test_jobs_lists_the_records_of_once_celery_and_apscheduler(local: Opened) -> None:
+def test_jobs_lists_the_records_of_once_celery_and_apscheduler(release: str, local: Opened) -> None:
     async def last_runs() -> dict[str, object]:
         lines: list[Any] = []
         async with coord.connect(local.hosts, timeout=40) as zk:
@@ -64,15 +84,12 @@ def test_jobs_lists_the_records_of_once_celery_and_apscheduler(local: Opened) ->
 
     found = trio.run(last_runs)
     assert found["/celery/shop/entries/report"] == ("Celery", "done")
-    # Without a history, an APScheduler job has only the records of `Once`.
-    for path in (
-        "/once/serial",
-        "/once/parallel",
-        "/once/unnamed",
-        "/apscheduler/cron",
-        "/apscheduler/interval",
-    ):
+    for path in ("/once/serial", "/once/parallel", "/once/unnamed"):
         assert found[path] == ("Once", "done")
+    # The first release kept no history, so its APScheduler jobs have only the records of `Once`.
+    kind = "Once" if release == RELEASES[0] else "APScheduler"
+    for path in ("/apscheduler/cron", "/apscheduler/interval"):
+        assert found[path] == (kind, "done")
 
 
 def test_once_does_not_repeat_a_finished_turn(local: Opened) -> None:
@@ -108,6 +125,48 @@ def test_a_queue_keeps_its_order_and_counts_of_tries(local: Opened) -> None:
         assert item.data == b"set aside"
 
 
+def take_all(queue: blocking.Queue) -> list[bytes]:
+    taken = []
+    with suppress(blocking.WouldBlock):
+        while True:
+            with queue.take(wait=False) as item:
+                taken.append(item.data)
+    return taken
+
+
+@since("4a14853c")
+def test_delayed_items_keep_their_due_times_and_order(own_samples: Path) -> None:
+    def check(hosts: str, *, due: list[bytes], waiting: int) -> None:
+        with blocking.connect(hosts, timeout=40) as zk:
+            for queue in stored_data.queues_with_delays(zk):
+                assert take_all(queue) == due
+                assert queue.size() == waiting
+
+    async def check_now_and_in_a_hundred_years() -> None:
+        async with embedded_server(data_dir=own_samples / "local") as server:
+            await trio.to_thread.run_sync(partial(check, server.connect_string, due=[], waiting=4))
+            server.put_clock_forward(2 * FIFTY_YEARS)
+            await server.restart()  # a running server does not follow a large jump at once
+            due = [b"urgent", b"first", b"second"]
+            await trio.to_thread.run_sync(partial(check, server.connect_string, due=due, waiting=1))
+
+    trio.run(check_now_and_in_a_hundred_years)
+
+
+@since("4a14853c")
+def test_a_rate_limiter_counts_the_stored_permits_against_the_stored_limit(own_samples: Path) -> None:
+    with (
+        server_in_thread(data_dir=own_samples / "local") as server,
+        blocking.connect(server.connect_string, timeout=40) as zk,
+    ):
+        for limiter in stored_data.rate_limiters(zk, 100):
+            with pytest.raises(blocking.WouldBlock):
+                limiter.acquire(3, wait=False)
+            limiter.acquire(2, wait=False)
+            with pytest.raises(blocking.WouldBlock):
+                limiter.acquire(wait=False)
+
+
 def test_celery_beat_does_not_send_a_task_again(local: Opened) -> None:
     result = stored_data.run_beat(local.hosts, ["report", "new"])
     assert result == {"sent": ["new"], "counts": {"report": 1, "new": 1}}
@@ -138,6 +197,27 @@ def test_a_joined_member_keeps_its_id_and_data_at_a_new_address(samples: Path) -
             wait_until(lambda: len(member_ids(zk)) == 2, "a new member has joined")
             assert member_ids(zk) == ["2", "3"]
             assert sorted(zk.children("/zookeeper/disks")) == ["1", "2", "3"]
+
+
+@since("4a14853c")
+def test_a_member_continues_its_lineage(own_samples: Path) -> None:
+    """The tags are stored nowhere else, and a server silently discards a lineage that it cannot read."""
+    directory = own_samples / "joined" / "coord"
+    _, tags, watermark = load_lineage(directory)
+    assert any(tags)
+    assert watermark > 0
+
+    ports = free_ports(3)
+    with (
+        stored_data.recorded_ports_reserved(),
+        stored_data.joining(own_samples / "joined", ports, ports[1:2]),
+        blocking.connect(f"{HOST}:{ports[2]}") as zk,
+    ):
+        written = zk.set("/app/config", b"new").mzxid
+    _, later_tags, later_watermark = load_lineage(directory)
+    assert later_tags[: len(tags)] == tags
+    assert len(later_tags) > len(tags)
+    assert later_watermark >= written > watermark
 
 
 def test_a_backup_is_restored_and_exports_are_imported(samples: Path, tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def locks(path: str, watch: bool) -> Job:
 
     Works with the locks, read/write locks and semaphores of coord, kazoo and Curator. Each line shows when
     the contender joined the wait queue, its session and its data. On a coord server, it also shows the
-    owner: the client's HOST:PID or network address.
+    owner: HOST:PID for a coord client, and ADDRESS:PORT for a client that announces no name, such as kazoo.
 
     The search skips subtrees that you may not read, and --watch shows only the lock at PATH. The exit code is
     1 if PATH itself has no holder, even if locks below it are held.

@@ -19,13 +19,13 @@ from typing import Any, Final
 import trio
 
 from coord import Client, CoordError, NoNode, in_hex
-from coord.recipes import CURATOR, KAZOO, Kind
+from coord.recipes import CURATOR, Kind
 from coord.recipes.base.contender_names import parse_contender
 from coord.recipes.base.grant import REVOKE
-from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths
+from coord.recipes.semaphore.layout import is_named_like_permit
 from coord.retry import Retry
 from coord.tools.command_io import Output
-from coord.tools.lock_search import read_lock_status
+from coord.tools.lock_search import read_lock_status, why_not_a_lock
 from coord.tools.lock_status import ContenderStatus, LockStatus
 from coord.tools.results import Note
 
@@ -76,19 +76,22 @@ class UnlockResult:
 async def unlock(zk: Client, out: Output, path: str, *, session_id: int | None = None) -> None:
     """Ask the holders to release the lock, and wait briefly. Raises `CannotUnlock` and `StillHeld`."""
     holders = await find_holders(zk, path, session_id)
-    for holder in holders:
-        await _set_data(zk, holder, REVOKE if _needs_bare_marker(holder) else holder.own_data + REVOKE)
     # Half of the remaining time is kept for reporting the outcome.
     time_left = trio.current_effective_deadline() - trio.current_time()
-    with trio.move_on_after(max(0, min(WAIT_SECONDS, time_left / 2))):
+    try:
         for holder in holders:
-            await _wait_until_gone(zk, holder)
+            await _set_data(zk, holder, REVOKE if _needs_bare_marker(holder) else holder.own_data + REVOKE)
+        with trio.move_on_after(max(0, min(WAIT_SECONDS, time_left / 2))):
+            for holder in holders:
+                await _wait_until_gone(zk, holder)
+    finally:
+        with trio.move_on_after(WAIT_SECONDS, shield=True):  # also after Ctrl-C
+            for holder in filter(_needs_bare_marker, holders):
+                await _set_data(zk, holder, holder.own_data + REVOKE)
     holding: list[ContenderStatus] = []
     released: list[ContenderStatus] = []
     for holder in holders:
         (holding if await _still_exists(zk, holder) else released).append(holder)
-    for holder in filter(_needs_bare_marker, holding):
-        await _set_data(zk, holder, holder.own_data + REVOKE)
     out(UnlockResult(path, released=released, holding=holding))
     if holding:
         raise StillHeld
@@ -175,25 +178,8 @@ async def _check_is_lock(zk: Client, status: LockStatus) -> None:
             f"{path} does not look like a lock of coord, kazoo or Curator; if {status.holders[0].path} does "
             "block one, remove it with `coord delete`"
         )
-    parent, _, name = path.rpartition("/")
-    if name == "waiters" and status.holders[0].data.isdigit():
-        raise CannotUnlock(f"{path} is the wait queue of the rate limiter {parent or '/'}, and has no holder")
-    semaphore = await _semaphore_of_queue(zk, status)
-    if semaphore is not None:
-        raise CannotUnlock(f"{path} is the wait queue of a semaphore; use the semaphore's path, {semaphore}")
-
-
-async def _semaphore_of_queue(zk: Client, status: LockStatus) -> str | None:
-    """Return the path of the semaphore whose wait queue is at `status.path`, if there is one."""
-    path = status.path
-    kazoo = path.rpartition("-")[0].rstrip("/")
-    if kazoo and semaphore_paths(KAZOO, kazoo).queue == path:
-        return kazoo
-    curator = path.rpartition("/")[0] or "/"
-    paths = semaphore_paths(CURATOR, curator)
-    if paths.queue == path and status.holders[0].name.startswith(CURATOR.head):
-        return curator if await zk.exists(paths.permits) is not None else None
-    return None
+    if reason := await why_not_a_lock(zk, status):
+        raise CannotUnlock(reason)
 
 
 def _is_recognized(contender: ContenderStatus) -> bool:
@@ -208,8 +194,13 @@ def _needs_bare_marker(holder: ContenderStatus) -> bool:
 
 
 async def _set_data(zk: Client, holder: ContenderStatus, data: bytes) -> None:
-    with suppress(NoNode):  # it has already released the lock
-        await zk.set(holder.path, data)
+    """Set the data of the holder's znode, unless it has already released the lock."""
+    while True:
+        with Retry():
+            if await _still_exists(zk, holder):
+                with suppress(NoNode):
+                    await zk.set(holder.path, data)
+            return
 
 
 async def _still_exists(zk: Client, holder: ContenderStatus) -> bool:

@@ -8,8 +8,10 @@ end in a number.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from coord import (
@@ -23,7 +25,7 @@ from coord import (
     owner_names,
     read_or_watch,
 )
-from coord.recipes import KAZOO, Kind
+from coord.recipes import CURATOR, KAZOO, Kind
 from coord.recipes.base.contender_names import ambiguous_names, parse_contenders
 from coord.recipes.semaphore.layout import semaphore_paths
 from coord.tools.lock_status import ContenderStatus, LockPaths, LockStatus, lock_paths, ordered_queue
@@ -35,6 +37,9 @@ GUID_LENGTH: Final = 32
 """A queue may have 100,000 children. Beyond the first `SAMPLE_SIZE` names, the search therefore checks only
 those that are long enough to contain a GUID."""
 
+_IDLE_QUEUE: Final = re.compile(r"(?P<queue>.*[^/.]|/)-waiting-[0-9]")
+"""The path at which the idle consumers of a `Queue` wait (`QueueLayout.idle_queues`)."""
+
 
 class LockSearch:
     """Finds the locks at and below `root`, in the order of a `SearchWalk`.
@@ -45,7 +50,6 @@ class LockSearch:
     def __init__(self, zk: Client, root: str, *, depth_first: bool = False) -> None:
         self._zk = zk
         self._walk = SearchWalk(zk, root, depth_first=depth_first)
-        self._semaphore_queues: set[str] = set()  # these would otherwise look like separate locks
 
     @property
     def is_done(self) -> bool:
@@ -58,20 +62,15 @@ class LockSearch:
 
     async def next_batch(self) -> list[LockStatus]:
         """Search the next batch of znodes, and return the locks among them."""
-        candidates = {
-            path: names for path, names in await self._walk.next_batch() if _may_be_lock(path, names)
-        }
+        candidates = [path for path, names in await self._walk.next_batch() if _may_be_lock(path, names)]
         locks: list[LockStatus] = []
-        for status in await for_each(list(candidates), lambda path: read_lock_status(self._zk, path)):
+        for status in await for_each(candidates, lambda path: read_lock_status(self._zk, path)):
             if isinstance(status, NoAuth):
                 continue
             if isinstance(status, CoordError):
                 raise status
-            if status.path not in self._semaphore_queues and _is_lock(status):
+            if _has_ephemeral_contender(status) and not await why_not_a_lock(self._zk, status):
                 locks.append(status)
-                queue = lock_paths(status.path, candidates[status.path]).queue
-                if queue != status.path:
-                    self._semaphore_queues.add(queue)
         return locks
 
 
@@ -82,16 +81,51 @@ def _may_be_lock(path: str, names: list[str]) -> bool:
     return lock_paths(path, sample).permits is not None
 
 
-def _is_lock(status: LockStatus) -> bool:
-    """Require an ephemeral contender, because other znodes may have similar names by chance."""
+def _has_ephemeral_contender(status: LockStatus) -> bool:
+    """Persistent znodes may have the names of contenders by chance."""
     return any(contender.stat.ephemeral_owner for contender in status.contenders)
+
+
+async def why_not_a_lock(zk: Client, status: LockStatus) -> str:
+    """Return an explanation if the contenders are the waiters of another recipe, and otherwise "". The first
+    of such waiters looks like the holder of a lock. `status` must have a contender."""
+    path = status.path
+    first = status.contenders[0]
+    parent, _, name = path.rpartition("/")
+    if name == "waiters" and first.data.isdigit():
+        return f"{path} is the wait queue of the rate limiter {parent or '/'}, and has no holder"
+    if (idle := _IDLE_QUEUE.fullmatch(path)) and not first.data and await _exists(zk, idle["queue"]):
+        return f"{path} is the wait queue of the idle consumers of {idle['queue']}, and has no holder"
+    if semaphore := await _semaphore_of_queue(zk, path, first):
+        return f"{path} is the wait queue of a semaphore; use the semaphore's path, {semaphore}"
+    return ""
+
+
+async def _semaphore_of_queue(zk: Client, path: str, first: ContenderStatus) -> str | None:
+    """Return the path of the semaphore whose wait queue is at `path`, if there is one."""
+    kazoo = path.rpartition("-")[0]
+    with suppress(ValueError):  # it is not a valid path for a semaphore
+        if semaphore_paths(KAZOO, kazoo).queue == path:
+            return kazoo
+    curator = path.rpartition("/")[0] or "/"
+    paths = semaphore_paths(CURATOR, curator)
+    if paths.queue == path and first.name.startswith(CURATOR.head) and await _exists(zk, paths.permits):
+        return curator
+    return None
+
+
+async def _exists(zk: Client, path: str) -> bool:
+    try:
+        return await zk.exists(path) is not None
+    except NoAuth:
+        return True
 
 
 async def read_lock_status(zk: Client, path: str, watch: Watch | None = None) -> LockStatus:
     """Return the holders and waiters at `path`. `watch` fires when they may have changed."""
     names = await _children(zk, path, watch)
     paths = lock_paths(path, names)
-    if paths.mixed and not await _stores_limit(zk, path):  # other znodes are named by GUIDs, too
+    if paths.mixed and not await _is_kazoo_semaphore(zk, path):  # other znodes are named by GUIDs, too
         paths = LockPaths(path)
     queue_names = names if paths.queue == path else await _children(zk, paths.queue, watch)
     permit_holders: list[ContenderStatus] = []
@@ -108,13 +142,15 @@ async def read_lock_status(zk: Client, path: str, watch: Watch | None = None) ->
     return LockStatus(path, (*permit_holders, *queued), round(time.time() * 1000))
 
 
-async def _stores_limit(zk: Client, path: str) -> bool:
-    """Whether the znode's data is a number, as that of a semaphore in kazoo's layout is."""
+async def _is_kazoo_semaphore(zk: Client, path: str) -> bool:
+    """Whether the znode stores a limit or has a wait queue. kazoo stores no limit in a znode that already
+    existed, and the wait queue of coord's clients is deleted when it is empty."""
+    paths = semaphore_paths(KAZOO, path)
     try:
         data, _ = await zk.get(path)
-        semaphore_paths(KAZOO, path).decode(data)
+        paths.decode(data)
     except (NoNode, ValueError):
-        return False
+        return await _exists(zk, paths.queue)
     return True
 
 

@@ -12,6 +12,7 @@ import trio
 import coord
 from coord import Client, in_hex
 from coord.testing import EmbeddedServer, embedded_server
+from coord.tools.lock_listing import locks
 from coord.tools.lock_release import (
     CannotUnlock,
     StillHeld,
@@ -30,6 +31,7 @@ from recipes import (
     Layout,
     Lock,
     Once,
+    Queue,
     RateLimiter,
     ReadWriteLock,
     Semaphore,
@@ -155,6 +157,20 @@ async def test_a_leader_that_stays_keeps_its_data(clients: Clients, layout: Layo
     assert (await read_lock_status(clients.zk, "/x")).text().endswith("  (asked to release)")
 
 
+async def test_an_interrupted_request_restores_the_leaders_data(clients: Clients) -> None:
+    await clients.contend("/x", lambda zk: Election(zk, "/x", b"host7:80", layout=CURATOR).lead())
+    (holder,) = await find_holders(clients.zk, "/x")
+    for steps in range(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(unlock, clients.zk, Recorder(), "/x")
+            for _ in range(steps):
+                await trio.lowlevel.checkpoint()
+            nursery.cancel_scope.cancel()
+        data, _ = await clients.zk.get(holder.path)
+        assert data.startswith(b"host7:80")
+    assert data.endswith(b"__REVOKE__"), "no request got far enough"
+
+
 async def test_curators_holder_gets_the_exact_marker_of_its_revoker(clients: Clients) -> None:
     java = await clients.connect()
     znode = await java.create(f"/x/{DASHED}-lock-0000000000", b"10.0.0.7", ephemeral=True, make_parents=True)
@@ -184,6 +200,16 @@ async def test_force_deletes_all_permits_of_the_session(clients: Clients) -> Non
     await force_unlock(clients.zk, out, "/x")
     assert len(out.results[-1].json()["deleted"]) == 2
     assert await clients.holders("/x") == []
+
+
+async def test_a_kazoo_semaphore_need_not_store_its_limit(clients: Clients) -> None:
+    """kazoo stores no limit if the semaphore's znode already exists."""
+    zk = clients.zk
+    await zk.create("/x-__lock__")
+    await zk.create(f"/x/{GUID}", ephemeral=True, make_parents=True)
+    assert await clients.holders("/x") == [zk.session.id]
+    await force_unlock(zk, Recorder(), "/x")
+    assert await zk.children("/x") == []
 
 
 async def test_the_permit_of_a_waiting_curator_client_is_kept(clients: Clients) -> None:
@@ -219,6 +245,12 @@ async def test_a_lost_connection_does_not_make_force_hit_the_successor(clients: 
             clients.server.drop_connections()
         await trio.sleep(1)
         assert await zk.children("/x") == [successor.removeprefix("/x/")]
+
+
+async def locks_below_root(zk: Client) -> list[str]:
+    out = Recorder()
+    await locks(zk, out, "/")
+    return [lock["path"] for lock in out.results[0].json()["below"]]
 
 
 async def assert_refused(zk: Client, path: str, message: str) -> None:
@@ -273,10 +305,39 @@ async def test_the_first_waiter_of_a_rate_limiter_is_no_holder(clients: Clients)
     async with permitted(clients.zk):
         await clients.contend("/x/waiters", permitted)
     await assert_refused(clients.zk, "/x/waiters", "rate limiter /x")
+    assert await locks_below_root(clients.zk) == []
 
 
-@pytest.mark.parametrize("path", ["/x/locks", "/x/waiters", "/x-y", "/"])
+@pytest.mark.parametrize(
+    ("options", "prefix"),
+    [({}, "/x-waiting"), ({"layout": CURATOR, "lock_path": "/taken"}, "/taken-waiting")],
+    ids=["kazoo", "curator"],
+)
+async def test_an_idle_consumer_of_a_queue_is_no_holder(
+    clients: Clients, options: dict[str, Any], prefix: str
+) -> None:
+    consumer = await clients.connect()
+    path = f"{prefix}-{consumer.session.id % 2}"
+    async with trio.open_nursery() as nursery:
+        for _ in range(2):
+            nursery.start_soon(consume_forever, Queue(consumer, "/x", **options))
+        await trio.sleep(1)
+        await Queue(clients.zk, "/x", **options).put(b"")  # the consumer that loses the race waits at `path`
+        await clients.until_held_by(path, consumer.session.id)
+        await assert_refused(clients.zk, path, "idle consumers")
+        assert await locks_below_root(clients.zk) == []
+        nursery.cancel_scope.cancel()
+
+
+async def consume_forever(queue: Queue) -> None:
+    while True:
+        async with queue.take():
+            pass
+
+
+@pytest.mark.parametrize("path", ["/x/locks", "/x/waiters", "/x-y", "/.-y", "/x-waiting-0", "/"])
 async def test_locks_with_similar_paths_can_be_unlocked(clients: Clients, path: str) -> None:
     await clients.contend(path, lambda zk: Lock(zk, path, layout=CURATOR))
+    assert path == "/" or await locks_below_root(clients.zk) == [path]
     await force_unlock(clients.zk, Recorder(), path)
     assert await clients.holders(path) == []

@@ -288,7 +288,9 @@ class DoubleBarrier(SharedContextManager[Grant]):
         created: WatchEvent | None = None
         while True:
             with self._zk.watch() as watch:
-                ready = await self._zk.exists(self._ready, watch=watch)
+                # After an event without a zxid, the client may have moved to a server that lacks `ready`.
+                may_lag = created is not None and created.zxid <= 0
+                ready = await self._zk.exists(self._ready, watch=watch, linearizable=may_lag)
                 if ready is None and created is not None:
                     # `ready` was created after our znode, and is gone again, as when kazoo's members leave.
                     return created.zxid if created.zxid > 0 else self._zk.session.last_zxid

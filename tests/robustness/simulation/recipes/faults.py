@@ -28,6 +28,7 @@ class Faults:
         network, random = self._network, self._random
         network.move_after_event = random.choice([0.1, 0.5, 0.9])
         network.move_after_other = random.choice([0.0, 0.01, 0.05])
+        network.events_have_zxids = random.random() < 0.75
         outages = [self._crash_leader, self._crash, self._restart, self._isolate_leader, self._isolate]
         with trio.move_on_after(FAULTY_SECONDS) as scope:
             task_status.started(scope)

@@ -31,6 +31,8 @@ LATENCY_SECONDS_MAX: Final = 0.01
 HOSTS: Final = [Host("127.0.0.1", port) for port in (1, 2, 3)]
 """Placeholders. No connection is opened to them."""
 
+_REPLY_HEADER: Final = struct.Struct(">iqi")
+
 
 class Network:
     """Creates clients, and decides the fate of their connections."""
@@ -50,6 +52,8 @@ class Network:
         self.names: list[str] = []
         self.newest_holder = AsyncValue("")
         """The name of the client that has received a grant most recently."""
+        self.events_have_zxids = True
+        """If false, the zxids are removed from events, as by Apache ZooKeeper before 3.9."""
         self.move_after_event = 0.0
         """The probability that a connection breaks after an event."""
         self.move_after_other = 0.0
@@ -57,7 +61,7 @@ class Network:
 
     def client(self, name: str, session: SessionHandle | None = None) -> Client:
         async def open_stream(_: Address) -> Connection:
-            member = self._choose_member()
+            member = self.choose_member()
             self.note(f"{name} connects to member {member.id}")
             return Connection(self, name, await trio.open_tcp_stream(member.host, member.port))
 
@@ -68,7 +72,7 @@ class Network:
         connector = Connector(core, addresses, connect_timeout=CONNECT_SECONDS, open_stream=open_stream)
         return Client(connector, core, Chroot(""))
 
-    def _choose_member(self) -> EmbeddedMember:
+    def choose_member(self) -> EmbeddedMember:
         members = self.ensemble.members
         weights = [4 if member.id in self.lagging else 1 for member in members]
         return self.random.choices(members, weights)[0]
@@ -130,18 +134,22 @@ class Connection(trio.abc.Stream):
             self._undelivered += self._replies.frames()
         frame = self._undelivered.popleft()
         if self._has_received:
-            self._after_reply(frame)
+            frame = self._after_reply(frame)
         self._has_received = True
         return pack_frame(frame)
 
-    def _after_reply(self, frame: bytes) -> None:
+    def _after_reply(self, frame: bytes) -> bytes:
+        """Return the frame to deliver, and decide whether it is the last one."""
         network = self._network
-        xid, zxid, error = struct.unpack_from(">iqi", frame)
+        xid, zxid, error = _REPLY_HEADER.unpack_from(frame)
+        if xid == Xid.NOTIFICATION and not network.events_have_zxids:
+            zxid = -1
         network.note(f"{self._name} receives xid {xid}, zxid {zxid:#x}, error {error}")
         if xid == Xid.NOTIFICATION:
             self._break_by_chance("move after an event", network.move_after_event)
         else:
             self._break_by_chance("move after a reply", network.move_after_other)
+        return _REPLY_HEADER.pack(xid, zxid, error) + frame[_REPLY_HEADER.size :]
 
     def _break_by_chance(self, fault: str, probability: float) -> None:
         if not self._is_broken and self._network.random.random() < probability:

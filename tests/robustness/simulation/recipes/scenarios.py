@@ -5,8 +5,8 @@ The assertions use knowledge that no client has, such as who is inside a block a
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import combinations_with_replacement
 from typing import Final
@@ -29,6 +29,7 @@ from recipes import (
     Retry,
     Semaphore,
 )
+from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
 from tests.support import waiting
 
@@ -227,7 +228,7 @@ async def barrier(work: Workload) -> None:
         await work.pause()
         await Barrier(zk, PATH).wait()
         assert not is_closed, "a waiter passes the closed barrier"
-        work.done["passages"] += 1
+        work.done["barrier passages"] += 1
         with work.tolerating_losses():
             await register.read(zk)
 
@@ -260,14 +261,22 @@ async def _pass_double_barrier(work: Workload, path: str) -> bool:
     finished: dict[Client, int] = {}
     overtaken: set[Client] = set()
     failed: set[Client] = set()
+    timed_out: set[Client] = set()
+
+    @contextmanager
+    def giving_up(zk: Client) -> Iterator[None]:
+        try:
+            yield
+        except trio.TooSlowError:
+            timed_out.add(zk)
 
     async def be_member(zk: Client) -> None:
         await work.pause(1)
         await registers[zk].write(zk)
         arrived[zk] = registers[zk].acknowledged
         failed.add(zk)
-        with work.tolerating_losses(), suppress(trio.TooSlowError):
-            async with DoubleBarrier(zk, path, CLIENTS).enter(timeout=60):
+        with work.tolerating_losses(), giving_up(zk):
+            async with DoubleBarrier(zk, path, CLIENTS).enter(timeout=FAULTY_SECONDS + 30):
                 assert len(arrived) == CLIENTS, f"a member starts after {len(arrived)} have arrived"
                 other = work.random.choice(work.clients)
                 await registers[other].read(zk, arrived[other])
@@ -276,13 +285,15 @@ async def _pass_double_barrier(work: Workload, path: str) -> bool:
                 finished[zk] = registers[zk].acknowledged
             overtaken.update(set(work.clients) - set(finished))
             failed.remove(zk)
-            work.done["passages"] += 1
+            work.done["double barrier passages"] += 1
             other = work.random.choice(list(finished))
             await registers[other].read(zk, finished[other])
 
     await work.on_all_clients(be_member)
-    lost = failed | {zk for zk in work.clients if zk.session.generation != generations[zk]}
-    assert overtaken <= lost, "a member ends before another one has finished"
+    expired = {zk for zk in work.clients if zk.session.generation != generations[zk]}
+    lost = expired | (failed - timed_out)
+    assert lost or not timed_out, "a member waits in vain, although no member was lost"
+    assert overtaken <= lost | timed_out, "a member ends before another one has finished"
     return not lost
 
 

@@ -448,6 +448,7 @@ class LiveSession:
 
     # -- for the connector ---------------------------------------------------------------------------------
 
+    @trio.lowlevel.enable_ki_protection
     async def report_losses(self) -> None:
         """Report each guard that passes its deadline, until cancelled."""
         await self._timer.run()

@@ -174,3 +174,26 @@ def test_a_server_in_a_thread_ends_the_grants_of_a_trio_client(from_thread):
     with server_in_thread() as server:
         trio.run(main)
     assert seen == [True]
+
+
+# -- Ctrl-C ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.trio
+async def test_ctrl_c_cannot_interrupt_the_report_of_a_loss(zk, caplog):
+    """It would crash the client, which would then leave its session open."""
+    protected = []
+
+    def note_protection(record):
+        protected.append(trio.lowlevel.currently_ki_protected())
+        return True
+
+    caplog.handler.addFilter(note_protection)
+    try:
+        async with Lock(zk, "/job").acquire(hold_at_most=1, on_loss="move_on"):
+            with trio.CancelScope(shield=True):
+                await trio.sleep(2)
+    finally:
+        caplog.handler.removeFilter(note_protection)
+    assert len(losses(caplog)) == 1
+    assert protected == [True]

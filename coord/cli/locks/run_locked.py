@@ -145,8 +145,7 @@ async def elect(
     async with background_task(command.forward_signals):
         while True:
             try:
-                with trio.fail_after(options.wait) as limit:
-                    result = await command.acquire_and_run(election.lead, limit)
+                result = await command.acquire_and_run(partial(election.lead, timeout=options.wait))
             except trio.TooSlowError:
                 holder = await _describe_holder(zk, path)
                 raise ExitWith(
@@ -195,19 +194,12 @@ class GuardedCommand:
                 elif number in TERMINATION_SIGNALS:
                     raise ExitWith(SIGNALLED + number)
 
-    async def acquire_and_run(
-        self,
-        acquire: Callable[[], AbstractAsyncContextManager[Grant]],
-        limit: trio.CancelScope | None = None,
-    ) -> CommandExit:
-        """Acquire a grant with `acquire`, and run the command once. `limit` bounds only the wait: its
-        deadline is lifted as soon as the grant is acquired. Raises `ExitWith`."""
+    async def acquire_and_run(self, acquire: Callable[[], AbstractAsyncContextManager[Grant]]) -> CommandExit:
+        """Acquire a grant with `acquire`, and run the command once. Raises `ExitWith`."""
         self.revoked = False
         result: CommandExit | None = None
         try:
             async with acquire() as grant:
-                if limit is not None:
-                    limit.deadline = inf
                 self._options.report(f"acquired, token {grant.token}")
                 result = await self.run_under(grant)
         except (LockLost, LeadershipLost) as loss:

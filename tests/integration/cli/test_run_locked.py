@@ -222,6 +222,8 @@ def test_a_refused_lock_names_its_holder(
     assert refused("lock -n /taken -- true") == (124, taken)
     assert refused("lock -w 0.1 -E 9 /taken -- true") == (9, taken)
     assert refused("elect -w 0.1 /taken -- true") == (124, f"not elected within 0.1 s: {held}")
+    assert refused("elect -w 0 /taken -- true") == (124, f"not elected within 0 s: {held}")
+    assert ok("elect -w 0 /vacant -- echo elected") == ok("lock -w 0 /vacant -- echo elected")
     assert re.match(rf"holds   exclusive  .*  session {session}  ann  owner {owner}\n\Z", ok("locks /taken"))
     holder.send_signal(signal.SIGTERM)
     assert ended(holder)[0] == 143

@@ -182,11 +182,11 @@ ACTIONS = (
 )
 
 
-@stateful(*ACTIONS, examples=8)
+@stateful(*ACTIONS, examples=14)
 async def test_kazoos_layout(world: World, steps: list[Step]) -> None:
     await play(world, steps, History(KAZOO, overlapping=False))
 
 
-@stateful(*ACTIONS, EXPIRE, examples=7)
+@stateful(*ACTIONS, EXPIRE, examples=12)
 async def test_curators_layout_and_sessions_closed_by_others(world: World, steps: list[Step]) -> None:
     await play(world, steps, History(CURATOR, overlapping=True))

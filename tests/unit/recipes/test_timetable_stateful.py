@@ -20,10 +20,10 @@ import trio.testing
 import coord
 from coord.recipes.timetables.worker import time_of_day
 from recipes import Run, Timetable
-from tests.support.extent import NIGHTLY, extent, nightly_only
+from tests.support.extent import extent, nightly_only
 from tests.unit.recipes.faults import LOSABLE, Member, World, open_world
 
-DUE_TIMES = 2500 if NIGHTLY else 600
+DUE_TIMES = 2500
 SEEDS = [0, *map(nightly_only, range(1, extent(20)))]
 """`make test` plays one seed. The nightly run plays 400, which are a million due times."""
 PATH = "/jobs"

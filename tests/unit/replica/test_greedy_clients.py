@@ -54,11 +54,10 @@ from coord.wire.records import (
     encode_multi,
 )
 from coord.zab.interfaces import WriteBatch
-from tests.support.extent import NIGHTLY
 from tests.unit.replica.member import FakeClient, Member
 
 GREEDY_CLIENTS = 10
-TURNS = 10 if NIGHTLY else 4
+TURNS = 10
 CALLS_MAX = 700_000
 """about 0.1 s of work"""
 TRANSACTION_CALLS_MAX = 1_600_000

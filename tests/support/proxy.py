@@ -10,21 +10,37 @@ Synopsis::
 from __future__ import annotations
 
 import struct
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
 from coord.wire.records import ACK_PROBE_PATH, Xid
+from tests.support.forwarding import HOST, Direction, forward, listen
 
 
 @dataclass(eq=False)
 class _Connection:
-    client: trio.SocketStream
-    server: trio.SocketStream
     drop_xid: int | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+
+
+class _FilteredFrames(Direction):
+    """Forwards the handshake, and then complete frames until `should_forward` rejects one's body."""
+
+    def __init__(self, source: trio.SocketStream, should_forward: Callable[[bytes], Awaitable[bool]]) -> None:
+        super().__init__(source)
+        self._should_forward = should_forward
+        self._in_handshake = True
+
+    async def receive(self) -> bytes:
+        frame = await self.receive_frame()
+        if self._in_handshake or not frame:
+            self._in_handshake = False
+            return frame
+        return frame if await self._should_forward(frame[4:]) else b""
 
 
 class Proxy:
@@ -95,61 +111,30 @@ class Proxy:
         for connection in list(self._connections):
             connection.scope.cancel()
 
-    async def serve(self, task_status: trio.TaskStatus[None]) -> None:
-        listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        self.hosts = f"127.0.0.1:{listeners[0].socket.getsockname()[1]}{self._chroot}"
-        task_status.started()
-        await trio.serve_listeners(self._forward, listeners)
+    async def start(self) -> None:
+        port = await listen(self._nursery, self._forward)
+        self.hosts = f"{HOST}:{port}{self._chroot}"
 
     async def _forward(self, client: trio.SocketStream) -> None:
         await self._open.wait()
-        try:
-            server = await trio.open_tcp_stream(*self._target)
-        except OSError:
-            await client.aclose()
-            return
-        connection = _Connection(client, server)
+        server = await trio.open_tcp_stream(*self._target)
+        connection = _Connection()
+        requests = _FilteredFrames(client, partial(self._sent, connection))
+        replies = _FilteredFrames(server, partial(self._answered, connection))
         self._connections.add(connection)
         try:
-            async with server, client:
-                with connection.scope:
-                    async with trio.open_nursery() as nursery:
-                        nursery.start_soon(self._pump, connection, client, server, self._sent)
-                        nursery.start_soon(self._pump, connection, server, client, self._answered)
-        except* (trio.BrokenResourceError, trio.ClosedResourceError):
-            pass
+            with connection.scope:
+                await forward(requests, replies)
         finally:
             self._connections.discard(connection)
 
-    async def _pump(
-        self,
-        connection: _Connection,
-        source: trio.SocketStream,
-        sink: trio.SocketStream,
-        should_forward: Callable[[_Connection, bytes], bool],
-    ) -> None:
-        """Forward complete frames until `should_forward` rejects one."""
-        buffer, is_handshake = b"", True
-        async for data in source:
-            buffer += data
-            while len(buffer) >= 4 and len(buffer) >= 4 + (size := struct.unpack_from(">i", buffer)[0]):
-                frame, buffer = buffer[: 4 + size], buffer[4 + size :]
-                if not is_handshake and not should_forward(connection, frame[4:]):
-                    return
-                if not is_handshake and should_forward == self._sent:
-                    await self._hold_if_selected(frame)
-                is_handshake = False
-                await sink.send_all(frame)
-        connection.scope.cancel()
-
-    async def _hold_if_selected(self, frame: bytes) -> None:
-        (op,) = struct.unpack_from(">i", frame, 8)
+    async def _hold_if_selected(self, op: int) -> None:
         if op == self._held_op:
             self._held_op = None
             self._held.set()
             await self._pass.wait()
 
-    def _sent(self, connection: _Connection, frame: bytes) -> bool:
+    async def _sent(self, connection: _Connection, frame: bytes) -> bool:
         xid, op = struct.unpack_from(">ii", frame)
         if ACK_PROBE_PATH.encode() in frame:
             return True  # a request that the client makes once per session, by itself
@@ -161,9 +146,10 @@ class Proxy:
         self.requests.append(op)
         if op == self._drop_reply_op:
             self._drop_reply_op, connection.drop_xid = None, xid
+        await self._hold_if_selected(op)
         return True
 
-    def _answered(self, connection: _Connection, frame: bytes) -> bool:
+    async def _answered(self, connection: _Connection, frame: bytes) -> bool:
         (xid,) = struct.unpack_from(">i", frame)
         self.events += xid == Xid.NOTIFICATION
         self.reply_bytes += len(frame)
@@ -180,6 +166,6 @@ class Proxy:
 async def open_proxy(target: str) -> AsyncIterator[Proxy]:
     async with trio.open_nursery() as nursery:
         proxy = Proxy(target, nursery)
-        await nursery.start(proxy.serve)
+        await proxy.start()
         yield proxy
         nursery.cancel_scope.cancel()

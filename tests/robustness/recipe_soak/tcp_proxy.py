@@ -12,13 +12,26 @@ Synopsis::
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from functools import partial
+
 import trio
 
-HOST = "127.0.0.1"
+from tests.support.forwarding import HOST, Direction, forward, listen
+
 TIMEOUT_SECONDS = 1.0
 """How long the proxy waits for a server that is about to listen. A ZooKeeper follower retries a refused
 connection, but gives up on its new leader if an accepted connection is closed.
 """
+
+
+class _GatedDirection(Direction):
+    def __init__(self, source: trio.SocketStream, passes: Callable[[], Awaitable[None]]) -> None:
+        super().__init__(source)
+        self._passes = passes
+
+    async def until_open(self) -> None:
+        await self._passes()
 
 
 class TcpProxy:
@@ -31,10 +44,9 @@ class TcpProxy:
         self._forgotten = 0
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        (listener,) = await trio.open_tcp_listeners(0, host=HOST)
-        self.port = listener.socket.getsockname()[1]
-        task_status.started()
-        await trio.serve_listeners(self._carry, [listener])
+        async with trio.open_nursery() as nursery:
+            self.port = await listen(nursery, self._carry)
+            task_status.started()
 
     def cut(self) -> None:
         self._passing = trio.Event()
@@ -46,14 +58,10 @@ class TcpProxy:
 
     async def _carry(self, near: trio.SocketStream) -> None:
         self._connections += 1
-        number = self._connections
-        await self._passes(number)
-        try:
-            async with await self._reach() as far, trio.open_nursery() as nursery:
-                nursery.start_soon(self._pump, number, near, far, nursery.cancel_scope)
-                nursery.start_soon(self._pump, number, far, near, nursery.cancel_scope)
-        except* (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-            pass
+        passes = partial(self._passes, self._connections)
+        await passes()
+        far = await self._reach()
+        await forward(_GatedDirection(near, passes), _GatedDirection(far, passes))
 
     async def _reach(self) -> trio.SocketStream:
         gives_up = trio.current_time() + TIMEOUT_SECONDS
@@ -64,18 +72,6 @@ class TcpProxy:
                 if trio.current_time() > gives_up:
                     raise
                 await trio.sleep(0.02)
-
-    async def _pump(
-        self, number: int, source: trio.SocketStream, sink: trio.SocketStream, scope: trio.CancelScope
-    ) -> None:
-        try:
-            async for data in source:
-                await self._passes(number)
-                await sink.send_all(data)
-        except trio.BrokenResourceError:
-            pass
-        await self._passes(number)
-        scope.cancel()
 
     async def _passes(self, number: int) -> None:
         await self._passing.wait()

@@ -30,8 +30,8 @@ import trio
 
 from coord.wire.frames import pack_frame
 from coord.wire.jute import INT
+from tests.support.forwarding import HOST, Direction, forward, listen
 
-HOST = "127.0.0.1"
 LATE_SECONDS = 0.2
 """A slow network catches up with delays that a busy machine has caused."""
 
@@ -59,9 +59,8 @@ class MemberProxy:
         assert self._nursery is not None
         address = HOST
         for port in ports:
-            listeners = await trio.open_tcp_listeners(0, host=HOST)
-            self._nursery.start_soon(trio.serve_listeners, partial(self._forward, member, port), listeners)
-            address += f":{listeners[0].socket.getsockname()[1]}"
+            proxy_port = await listen(self._nursery, partial(self._forward, member, port))
+            address += f":{proxy_port}"
         self._addresses[member] = address
         return address
 
@@ -107,67 +106,58 @@ class MemberProxy:
     # -- connections ----------------------------------------------------------------------------------
 
     async def _forward(self, callee: int, port: int, near: trio.SocketStream) -> None:
-        scope = trio.CancelScope()
-        try:
-            with scope:
-                async with near:
-                    handshake = await _frame(near)
-                    if not handshake:
-                        return
-                    _, _, _, caller, _, _ = _decode(handshake)
-                    self._connections[scope] = caller, callee
-                    async with await trio.open_tcp_stream(HOST, port) as far, trio.open_nursery() as nursery:
-                        nursery.start_soon(self._pump, (caller, callee), near, far, scope, handshake)
-                        nursery.start_soon(self._pump, (callee, caller), far, near, scope)
-        except* (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-            pass
-        finally:
-            self._connections.pop(scope, None)
-
-    async def _pump(
-        self,
-        direction: tuple[int, int],
-        source: trio.SocketStream,
-        sink: trio.SocketStream,
-        scope: trio.CancelScope,
-        data: bytes = b"",
-    ) -> None:
-        """Forward one direction of a connection, starting with `data`, which was already read. A cut also
-        holds back the EOF, which never overtakes the data."""
-        in_handshake = True
-        due = 0.0  # when a slow network has carried everything so far
-        try:
-            while data := data or await (_frame(source) if in_handshake else source.receive_some()):
-                message = _decode(data) if in_handshake else None
-                if isinstance(message, dict):  # the peer info, which ends the handshake
-                    data = pack_frame(cbor2.dumps({**message, "place": self._addresses[direction[0]]}))
-                    in_handshake = False
-                if direction in self._delays:
-                    await trio.sleep(self._delays[direction])
-                if direction in self._rates:
-                    due = max(due, trio.current_time() - LATE_SECONDS) + len(data) / self._rates[direction]
-                    await trio.sleep_until(due)
-                while direction in self._cut:
-                    await self._open[direction].wait()
-                await sink.send_all(data)
-                self.delivered[direction] += 1
-                data = b""
-        except trio.BrokenResourceError:
-            pass
-        while direction in self._cut:
-            await self._open[direction].wait()
-        scope.cancel()
+        outbound = _MemberDirection(near, self)
+        handshake = await outbound.peek_frame()
+        if not handshake:
+            return
+        _, _, _, caller, _, _ = _decode(handshake)
+        with trio.CancelScope() as scope:
+            self._connections[scope] = caller, callee
+            try:
+                inbound = _MemberDirection(await trio.open_tcp_stream(HOST, port), self)
+                outbound.ends, inbound.ends = (caller, callee), (callee, caller)
+                await forward(outbound, inbound)
+            finally:
+                del self._connections[scope]
 
 
-async def _frame(stream: trio.SocketStream) -> bytes:
-    """Return the next frame as it came; b"" if the stream ends before."""
-    frame = b""
-    while missing := INT.size + (INT.unpack_from(frame)[0] if len(frame) >= INT.size else 0) - len(frame):
-        piece = await stream.receive_some(missing)
-        if not piece:
-            return b""
-        frame += piece
-    return frame
+class _MemberDirection(Direction):
+    """Applies the proxy's faults to what one member sends on a connection."""
+
+    ends: tuple[int, int]
+    """The source and the target, which are known once the caller's first frame has arrived."""
+
+    def __init__(self, source: trio.SocketStream, proxy: MemberProxy) -> None:
+        super().__init__(source)
+        self._proxy = proxy
+        self._in_handshake = True
+        self._due = 0.0  # when a slow network has carried everything so far
+
+    async def receive(self) -> bytes:
+        data = await (self._receive_handshake() if self._in_handshake else super().receive())
+        if data and self.ends in self._proxy._delays:
+            await trio.sleep(self._proxy._delays[self.ends])
+        if data and self.ends in self._proxy._rates:
+            start = max(self._due, trio.current_time() - LATE_SECONDS)
+            self._due = start + len(data) / self._proxy._rates[self.ends]
+            await trio.sleep_until(self._due)
+        return data
+
+    async def until_open(self) -> None:
+        while self.ends in self._proxy._cut:
+            await self._proxy._open[self.ends].wait()
+
+    async def deliver(self, data: bytes, sink: trio.SocketStream) -> None:
+        await super().deliver(data, sink)
+        self._proxy.delivered[self.ends] += 1
+
+    async def _receive_handshake(self) -> bytes:
+        frame = await self.receive_frame()
+        message = _decode(frame) if frame else None
+        if not isinstance(message, dict):
+            return frame
+        self._in_handshake = False  # the peer info ends the handshake
+        return pack_frame(cbor2.dumps({**message, "place": self._proxy._addresses[self.ends[0]]}))
 
 
 def _decode(frame: bytes) -> Any:

@@ -20,22 +20,20 @@ from coord.operating.joining.advertised_address import (
 )
 from coord.operating.joining.discovery import Discovery, non_member_info, parse_join_name
 from tests.integration.joining.test_joining import HURRY, Machine, World
-from tests.integration.joining.virtual_network import Network
 from tests.support.certificates import Authority
+from tests.support.network import SERVICE_NAME, Network, Ports
 from tests.support.waiting import until
 from tests.unit.server.members import configs_of, running_ensemble
 
 pytestmark = pytest.mark.trio
 
-NAME = "zk.test"
 
-
-class Host(Machine):
+class NetworkedMachine(Machine):
     """A machine in the virtual network. It has no `--advertise` until `advertise` is called."""
 
-    def __init__(self, machine: Machine, network: Network, address: str) -> None:
+    def __init__(self, machine: Machine, network: Network, number: int) -> None:
         place = machine.place
-        super().__init__(machine.directory, f"{NAME}:{place.election_port}", place._replace(host=""))
+        super().__init__(machine.directory, f"{SERVICE_NAME}:{place.election_port}", place._replace(host=""))
         self.timings = HURRY._replace(
             poll_interval=0.2,
             probe_interval=0.5,
@@ -43,7 +41,8 @@ class Host(Machine):
             replace_after=600,
             leaderless_name_timeout=600,
         )
-        self.node = network.add(address, place.peer_port, place.election_port)
+        ports = Ports(place.client_address[1], place.peer_port, place.election_port)
+        self.host = network.add_host(f"zk{number}.test", f"192.0.2.{number + 1}", ports)
         self.settings = {}
 
     @property
@@ -54,7 +53,7 @@ class Host(Machine):
         self.place = self.place._replace(host=host)
 
     def start(self, nursery: trio.Nursery) -> None:
-        with self.node.entered():
+        with self.host.current():
             super().start(nursery)
 
 
@@ -65,21 +64,15 @@ class Site(World):
         super().__init__(directory, nursery, machines)
         self.network = Network()
         self.machines = [
-            Host(host, self.network, f"192.0.2.{at + 1}") for at, host in enumerate(self.machines)
+            NetworkedMachine(machine, self.network, at) for at, machine in enumerate(self.machines)
         ]
-        self.publish()
-
-    def publish(self) -> None:
-        """Enter each machine's last address into DNS."""
-        own = {f"zk{at}.test": host.node.addresses[-1:] for at, host in enumerate(self.machines)}
-        self.network.names |= {**own, NAME: [address for (address,) in own.values()]}
 
     def move(self, *addresses: str) -> None:
         for machine, address in zip(self.machines, addresses, strict=True):
-            machine.node.addresses = [address]
+            machine.host.addresses = [address]
 
     async def bootstrap(self, which: int, **options) -> str:
-        with self.machines[which].node.entered():
+        with self.machines[which].host.current():
             return await super().bootstrap(which, **options)
 
     async def stop(self, *which: int) -> None:
@@ -106,16 +99,16 @@ class Site(World):
         """Give each machine a certificate for its own name and the common one, and no IP address."""
         authority = Authority(directory)
         for at, machine in enumerate(self.machines):
-            tls = authority.server_settings(f"zk{at}.test", NAME, client_hostname_verification=True)
+            tls = authority.server_settings(f"zk{at}.test", SERVICE_NAME, client_hostname_verification=True)
             # On a busy machine, TLS handshakes stall the loop for longer than a short tick.
             machine.settings = {"quorum_tls": tls, "ssl_quorum": True, "tick_time_ms": 2000}
             machine.timings = machine.timings._replace(
                 retry_interval=0.3, poll_interval=0.3, probe_interval=3, dial_back_interval=30
             )  # TLS is costly
             machine.advertise(f"zk{at}.test")
-            machine.node.addresses = ["127.0.0.1"]  # connections really come from there
-            machine.name = ",".join(f"{NAME}:{host.place.election_port}" for host in self.machines)
-        self.publish()
+            machine.host.addresses = ["127.0.0.1"]  # connections really come from there
+            machine.name = ",".join(f"{SERVICE_NAME}:{host.place.election_port}" for host in self.machines)
+        self.network.update_dns()
         self.network.is_flat = True
         return authority
 
@@ -146,10 +139,10 @@ async def test_all_members_restart_at_new_addresses_before_dns_has_them(open_sit
         await site.form(*range(size))
         await site.stop(*range(size))
         site.move(*new)
-        del site.network.names[NAME]
+        del site.network.records[SERVICE_NAME]
         site.start(*range(size))
         await until(lambda: all(host.others.rounds > 2 for host in site.machines))
-        site.publish()
+        site.network.update_dns()
         await site.until_listed(*new)
 
 
@@ -187,7 +180,7 @@ async def test_the_only_member_corrects_its_address_without_dns(open_site) -> No
         await site.form(0)
         await site.stop(0)
         site.move("198.51.100.1")
-        del site.network.names[NAME]
+        del site.network.records[SERVICE_NAME]
         site.start(0)
         await site.until_listed("198.51.100.1")
 
@@ -195,13 +188,13 @@ async def test_the_only_member_corrects_its_address_without_dns(open_site) -> No
 async def test_a_host_name_for_loopback_is_not_advertised_to_other_machines(open_site) -> None:
     async with open_site(2) as site:
         for at, machine in enumerate(site.machines):
-            machine.node.hosts[f"zk{at}.test"] = ["127.0.1.1"]
+            machine.host.hosts_file[f"zk{at}.test"] = ["127.0.1.1"]
             machine.name = f"zk0.test:{machine.place.election_port},zk1.test:{machine.place.election_port}"
-        del site.network.names["zk1.test"]
+        del site.network.records["zk1.test"]
         site.start(0)
         await site.bootstrap(0, force=True)  # it knows of no other machine
         await site.until_listed("127.0.0.1")
-        site.publish()
+        site.network.update_dns()
         site.start(1)
         await site.until_listed("192.0.2.1", "192.0.2.2")
 
@@ -209,9 +202,9 @@ async def test_a_host_name_for_loopback_is_not_advertised_to_other_machines(open
 async def test_a_member_leaves_a_local_address_that_the_others_cannot_reach(open_site) -> None:
     async with open_site(2) as site:
         await site.form(0, 1)
-        site.machines[1].node.addresses.append("198.51.100.2")
+        site.machines[1].host.addresses.append("198.51.100.2")
         site.network.blocked.add("192.0.2.2")
-        site.publish()
+        site.network.update_dns()
         await site.until_listed("192.0.2.1", "198.51.100.2")
 
 
@@ -219,13 +212,13 @@ async def test_a_listed_name_is_given_up_only_after_a_long_outage(open_site, cap
     async with open_site(2) as site:
         second = site.machines[1]
         second.advertise("zk1.test")
-        second.node.hosts["zk1.test"] = ["127.0.1.1"]
+        second.host.hosts_file["zk1.test"] = ["127.0.1.1"]
         await site.form(0, 1)
         await site.stop(1)
         second.advertise("")
         site.start(1)
         await site.until_listed("192.0.2.1", "zk1.test")
-        del site.network.names["zk1.test"]  # a DNS outage
+        del site.network.records["zk1.test"]  # a DNS outage
         rounds = second.others.rounds
         await until(lambda: second.others.rounds > rounds + 4)
         assert "address has changed" not in caplog.text
@@ -238,13 +231,13 @@ async def test_a_listed_name_is_given_up_only_after_a_long_outage(open_site, cap
 async def test_advertise_may_be_a_nat_address_or_a_name_that_resolves_later(open_site, caplog) -> None:
     async with open_site(2) as site:
         first, second = site.machines
-        site.network.forwarded["203.0.113.1"] = first.node
+        site.network.forwarded["203.0.113.1"] = first.host
         first.advertise("203.0.113.1")
         second.advertise("pod.test")
         await site.form(0)
         site.start(1)
         await until_logged(caplog, "member 1 cannot reach it (Name or service not known)")
-        site.network.names["pod.test"] = second.node.addresses
+        site.network.records["pod.test"] = second.host.addresses
         await site.until_listed("203.0.113.1", "pod.test")
 
 
@@ -261,7 +254,7 @@ async def test_a_new_server_ends_if_its_advertised_address_cannot_work(open_site
         second = site.machines[1]
         second.advertise(host)
         with (
-            second.node.entered(),
+            second.host.current(),
             pytest.RaisesGroup(
                 pytest.RaisesExc(InvalidAddress, match=f"--advertise {host}, .*{reason}"),
                 allow_unwrapped=True,
@@ -309,15 +302,15 @@ async def test_a_static_member_listens_on_the_new_address_of_its_name() -> None:
         except OSError:
             pytest.skip("this system has only one loopback address")
     network, configs = Network(), configs_of(2)
-    named = {member: line._replace(host=NAME) for member, line in configs[1].members.items()}
-    network.names[NAME] = ["127.0.0.1"]
+    named = {member: line._replace(host=SERVICE_NAME) for member, line in configs[1].members.items()}
+    network.records[SERVICE_NAME] = ["127.0.0.1"]
     with network.installed():
         async with running_ensemble(
             {member: replace(configs[member], members=named) for member in named}
         ) as ensemble:
             await ensemble.leader()
             await ensemble.stop(2)
-            network.names[NAME] = ["127.0.0.2"]
+            network.records[SERVICE_NAME] = ["127.0.0.2"]
             await ensemble.start(2)
             await ensemble.leader()
 
@@ -349,13 +342,13 @@ async def test_a_certificate_must_be_for_the_host_that_its_server_claims(open_si
         await site.form(0)
 
         async def refusal(claimed: str) -> str:
-            others = Discovery(second._config, parse_join_name(f"{NAME}:{first.place.election_port}"))
+            others = Discovery(second._config, parse_join_name(f"{SERVICE_NAME}:{first.place.election_port}"))
             others.advertised = Member(claimed, 2888, 3888)
             return "".join((await others.probe(lambda: non_member_info("0123"))).rejected.values())
 
         assert await refusal("zk1.test") == ""
         assert "certificate is not valid for zk0.test" in await refusal("zk0.test")
-        site.network.names["zk1.test"] = ["192.0.2.9"]
+        site.network.records["zk1.test"] = ["192.0.2.9"]
         assert "zk1.test does not resolve to that address" in await refusal("zk1.test")
 
 

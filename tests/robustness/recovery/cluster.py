@@ -39,7 +39,7 @@ from coord.operating.hooks import OperatorHooks
 from coord.operating.joining.joined_member import create_joined_member
 from coord.server.environment import Environment
 from coord.server.supervisor import Supervisor, leaf_exceptions
-from tests.robustness.recovery.network import (
+from tests.support.network import (
     CLIENT_PORT,
     ELECTION_PORT,
     PEER_PORT,

@@ -125,7 +125,7 @@ def blank_machines(cluster: Cluster, _: History, *, machines: int) -> Damage:
     for machine in cluster.machines[:machines]:
         shutil.rmtree(machine.directory)
         machine.configure(cluster.machines)
-        machine.host.address = cluster.network.new_address()
+        machine.host.addresses = [cluster.network.new_address()]
     cluster.network.update_dns()
     return Damage(cluster.machines[:machines])
 
@@ -156,7 +156,7 @@ def clone_is_added(cluster: Cluster, _: History) -> Damage:
 
 def new_addresses(cluster: Cluster, _: History, *, dns_is_late: bool = False) -> Damage:
     for machine in cluster.machines:
-        machine.host.address = cluster.network.new_address()
+        machine.host.addresses = [cluster.network.new_address()]
     if dns_is_late:
         return Damage(cluster.machines[:1], repair=cluster.network.update_dns)
     cluster.network.update_dns()
@@ -166,7 +166,7 @@ def new_addresses(cluster: Cluster, _: History, *, dns_is_late: bool = False) ->
 def rotated_addresses(cluster: Cluster, _: History) -> Damage:
     """Each machine gets the address that another one had."""
     first, second, third = (machine.host for machine in cluster.machines)
-    first.address, second.address, third.address = second.address, third.address, first.address
+    first.addresses, second.addresses, third.addresses = second.addresses, third.addresses, first.addresses
     cluster.network.update_dns()
     return Damage(cluster.machines[:1])
 

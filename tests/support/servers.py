@@ -9,6 +9,9 @@ Synopsis::
 `start` returns once a session could be opened, not when the port is open. The flavour is coord's unless the
 environment says ``COORD_TEST_ZOOKEEPER=1`` or the caller names one: the same tests then run against Apache
 ZooKeeper, which is how the tests themselves are checked. Output goes to ``server.log`` in the directory.
+
+coord's server is forked from a process that has already imported it (see `forking`). Tests of startup,
+imports and signals pass ``forked=False``. A test that changes the environment always gets a new interpreter.
 """
 
 from __future__ import annotations
@@ -35,6 +38,7 @@ from benchmarks.harness.java import ZOOKEEPER, missing_zookeeper
 from benchmarks.harness.servers import Flavour
 from benchmarks.harness.wire import serves
 from coord.operating.commands.ensemble import NON_EPHEMERAL_PORTS
+from tests.support.forking.forked_process import ForkedProcess, can_fork
 from tests.support.tools import require
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -123,6 +127,9 @@ def free_ports(count: int) -> list[int]:
 class ServerProcess:
     """One standalone server: its directory, its zoo.cfg, its port, and the process while it runs."""
 
+    FORKABLE_COMMAND = (sys.executable, "-m", "coord", "serve")
+    """The start of the commands that behave the same if coord has already been imported."""
+
     def __init__(
         self,
         directory: Path,
@@ -131,6 +138,7 @@ class ServerProcess:
         flavour: Flavour | None = None,
         properties: Mapping[str, str] | None = None,
         text: str | None = None,
+        forked: bool = True,
     ) -> None:
         """`config` adds to (or overrides) the keys of zoo.cfg; `properties` are those that Apache ZooKeeper
         reads from Java's system properties only (without "zookeeper."); coord gets them in zoo.cfg. `text` is
@@ -141,8 +149,9 @@ class ServerProcess:
         self.port = free_port()
         self.hosts = f"{HOST}:{self.port}"
         self.log = directory / "server.log"
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | ForkedProcess | None = None
         self.started_in = 0.0
+        self._forked = forked and self.flavour is Flavour.COORD
         self._text = text
         self._properties = dict(properties or {})
         self.config = {
@@ -185,13 +194,18 @@ class ServerProcess:
         self.started_in = time.monotonic() - began
         return self
 
-    def spawn(self) -> subprocess.Popen[bytes]:
+    def spawn(self) -> subprocess.Popen[bytes] | ForkedProcess:
         """Start the process with the current `config`, without waiting for it."""
         assert self.process is None, "the server is running already"
+        command = self._command()
+        is_forkable = tuple(command[: len(self.FORKABLE_COMMAND)]) == self.FORKABLE_COMMAND
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                self._command(), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
-            )
+            if self._forked and is_forkable and can_fork():
+                self.process = ForkedProcess(command[1:], self.log)
+            else:
+                self.process = subprocess.Popen(
+                    command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+                )
         return self.process
 
     def stop(self) -> int:

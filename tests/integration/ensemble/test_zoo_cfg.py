@@ -150,7 +150,9 @@ async def three_members(directory: Path, text: Text) -> AsyncIterator[dict[int, 
             root = directory / str(member_id)
             (root / "data").mkdir(parents=True)
             (root / "data" / "myid").write_text(f"{member_id}\n")
-            member = ServerProcess(root, flavour=Flavour.COORD, text=text(member_id, root, ports))
+            member = ServerProcess(
+                root, flavour=Flavour.COORD, text=text(member_id, root, ports), forked=False
+            )
             member.port = ports[member_id].client
             stack.callback(member.kill)
             member.spawn()

@@ -36,7 +36,7 @@ needs_prlimit = pytest.mark.skipif(
 
 @pytest.fixture
 def server(tmp_path: Path) -> ServerProcess:
-    return ServerProcess(tmp_path / "server", flavour=Flavour.COORD)
+    return ServerProcess(tmp_path / "server", flavour=Flavour.COORD, forked=False)
 
 
 NOT_FOR_ALL = {
@@ -175,7 +175,10 @@ def allow_files(server: ServerProcess, count: int) -> None:
 
 @needs_prlimit
 def test_clients_leave_file_descriptors_for_the_log_and_its_snapshots(tmp_path: Path) -> None:
-    with ServerProcess(tmp_path, {"snapCount": "50"}, flavour=Flavour.COORD) as server, ExitStack() as stack:
+    with (
+        ServerProcess(tmp_path, {"snapCount": "50"}, flavour=Flavour.COORD, forked=False) as server,
+        ExitStack() as stack,
+    ):
         zk = stack.enter_context(RawClient.open(server.port))
         allow_files(server, 100)
         for _ in range(100):
@@ -188,7 +191,7 @@ def test_clients_leave_file_descriptors_for_the_log_and_its_snapshots(tmp_path: 
 
 @needs_prlimit
 def test_the_server_continues_without_file_descriptors(tmp_path: Path) -> None:
-    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server, ExitStack() as stack:
+    with ServerProcess(tmp_path, flavour=Flavour.COORD, forked=False) as server, ExitStack() as stack:
         zk = stack.enter_context(RawClient.open(server.port))
         allow_files(server, len(os.listdir(f"/proc/{server.pid}/fd")) + 2)
         began = time.monotonic()
@@ -208,7 +211,7 @@ def test_the_server_continues_without_file_descriptors(tmp_path: Path) -> None:
 
 @needs_prlimit
 def test_a_snapshot_whose_process_cannot_start_ends_nothing(tmp_path: Path) -> None:
-    server = ServerProcess(tmp_path, {"snapCount": "50"}, flavour=Flavour.COORD)
+    server = ServerProcess(tmp_path, {"snapCount": "50"}, flavour=Flavour.COORD, forked=False)
     with server, RawClient.open(server.port) as zk:
         # Enough for the log's next segment, not for the pipes to another process.
         allow_files(server, len(os.listdir(f"/proc/{server.pid}/fd")) + 2)
@@ -225,7 +228,7 @@ def test_four_letter_words_are_answered_in_any_working_directory(tmp_path: Path)
     odd = Path(os.fsdecode(os.fsencode(tmp_path) + b"/\xff"))
     odd.mkdir()
     for gone in (False, True):
-        server = ServerProcess(tmp_path / f"server-{gone}", flavour=Flavour.COORD)
+        server = ServerProcess(tmp_path / f"server-{gone}", flavour=Flavour.COORD, forked=False)
         os.chdir(odd)
         try:
             server.spawn()

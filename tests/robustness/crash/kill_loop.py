@@ -195,7 +195,7 @@ def in_parallel(functions: Sequence[Callable[[], None]], tally: Tally) -> None:
 class KillLoop:
     def __init__(self, directory: Path, seed: int, writers: int = 4, limit: float = SERVING_SECONDS) -> None:
         self.rng = random.Random(seed)
-        self.server = ServerProcess(directory, {"autopurge.snapRetainCount": "3"})
+        self.server = ServerProcess(directory, {"autopurge.snapRetainCount": "3"}, forked=False)
         self.tally = Tally()
         self.writers = [Writer(number, seed, self.tally) for number in range(writers)]
         self.starts: list[float] = []

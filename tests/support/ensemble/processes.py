@@ -64,9 +64,11 @@ def _only_leader(modes: Mapping[int, str]) -> int | None:
 class Member(ServerProcess):
     """coord's server, on a disk that can fail."""
 
+    FORKABLE_COMMAND = (sys.executable, "-P", faulty_disk.__file__)
+
     def _command(self) -> list[str]:
         *_, config = super()._command()
-        return [sys.executable, "-P", faulty_disk.__file__, config]
+        return [*self.FORKABLE_COMMAND, config]
 
 
 class EnsembleProcesses:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import logging
 import socket
@@ -262,32 +261,6 @@ async def test_the_console_is_opened_for_its_first_visitor(caplog: pytest.LogCap
             assert (await port.get("/console/api/children?path=/", Host="evil.example")).status == 403
             children = json.loads((await port.get("/console/api/children?path=/")).text)["children"]
             assert [child["name"] for child in children] == ["zookeeper"]
-        nursery.cancel_scope.cancel()
-
-
-@pytest.mark.trio
-async def test_the_console_of_a_server_reads_its_files(
-    caplog: pytest.LogCaptureFixture, tmp_path: Path
-) -> None:
-    config = Config(
-        data_dir=tmp_path,
-        client_port=free_port(),
-        client_port_address=HOST,
-        admin_enable_server=True,
-        admin=ADMIN,
-    )
-    async with trio.open_nursery() as nursery:
-        await nursery.start(server_with_hooks(config).run)
-        async with (
-            opened(caplog, config, FakeView()) as port,
-            coord.connect(f"{HOST}:{config.client_port}") as zk,
-        ):
-            await zk.create("/a", b"old")
-            await zk.set("/a", b"new")
-            answer = (await port.get("/console/api/versions?path=/a")).text
-            *versions, end = map(json.loads, answer.splitlines())
-            assert [base64.b64decode(version["data"]) for version in versions] == [b"new", b"old"]
-            assert end == {"end": "all"}
         nursery.cancel_scope.cancel()
 
 

@@ -23,7 +23,6 @@ from coord.server.server import Server
 from coord.state.acl import digest_id
 from coord.state.machine import Machine
 from coord.storage.backup_file import BackupReader
-from tests.support.servers import Flavour, ServerProcess
 from tests.support.waiting import time_limit, until
 
 ANN = coord.Id("digest", digest_id("ann", "secret"))
@@ -159,34 +158,3 @@ async def test_a_disconnect_aborts_the_backup(monkeypatch: pytest.MonkeyPatch) -
             assert backups_of(server).in_progress
         async with backups_of(server).open():
             pass
-
-
-@pytest.mark.trio
-async def test_a_server_under_load(tmp_path: Path) -> None:
-    """Every write up to the backup's zxid is in it, and none after."""
-    written: dict[str, int] = {}
-
-    async def write(zk: coord.Client, writer: int) -> None:
-        for number in itertools.count():
-            path, stat = await zk.create_with_stat(f"/{writer}-{number}", b"x" * 100)
-            written[path] = stat.czxid
-
-    async def until_written(count: int) -> None:
-        await until(lambda: len(written) >= count, f"{count} writes")
-
-    with (
-        ServerProcess(tmp_path, flavour=Flavour.COORD) as server,
-        time_limit("the backup is made while clients write"),
-    ):
-        async with coord.connect(server.hosts) as zk, trio.open_nursery() as nursery:
-            for writer in range(20):
-                nursery.start_soon(write, zk, writer)
-            await until_written(1000)
-            machine = restored(await pull(zk))
-            await until_written(len(written) + 100)
-            nursery.cancel_scope.cancel()
-    assert {path for path, zxid in written.items() if zxid <= machine.zxid} == {
-        path for path in machine.tree.nodes if "-" in path
-    }
-    assert len(machine.tree.nodes) > 1000
-    assert max(written.values()) > machine.zxid

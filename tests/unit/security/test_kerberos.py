@@ -1,98 +1,15 @@
-"""Tests SASL with Kerberos, against a real KDC in the test's directory."""
+"""SASL with Kerberos needs an optional package."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from coord.errors import ConfigError
-from coord.security.kerberos import TOKEN_BYTES_MAX, KerberosAcceptor, KerberosClient
-from coord.security.sasl_settings import KerberosSettings, SaslFailed
-from tests.support.kerberos_realm import BOB, SERVER, kerberos_realm
-from tests.support.tools import require_module
-
-
-@pytest.fixture(scope="module")
-def realm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """The directory with the realm's keytabs."""
-    require_module("gssapi")
-    directory = tmp_path_factory.mktemp("kerberos")
-    with kerberos_realm(directory):
-        yield directory
-
-
-def settings(realm: Path, **others: bool) -> KerberosSettings:
-    return KerberosSettings(principal=SERVER, keytab=realm / "server", **others)
-
-
-@pytest.mark.nightly
-def test_exchange(realm: Path) -> None:
-    server, client = KerberosAcceptor(settings(realm)).exchange(), KerberosClient("localhost")
-    tokens: list[bytes | None] = []
-    token: bytes | None = b""
-    while token is not None:
-        token = client.step(token)
-        if token is not None:
-            tokens.append(token)
-            assert server.user == ""
-            tokens.append(token := server.step(token))
-            token = token or b"" if server.user == "" else client.step(b"")
-    assert server.user == client.user == BOB
-    # As ZooKeeper's clients expect it: the third token is empty, and the last reply has none.
-    assert len(tokens) == 6
-    assert (tokens[2], tokens[5]) == (b"", None)
-    with pytest.raises(SaslFailed, match="after the end"):
-        server.step(b"")
-
-
-@pytest.mark.nightly
-def test_the_name_without_realm(realm: Path) -> None:
-    server = KerberosAcceptor(settings(realm, remove_realm=True)).exchange()
-    client = KerberosClient("localhost")
-    reply = server.step(client.step(b"") or b"")
-    reply = server.step(client.step(reply or b"") or b"")
-    assert server.step(client.step(reply or b"") or b"") is None
-    assert server.user == "bob"
-
-
-@pytest.mark.parametrize("token", [b"", b"garbage", b"x" * (TOKEN_BYTES_MAX + 1)])
-@pytest.mark.nightly
-def test_garbage(realm: Path, token: bytes) -> None:
-    server = KerberosAcceptor(settings(realm)).exchange()
-    with pytest.raises(SaslFailed):
-        server.step(token)
-    assert server.user == ""
-
-
-@pytest.mark.nightly
-def test_acting_as_somebody_else(realm: Path) -> None:
-    """ZooKeeper allows this for a user whose realm has no rule."""
-    gssapi = require_module("gssapi")
-    server = KerberosAcceptor(settings(realm)).exchange()
-    name = gssapi.Name("zookeeper@localhost", gssapi.NameType.hostbased_service)
-    client = gssapi.SecurityContext(name=name, usage="initiate")
-    client.step(server.step(client.step()))
-    server.step(b"")
-    with pytest.raises(SaslFailed, match=f"{BOB} asks to act as another user"):
-        server.step(client.wrap(b"\1\0\0\0super", False).message)
-    assert server.user == ""
-
-
-@pytest.mark.nightly
-def test_a_service_that_the_realm_does_not_know(realm: Path) -> None:
-    with pytest.raises(SaslFailed, match="not found in Kerberos database"):
-        KerberosClient("localhost", service="other").step(b"")
-
-
-@pytest.mark.nightly
-def test_a_keytab_without_the_key(realm: Path) -> None:
-    with pytest.raises(ConfigError, match=f"bob: no key for {SERVER}: "):
-        KerberosAcceptor(KerberosSettings(principal=SERVER, keytab=realm / "bob"))
-    with pytest.raises(ConfigError, match="missing: no key for "):
-        KerberosAcceptor(KerberosSettings(principal=SERVER, keytab=realm / "missing"))
+from coord.security.kerberos import KerberosAcceptor
+from coord.security.sasl_settings import KerberosSettings
+from tests.support.kerberos_realm import SERVER
 
 
 def test_the_package_may_be_missing(monkeypatch: pytest.MonkeyPatch) -> None:

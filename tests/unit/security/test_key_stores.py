@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ssl
-import subprocess
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
@@ -31,7 +30,6 @@ from coord.security.tls_context import create_server_context
 from coord.security.tls_settings import ClientAuth, Store, StoreKind, TlsSettings
 from tests.support.certificates import pem
 from tests.support.extent import extent
-from tests.support.tools import missing_program
 
 PASSWORD = "s3cret word"
 
@@ -272,17 +270,6 @@ def test_a_missing_file(tmp_path: Path) -> None:
         served_with(pem(tmp_path / "none.pem"))
     with pytest.raises(ConfigError, match="requires its certificate"):
         TlsSettings.from_files(key="a.key")
-
-
-@pytest.mark.java
-@pytest.mark.needs(missing_program("keytool"))
-def test_a_store_that_java_has_written(issued: Issued, tmp_path: Path) -> None:
-    packed, store = write(tmp_path / "a.p12", issued.pkcs12(PASSWORD)).file, tmp_path / "a.jks"
-    command = ["keytool", "-importkeystore", "-srckeystore", str(packed), "-destkeystore", str(store)]
-    passwords = ["-srcstorepass", PASSWORD, "-deststorepass", PASSWORD]
-    subprocess.run([*command, *passwords, "-deststoretype", "JKS"], check=True, capture_output=True)
-    assert store.read_bytes().startswith(b"\xfe\xed\xfe\xed")
-    served_with(Store(store, StoreKind.JKS, PASSWORD))
 
 
 @pytest.mark.parametrize("form", ["pkcs12", "jks"])

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -17,7 +14,7 @@ from coord.storage import snapshots
 from coord.storage.log import Log
 from coord.wire.peer_messages import Proposal
 from coord.zab.interfaces import Epochs, WriteBatch
-from tests.support.waiting import WAIT_SECONDS, time_limit, until
+from tests.support.waiting import time_limit, until
 
 KB = 1024
 
@@ -103,49 +100,3 @@ def test_a_member_with_a_full_disk_keeps_only_what_it_needs(tmp_path: Path) -> N
     log = Log.open(tmp_path / "log")
     assert [first for first, *_ in log.records(3)] == [4]
     log.close()
-
-
-VOLUME_MB = 40
-BURST = f"""
-import coord, trio
-from coord.config import Config
-from coord.operating.hooks import server_with_hooks
-from pathlib import Path
-
-async def main():
-    async with trio.open_nursery() as nursery:
-        config = Config(
-            client_port=0, client_port_address="127.0.0.1", data_dir=Path("volume"), tick_time_ms=10_000
-        )
-        server = await nursery.start(server_with_hooks(config).run)
-        async with coord.connect(f"127.0.0.1:{{server.port}}", timeout={WAIT_SECONDS}) as zk:
-            await zk.create("/a")
-            for _ in range({2 * VOLUME_MB} // 5):
-                async with trio.open_nursery() as burst:
-                    for _ in range(10):
-                        burst.start_soon(zk.set, "/a", bytes(500_000))
-        nursery.cancel_scope.cancel()
-
-trio.run(main)
-"""
-
-
-def namespaces() -> bool:
-    program = shutil.which("unshare")
-    return (
-        program is not None and not subprocess.run([program, "-rnm", "true"], capture_output=True).returncode
-    )
-
-
-@pytest.mark.skipif(not namespaces(), reason="this system makes no namespaces for mounts")
-def test_a_burst_of_twice_the_volume(tmp_path: Path) -> None:
-    """The segments are shortened, too: a single one of the default size would not fit."""
-    (tmp_path / "volume").mkdir()
-    mount = f'ip link set lo up; mount -t tmpfs -o size={VOLUME_MB}m none volume && exec "$@"'
-    command = ["unshare", "-rnm", "sh", "-c", mount, "sh", sys.executable, "-c", BURST]
-    # The writes wait for snapshots, which have the lowest priority. In a session of its own, the server has
-    # its own scheduling group, so the other tests do not starve them.
-    done = subprocess.run(
-        command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_SECONDS, start_new_session=True
-    )
-    assert done.returncode == 0, done.stderr

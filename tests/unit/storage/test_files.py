@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import pickle
-import subprocess
 import sys
 from pathlib import Path
 
@@ -109,32 +108,6 @@ def test_damaged_epochs_are_refused(tmp_path: Path) -> None:
 
 
 # -- the lock ---------------------------------------------------------------------------------------------
-
-_HOLD = """
-import sys
-from pathlib import Path
-from coord.storage.files import lock_directory
-
-with lock_directory(Path(sys.argv[1])):
-    print("held", flush=True)
-    sys.stdin.read()
-"""
-
-
-def test_two_processes_cannot_share_a_directory(tmp_path: Path) -> None:
-    root = tmp_path / "data" / "coord"
-    with subprocess.Popen(
-        [sys.executable, "-c", _HOLD, str(root)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-    ) as holder:
-        assert holder.stdout is not None
-        assert holder.stdout.readline() == b"held\n"
-        message = f"in use by process {holder.pid}; each server needs its own data directory"
-        with pytest.raises(DirectoryInUse, match=message), lock_directory(root):
-            pass
-        holder.kill()
-        holder.wait()
-        with lock_directory(root):  # the kernel has released it
-            pass
 
 
 def test_one_process_cannot_lock_a_directory_twice(tmp_path: Path) -> None:

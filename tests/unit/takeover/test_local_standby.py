@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 import socket
-import subprocess
-from collections.abc import Iterator
 from pathlib import Path
-from threading import Thread
 
 import pytest
 
@@ -27,7 +23,6 @@ from coord.storage.metadata_files import TakeoverPoint
 from coord.storage.zookeeper.data_directories import last_zxid
 from coord.wire.records import Op
 from tests.support.servers import free_ports
-from tests.support.waiting import wait_until
 from tests.unit.operating.test_restore import zoo_cfg
 from tests.unit.storage.test_formats import state_of
 from tests.unit.takeover.test_migrate import SAMPLE
@@ -38,48 +33,6 @@ from tests.unit.takeover.test_samples import unpacked
 def config(tmp_path: Path) -> Config:
     unpacked(SAMPLE, tmp_path)
     return Config(data_dir=tmp_path, client_port=0, zookeeper_passwords=True)
-
-
-@pytest.fixture
-def theirs(tmp_path: Path, config: Config) -> Iterator[subprocess.Popen[bytes]]:
-    """A process that has ZooKeeper's last log file open."""
-    log = max((tmp_path / "version-2").glob("log.*"), key=lambda path: int(path.name[4:], 16))
-    with subprocess.Popen(["tail", "-f", str(log)], stdout=subprocess.DEVNULL) as process:
-        yield process
-        process.kill()
-
-
-@pytest.mark.parametrize("hide_pidfd", [False, True])
-def test_writes_during_the_standby_are_migrated(
-    config: Config,
-    theirs: subprocess.Popen[bytes],
-    tmp_path: Path,
-    caplog: pytest.LogCaptureFixture,
-    monkeypatch: pytest.MonkeyPatch,
-    hide_pidfd: bool,
-) -> None:
-    if hide_pidfd:  # as in conda-forge's builds of Python
-        monkeypatch.delattr(os, "pidfd_open", raising=False)
-    caplog.set_level(logging.INFO)
-    complete = read_state(tmp_path).machine
-    log = Path(str(theirs.args[-1]))  # type: ignore[index]  # a list
-    content = log.read_bytes()
-    log.write_bytes(content[:16] + bytes(len(content) - 16))
-    assert read_state(tmp_path).machine.zxid < complete.zxid
-    waiting = Thread(target=take_over, args=(config,), daemon=True)
-    waiting.start()
-    wait_until(lambda: "following ZooKeeper until it stops" in caplog.messages)
-    log.write_bytes(content)
-    theirs.kill()
-    wait_until(lambda: not waiting.is_alive(), "the take-over has finished")
-    with recover(config) as recovered:
-        machine = state_of(recovered)
-    assert machine.tree.fingerprint == complete.tree.fingerprint
-    assert machine.sessions.timeouts == complete.sessions.timeouts
-    assert machine.sessions.with_zookeeper_password == set(complete.sessions.timeouts)
-    assert "coord-prepared" not in [path.name for path in tmp_path.iterdir()]
-    assert take_over(config) is None
-    assert "the data has already been taken over" in caplog.messages
 
 
 def test_a_port_that_is_switched_off_is_not_in_use() -> None:

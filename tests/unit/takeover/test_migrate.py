@@ -14,8 +14,6 @@ from coord.operating.takeover.zookeeper_files import read_state
 from coord.replica.clients.passwords import zookeeper_password
 from coord.storage import metadata_files
 from coord.testing import embedded_ensemble, embedded_server
-from tests.interop.takeover.zookeeper_process import ZooKeeperProcess
-from tests.support.servers import Flavour
 from tests.unit.operating.test_restore import zoo_cfg
 from tests.unit.takeover.test_samples import SAMPLES, unpacked
 
@@ -110,26 +108,6 @@ def test_rollback_to_zookeeper(tmp_path: Path, capsys: pytest.CaptureFixture[str
     capsys.readouterr()
     assert main(["migrate", cfg, "--to-zookeeper", str(back)]) == 1
     assert "version-2 already contains data; move it away" in capsys.readouterr().err
-
-
-@pytest.mark.java
-@pytest.mark.trio
-async def test_zookeeper_starts_from_what_coord_has_written(tmp_path: Path) -> None:
-    contents = unpacked(SAMPLE, tmp_path)
-    cfg = zoo_cfg(tmp_path)
-    types = {"extendedTypesEnabled": "true"}
-    server = ZooKeeperProcess(tmp_path / "back", flavour=Flavour.ZOOKEEPER, properties=types)
-    assert main(["migrate", str(tmp_path), cfg]) == 0
-    assert main(["migrate", cfg, "--to-zookeeper", str(tmp_path / "back" / "data")]) == 0
-    handle = coord.SessionHandle(contents["session"], zookeeper_password(contents["session"]))
-    with server:
-        async with coord.connect(server.hosts, session=handle) as zk:
-            assert zk.session.id == contents["session"]
-            for path, znode in contents["znodes"].items():
-                if path != "/zookeeper/config":
-                    stat = await zk.exists(path)
-                    assert stat is not None
-                    assert list(stat) == znode["stat"], path
 
 
 def test_java_options_are_read_as_by_the_server(

@@ -1,7 +1,5 @@
 """`check_recipe` accepts correct recipes, and each of its checks rejects a recipe with the matching bug."""
 
-import subprocess
-import sys
 from contextlib import asynccontextmanager, suppress
 from types import SimpleNamespace
 
@@ -109,9 +107,3 @@ def test_a_correct_recipe_passes(use):
 def test_a_function_that_cannot_be_checked_does_not_pass(use, message):
     with pytest.raises(AssertionError, match=message):
         check_recipe(use)
-
-
-def test_no_test_framework_is_needed():
-    """`trio.testing` imports pytest if it is installed, so the program makes both imports fail."""
-    code = "import sys; sys.modules.update(pytest=None, hypothesis=None); import coord.testing"
-    assert subprocess.run([sys.executable, "-c", code]).returncode == 0

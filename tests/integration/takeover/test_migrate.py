@@ -1,0 +1,36 @@
+"""Apache ZooKeeper starts from the data that `coord migrate --to-zookeeper` has written."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.__main__ import main
+from coord.replica.clients.passwords import zookeeper_password
+from tests.interop.takeover.zookeeper_process import ZooKeeperProcess
+from tests.support.servers import Flavour
+from tests.unit.operating.test_restore import zoo_cfg
+from tests.unit.takeover.test_migrate import SAMPLE
+from tests.unit.takeover.test_samples import unpacked
+
+
+@pytest.mark.java
+@pytest.mark.trio
+async def test_zookeeper_starts_from_what_coord_has_written(tmp_path: Path) -> None:
+    contents = unpacked(SAMPLE, tmp_path)
+    cfg = zoo_cfg(tmp_path)
+    types = {"extendedTypesEnabled": "true"}
+    server = ZooKeeperProcess(tmp_path / "back", flavour=Flavour.ZOOKEEPER, properties=types)
+    assert main(["migrate", str(tmp_path), cfg]) == 0
+    assert main(["migrate", cfg, "--to-zookeeper", str(tmp_path / "back" / "data")]) == 0
+    handle = coord.SessionHandle(contents["session"], zookeeper_password(contents["session"]))
+    with server:
+        async with coord.connect(server.hosts, session=handle) as zk:
+            assert zk.session.id == contents["session"]
+            for path, znode in contents["znodes"].items():
+                if path != "/zookeeper/config":
+                    stat = await zk.exists(path)
+                    assert stat is not None
+                    assert list(stat) == znode["stat"], path

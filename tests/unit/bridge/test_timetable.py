@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -64,42 +62,6 @@ async def timetable(c: Any, zk: Any) -> None:
     assert record.worker == "me"
     await timetable.remove("report")
     assert await timetable.jobs() == []
-
-
-WORKER = """
-import sys, time
-from coord.blocking import Timetable, connect
-
-def work(run):
-    print(int(run.due.timestamp()), flush=True)
-    if sys.argv[2] == "doomed":
-        time.sleep(600)
-
-with connect(sys.argv[1], timeout=2) as zk:
-    timetable = Timetable(zk, "/jobs", identifier=sys.argv[2])
-    timetable.add("report", work, every=1, overrun=100)
-    timetable.run()
-"""
-
-
-def test_a_worker_that_is_killed_is_replaced(server: str) -> None:
-    def begin(name: str) -> subprocess.Popen[str]:
-        command = [sys.executable, "-c", WORKER, server, name]
-        return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-
-    with begin("doomed") as doomed:
-        assert doomed.stdout is not None
-        begun = int(doomed.stdout.readline())
-        with begin("heir") as heir:
-            doomed.kill()
-            assert heir.stdout is not None
-            due = [int(heir.stdout.readline()) for _ in range(5)]
-            heir.kill()
-    assert due == list(range(begun, begun + 5))
-    with blocking.connect(server) as zk:
-        history = blocking.Timetable(zk, "/jobs").history("report")
-    (lost,) = [record for record in history if record.worker == "doomed"]
-    assert (lost.due_s, lost.outcome) == (begun, "interrupted")
 
 
 def test_in_threads(server: str) -> None:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from typing import Any
@@ -20,7 +18,6 @@ from coord.testing import embedded_server
 from coord.tools import scheduled_jobs
 from coord.znode_names import znode_name
 from recipes import Lock, Once, Queue
-from tests.support.waiting import WAIT_SECONDS
 
 DUE_MS = 1_798_000_000_000
 DUE = local_time(DUE_MS)
@@ -160,8 +157,3 @@ async def test_only_jobs_of_a_timetable_can_be_controlled(zk: coord.Client, orde
     with pytest.raises(coord.NoNode, match="but this job belongs to Celery"):
         await scheduled_jobs.control_job(zk, "/shop/entries/report", order)
     assert await text(zk, "/shop") == [f"report  Celery  last: {DUE} done"]
-
-
-def test_listing_jobs_needs_no_framework() -> None:
-    code = "import sys, coord.tools.scheduled_jobs; assert not {'celery', 'apscheduler'} & {*sys.modules}"
-    subprocess.run([sys.executable, "-c", code], check=True, timeout=WAIT_SECONDS)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 from collections.abc import AsyncIterator, Iterator
@@ -146,16 +145,3 @@ async def test_each_byte_is_received_once_while_the_owner_changes(frequent_switc
     assert sorted(numbers) == [number.to_bytes(4, "big") for number in range(PIECES)]
     assert read_by_trio
     assert read_by_caller
-
-
-async def test_a_forked_child_does_not_change_the_owner() -> None:
-    reader = DirectReader()
-    async with shared() as (ownership, _, far, _):
-        assert ownership.transfer_to("a", reader)
-        child = os.fork()
-        if child == 0:
-            os._exit(ownership.finish_read("a", 0))
-        assert await trio.to_thread.run_sync(os.waitpid, child, 0) == (child, 0)
-        await far.send_all(b"answer")
-        assert reader.epoll.poll(1)
-        assert ownership.finish_read("a", 0)

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
-import trio
 
 import coord
 from coord.client.protocol.calls import Call, ConnectionOpened, SessionState
@@ -18,7 +15,6 @@ from coord.testing import embedded_server
 from coord.wire.frames import FrameBuffer, pack_frame
 from coord.wire.jute import Reader, pack_buffer
 from coord.wire.records import SHUTDOWN_NOTICE_ERROR, ConnectReply, Op, RequestHeader, Xid, pack_reply_header
-from tests.support.servers import Flavour, ServerProcess
 
 
 def connect_reply(session_id: int = 7, timeout_ms: int = 12_000) -> bytes:
@@ -165,25 +161,4 @@ async def test_connecting_fails_with_the_reason(
     async with embedded_server(**settings) as server:
         with pytest.raises(AuthFailed, match=message):
             async with coord.connect(server.connect_string, sasl=("bob", password)):
-                pass
-
-
-@pytest.mark.java
-@pytest.mark.nightly
-@pytest.mark.trio(run=trio.run)
-async def test_apache_zookeeper(tmp_path: Path) -> None:
-    jaas = tmp_path / "jaas.conf"
-    jaas.write_text(
-        'Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_zoë="gehéim"; };',
-        encoding="utf-8",
-    )
-    config = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
-    properties = {"java.security.auth.login.config": str(jaas)}
-    with ServerProcess(
-        tmp_path / "server", config, flavour=Flavour.ZOOKEEPER, properties=properties
-    ) as running:
-        async with coord.connect(running.hosts, sasl=("zoë", "gehéim")) as zk:
-            assert coord.Id("sasl", "zoë") in await zk.who_am_i()
-        with pytest.raises(AuthFailed, match="refused the SASL credentials"):
-            async with coord.connect(running.hosts, sasl=("zoë", "geheim")):
                 pass

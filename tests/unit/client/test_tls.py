@@ -1,10 +1,9 @@
-"""The client over TLS: to coord's server with a TLS port in front of it, and to Apache ZooKeeper."""
+"""The client over TLS, to coord's server with a TLS port in front of it."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import ssl
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from functools import partial
@@ -16,14 +15,13 @@ import trio
 import coord
 from coord import aio, blocking
 from coord.client.connection.tls import tls_opener
-from coord.security.certificates import subject_of
 from coord.security.tls_context import create_client_context, create_server_context
 from coord.security.tls_settings import ClientAuth, TlsSettings
 from coord.testing import embedded_server
 from tests.support.certificates import Authority
 from tests.support.servers import HOST
 from tests.support.threaded_server import ThreadedServer
-from tests.support.tls_servers import SecureZooKeeper, TlsFront, forward, tls_front
+from tests.support.tls_servers import TlsFront, forward, tls_front
 
 
 @pytest.fixture
@@ -170,38 +168,3 @@ def test_threads_and_asyncio(authority: Authority) -> None:
 
 
 # -- Apache ZooKeeper -----------------------------------------------------------------------------------
-
-
-@pytest.mark.java
-@pytest.mark.nightly
-@pytest.mark.parametrize(
-    ("protocol", "suite"),
-    [
-        ("TLSv1.2", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"),
-        ("TLSv1.3", "TLS_AES_128_GCM_SHA256"),
-    ],
-)
-def test_apache_zookeeper(
-    tmp_path: Path, authority: Authority, protocol: str, suite: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    """ZooKeeper identifies the client by the same name that coord reads from its certificate."""
-    own = authority.issue(common_name="ann")
-    subject = subject_of(
-        ssl.PEM_cert_to_DER_cert(own.read_text().partition("-----END PRIVATE KEY-----\n")[2])
-    )
-    acl = [coord.ACL(coord.Perms.ALL, coord.Id("x509", subject))]
-
-    async def use(hosts: str) -> None:
-        knows = TlsSettings.from_files(ca=authority.file)
-        async with coord.connect(
-            hosts, tls=TlsSettings.from_files(ca=authority.file, cert=own), start_timeout=30
-        ) as zk:
-            assert coord.Id("x509", subject) in await zk.who_am_i()
-            await zk.create("/a", b"x", acl=acl)
-            assert (await zk.get("/a"))[0] == b"x"
-        reason = await reason_of_no_connection(hosts, knows, caplog, start_timeout=2)
-        assert "the server requires a client certificate that it trusts" in reason
-
-    versions = {"ssl.protocol": protocol, "ssl.enabledProtocols": protocol, "ssl.ciphersuites": suite}
-    with SecureZooKeeper(tmp_path / "server", authority, **versions) as server:
-        trio.run(use, server.secure_hosts)

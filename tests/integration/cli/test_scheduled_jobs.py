@@ -1,0 +1,13 @@
+"""`coord jobs` imports neither Celery nor APScheduler."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+from tests.support.waiting import WAIT_SECONDS
+
+
+def test_listing_jobs_needs_no_framework() -> None:
+    code = "import sys, coord.tools.scheduled_jobs; assert not {'celery', 'apscheduler'} & {*sys.modules}"
+    subprocess.run([sys.executable, "-c", code], check=True, timeout=WAIT_SECONDS)

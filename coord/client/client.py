@@ -363,6 +363,16 @@ def _stream_opener(tls: bool | TlsSettings | ssl.SSLContext | None) -> OpenStrea
     return tls_opener(TlsSettings() if tls is True else tls)
 
 
+def _create_connector(
+    core: Session, hosts: list[Host], connect_timeout: float, opener: OpenStream, observer: Observer | None
+) -> Connector:
+    make_connector = Connector if observer is None else partial(ObservedConnector, observer)
+    provider = HostProvider(hosts, Random())
+    connector = make_connector(core, provider, connect_timeout=connect_timeout, open_stream=opener)
+    connector.announces_name = True
+    return connector
+
+
 def client_with_opener(open_stream: OpenStream, hosts: list[Host], start_timeout: float) -> Client:
     core, calls = _create_session((), None, 10.0, read_only=False, handle=None)
     connector = Connector(core, HostProvider(hosts, Random()), connect_timeout=2.0, open_stream=open_stream)
@@ -421,9 +431,7 @@ def connect(
     hosts, timeout = connect_string(hosts), seconds_of(timeout)
     addresses, chroot = parse_connect_string(hosts)
     core, calls = _create_session(auth, sasl, timeout, read_only=read_only, handle=session)
-    make_connector = Connector if observer is None else partial(ObservedConnector, observer)
     seconds = seconds_of(connect_timeout) or max(1.0, timeout / 6)
-    provider = HostProvider(addresses, Random())
-    connector = make_connector(core, provider, connect_timeout=seconds, open_stream=_stream_opener(tls))
+    connector = _create_connector(core, addresses, seconds, _stream_opener(tls), observer)
     connector.process_file.enabled = end_with_process
     return Client(connector, core, Chroot(chroot), calls, start_timeout, hosts)

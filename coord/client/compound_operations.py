@@ -16,7 +16,7 @@ import trio
 from coord.client.connection.connector import reply_of
 from coord.client.operations import GetChildren, GetData, Operations, ReadResult, SingleRequest
 from coord.client.protocol.calls import Call
-from coord.client.protocol.requests import CreateOptions, create_request
+from coord.client.protocol.requests import CreateOptions, checked_server_path, create_request
 from coord.client.protocol.watch_table import WatchKind
 from coord.client.watching import Node, Watch
 from coord.errors import (
@@ -29,7 +29,7 @@ from coord.errors import (
     RequestTooLarge,
     Unimplemented,
 )
-from coord.wire.client_names import OWNER_QUERY, read_owner_name
+from coord.wire.client_names import pack_owner_query, read_owner_name
 from coord.wire.fast_client import pack_selection, read_stat
 from coord.wire.jute import Reader
 from coord.wire.paths import parent_of
@@ -118,7 +118,8 @@ async def owner_names(zk: Operations, paths: Sequence[str]) -> list[str]:
 
 
 def _owner_request(zk: Operations, path: str) -> SingleRequest[str]:
-    call = zk._watchable_read_call("owner_names", Op.EXISTS, path, WatchKind.DATA, None, OWNER_QUERY)
+    body = pack_owner_query(checked_server_path(zk._chroot, path, "owner_names"))
+    call = Call(Op.EXISTS, body, path=path, operation="owner_names", repeatable=True)
     return SingleRequest(zk._connector, call, read_owner_name)
 
 

@@ -1,10 +1,11 @@
 """Client names, a coord extension of the client protocol with which anyone can identify a lock's holder.
 
-The extension appends bytes to ZooKeeper's records, which servers without it ignore:
+The extension consists of ordinary exists requests for special paths, to which other servers reply NO_NODE:
 
-- A client announces its name after the last field of its ConnectRequest.
-- An exists request that ends in `OWNER_QUERY` asks for the name of the znode's owner.
-- The reply to that request has the name after the Stat.
+- The *announcement* has the client's name in its path. It is a connection's first request after the
+  credentials and the restored watches.
+- An *owner query* has the path of a znode after a prefix. The reply is that znode's Stat, followed by the
+  name of its owner.
 
 A name is untrusted text, so every function here that decodes one passes it through `sanitize_name`.
 """
@@ -16,13 +17,12 @@ from typing import Final
 from coord.errors import ProtocolError
 from coord.limits import CLIENT_NAME_BYTES_MAX
 from coord.wire.jute import INT, Reader, pack_buffer
-from coord.wire.records import REPLY_HEADER_BYTES, STAT_BYTES, ConnectRequest
+from coord.wire.records import REPLY_HEADER_BYTES, STAT_BYTES
 
-OWNER_QUERY: Final = b"coord:owner"
-_ANNOUNCEMENT: Final = b"coord:name"
-"""Precedes the name, so that a field that ZooKeeper may add to the ConnectRequest is not mistaken for one."""
+ANNOUNCEMENT_PREFIX: Final = b"/zookeeper/coord:name/"
+_OWNER_QUERY_PREFIX: Final = b"/zookeeper/coord:owner"
+_NO_WATCH: Final = b"\0"
 
-_CONNECT_BYTES: Final = len(ConnectRequest(0, 0, 0, 0, b"", False).encode())  # without the password
 _PRINTABLE: Final = bytes(byte if ord(" ") <= byte <= ord("~") else ord("?") for byte in range(256))
 
 
@@ -45,31 +45,48 @@ def name_of_address(host: str, port: int) -> bytes:
 
 
 def pack_announcement(name: bytes) -> bytes:
-    """Return the bytes that follow a ConnectRequest. There are none for an empty name."""
-    return _ANNOUNCEMENT + pack_buffer(name) if name else b""
+    """Return the body of an announcement. The name is hexadecimal, so that the path is always valid."""
+    return _pack_exists(ANNOUNCEMENT_PREFIX + name.hex().encode())
 
 
-def read_announcement(frame: bytes, request: ConnectRequest) -> bytes:
-    """Return the name that follows `request` in its frame, or b"" if there is no well-formed one."""
-    end = _CONNECT_BYTES + len(request.password or b"")
-    if not frame.startswith(_ANNOUNCEMENT, end):
+def read_announcement(body: bytes) -> bytes:
+    """Return the name in the body of an exists request, or b"" if it is not a well-formed announcement."""
+    digits = _path_after(ANNOUNCEMENT_PREFIX, body) or b""
+    try:
+        return sanitize_name(bytes.fromhex(digits.decode("ascii")))
+    except ValueError:
         return b""
-    return _read_name(frame, end + len(_ANNOUNCEMENT))
 
 
-def without_owner_query(body: bytes) -> bytes | None:
-    """Return the body of an exists request without its `OWNER_QUERY`, or None if it has none."""
-    end = INT.size + int.from_bytes(body[: INT.size]) + 1  # the path's length, the path and the watch flag
-    return body[:end] if body[end:] == OWNER_QUERY else None
+def pack_owner_query(path: str) -> bytes:
+    """Return the body of the query for the owner of the znode at `path`, which includes the chroot."""
+    return _pack_exists(_OWNER_QUERY_PREFIX + path.encode().removesuffix(b"/"))
+
+
+def unwrap_owner_query(body: bytes) -> bytes | None:
+    """Return the body of an exists of the queried znode, or None if `body` is not an owner query."""
+    path = _path_after(_OWNER_QUERY_PREFIX, body)
+    if path is None or path[:1] not in (b"", b"/"):
+        return None
+    return _pack_exists(path or b"/")
 
 
 def read_owner_name(frame: bytes) -> str:
-    """Return the name in the reply to an exists with `OWNER_QUERY`, or "" if the server has sent none."""
-    return _read_name(frame, REPLY_HEADER_BYTES + STAT_BYTES).decode("ascii")
-
-
-def _read_name(frame: bytes, position: int) -> bytes:
+    """Return the name in the reply to an owner query, or "" if the server has sent none."""
     try:
-        return sanitize_name(Reader(frame, position).read_buffer() or b"")
+        name = Reader(frame, REPLY_HEADER_BYTES + STAT_BYTES).read_buffer()
     except ProtocolError:
-        return b""
+        return ""
+    return sanitize_name(name or b"").decode("ascii")
+
+
+def _pack_exists(path: bytes) -> bytes:
+    return pack_buffer(path) + _NO_WATCH
+
+
+def _path_after(prefix: bytes, body: bytes) -> bytes | None:
+    """Return the rest of the path if `body` is an exists without a watch whose path starts with `prefix`."""
+    if not body.startswith(prefix, INT.size):
+        return None
+    rest = body[INT.size + len(prefix) : -len(_NO_WATCH)]
+    return rest if body == _pack_exists(prefix + rest) else None

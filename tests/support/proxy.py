@@ -17,6 +17,7 @@ from functools import partial
 
 import trio
 
+from coord.wire.client_names import ANNOUNCEMENT_PREFIX
 from coord.wire.records import ACK_PROBE_PATH, Xid
 from tests.support.forwarding import HOST, Direction, forward, listen
 
@@ -136,8 +137,8 @@ class Proxy:
 
     async def _sent(self, connection: _Connection, frame: bytes) -> bool:
         xid, op = struct.unpack_from(">ii", frame)
-        if ACK_PROBE_PATH.encode() in frame:
-            return True  # a request that the client makes once per session, by itself
+        if ACK_PROBE_PATH.encode() in frame or ANNOUNCEMENT_PREFIX in frame:
+            return True  # a request that the client makes by itself
         if op == self._drop_request_op:
             self._drop_request_op = None
             self.lost.set()

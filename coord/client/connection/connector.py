@@ -83,6 +83,7 @@ class Connector:
     ) -> None:
         self.process_file = ProcessFile(core.password)
         self.session = LiveSession(core, lambda: self._wake.set(), self.process_file.opt_out)
+        self.announces_name = False  # whether to tell the servers this process's host and id
         self._core = core
         self._addresses = addresses
         self._outage = Outage()  # the failures since the last connection
@@ -111,7 +112,8 @@ class Connector:
         if self.closed or self._owner_process is not None:
             raise RuntimeError("a client can be entered only once: call `connect` again to get a new one")
         self._owner_process = this_process()
-        self._core.set_client_name(name_of_process(socket.gethostname(), os.getpid()))
+        if self.announces_name:
+            self._core.set_client_name(name_of_process(socket.gethostname(), os.getpid()))
         self._call_soon = current_scheduler()
         if self._handoff.begin(self._core.id, self._core.password):
             logger.info("session %s was taken over by another client", in_hex(self._core.id))

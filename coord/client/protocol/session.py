@@ -14,7 +14,9 @@ Guarantees:
 
 - The caller's requests are sent and answered in the order in which they were submitted. A reply out of order
   ends the connection.
-- A new connection sends the credentials first, then the watches, the unanswered reads and new requests.
+- A new connection sends the credentials first, then the watches, the client's name, the unanswered reads and
+  new requests. The name waits for the client's first request or ping, because the caller may still add the
+  credentials that a server requires.
 - If the connection ends, an unanswered write fails with `ConnectionLost`, and an unanswered read is resent. A
   server that announces its shutdown has applied none of the unanswered requests, so in that case all of them
   are resent to the next server.
@@ -139,7 +141,8 @@ class Session:
         self._liveness_requests = LivenessRequests(self.lease)
         self.liveness = self._liveness_requests.check
         self.read_only = read_only
-        self._announcement = b""  # follows each ConnectRequest
+        self._name = b""
+        self._must_announce = False  # the current connection has not sent the name yet
         self.id, self.password = handle or SessionHandle(0, NO_PASSWORD)
         self.generation = 1 if handle else 0  # the number of sessions so far
         if handle and handle.timeout:
@@ -184,7 +187,7 @@ class Session:
     def idle(self) -> bool:
         """Whether nothing is queued or in flight, so that a request from another thread overtakes no other.
         Any thread may read this, because `outgoing` adds a call to `_pending` before it dequeues it."""
-        busy = self._queue or self._outbox or self._pending or self.direct_calls
+        busy = self._must_announce or self._queue or self._outbox or self._pending or self.direct_calls
         # The xids from FIRST_DIRECT_XID on are those of `direct_calls`, so ours must stay below them.
         return not busy and self._xid < FIRST_DIRECT_XID - PENDING_REQUESTS_MAX
 
@@ -245,8 +248,8 @@ class Session:
     # -- the connection -----------------------------------------------------------------------------
 
     def set_client_name(self, name: bytes) -> None:
-        """Announce this name in all later handshakes, so that `owner_names` can identify the client."""
-        self._announcement = pack_announcement(name)
+        """Announce this name on all later connections, so that `owner_names` can identify the client."""
+        self._name = name
 
     def attach(self, now: float) -> None:
         """Start the handshake on a new connection."""
@@ -257,7 +260,7 @@ class Session:
         timeout_ms = round(self.requested_timeout * 1000)
         read_only = self.read_only and not self._must_sync  # a server without a quorum cannot sync
         request = ConnectRequest(0, self.last_zxid, timeout_ms, self.id, self.password, read_only)
-        self._outbox = [pack_frame(request.encode(), self._announcement)]
+        self._outbox = [pack_frame(request.encode())]
 
     def detach(self) -> None:
         """Handle the end of the connection: fail unanswered writes, and requeue unanswered reads."""
@@ -308,6 +311,8 @@ class Session:
 
     def outgoing(self, now: float) -> bytes:
         """Return the next bytes to send, at most about `SEND_BYTES`; b"" if there are none."""
+        if self._must_announce and self._queue and self._phase is _Phase.OPEN:
+            self._announce(now)
         parts, self._outbox = self._outbox, []
         if self._phase is _Phase.OPEN:
             size = sum(map(len, parts))
@@ -355,6 +360,8 @@ class Session:
         if self.lease.pinged_at is not None:
             raise ConnectionLost(f"the server was silent for {now - self.lease.received_at:.1f} s")
         self._send_first(self._liveness_requests.on_ping(now))
+        if self._must_announce:
+            self._announce(now)
         self.lease.pinged_at = now
         self._outbox.append(pack_frame(_REQUEST_HEADER.pack(Xid.PING, Op.PING)))
 
@@ -402,17 +409,27 @@ class Session:
         self._outbox.append(pack_frame(_REQUEST_HEADER.pack(Xid.AUTH, Op.AUTH), packet.encode()))
         self._auths.append(credential)
 
+    def _announce(self, now: float) -> None:
+        """Send the client's name. The reply is ignored."""
+        call = Call(Op.EXISTS, pack_announcement(self._name), operation="announcement")
+        self._xid = self._xid % XID_MAX + 1
+        self._send_ahead_of_queue(call, self._xid, now)
+        self._must_announce = False  # last, because other threads read `idle`
+
     def _restore_watches(self, now: float) -> None:
         self._unrestored = 0
         for request in self.watches.set_watches_requests(self._watches_zxid):
             op = Op.SET_WATCHES2 if isinstance(request, SetWatches2Request) else Op.SET_WATCHES
             call = Call(op, request.encode(), operation="setWatches")
-            call.abandoned = True
-            call.xid = Xid.SET_WATCHES
-            call.sent_at = now
-            self._pending.append(call)
+            self._send_ahead_of_queue(call, Xid.SET_WATCHES, now)
             self._unrestored += 1
-            self._outbox.append(pack_frame(_REQUEST_HEADER.pack(call.xid, call.op), call.body))
+
+    def _send_ahead_of_queue(self, call: Call, xid: int, now: float) -> None:
+        call.abandoned = True  # no caller waits for it
+        call.xid = xid
+        call.sent_at = now
+        self._pending.append(call)
+        self._outbox.append(pack_frame(_REQUEST_HEADER.pack(xid, call.op), call.body))
 
     def _send_sync(self) -> None:
         """Queue a sync before all calls. A server answers them only after it has caught up."""
@@ -448,7 +465,10 @@ class Session:
         self.state = SessionState.CONNECTED_READ_ONLY if reply.read_only else SessionState.CONNECTED
         for credential in self._credentials:
             self._send_auth(credential)
-        self._restore_watches(now)
+        self._restore_watches(now)  # first, because missed events must precede any reply with a zxid
+        self._must_announce = bool(self._name)
+        if self._must_announce and self._xid:  # the client has sent requests on an earlier connection
+            self._announce(now)
         if self._must_sync:
             self._send_sync()
         self._outcomes.append(ConnectionOpened(new, self.watches.persistent_watchers()))

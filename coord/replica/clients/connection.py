@@ -73,7 +73,7 @@ from coord.replica.interfaces import UNIX_SOCKET_HOST, ConnectionPhase, Transpor
 from coord.replica.stats import ConnectionStats, RecentCounts
 from coord.state.reads import READS, Refused
 from coord.state.steps import run_to_completion
-from coord.wire.client_names import name_of_address, read_announcement, without_owner_query
+from coord.wire.client_names import name_of_address, read_announcement, unwrap_owner_query
 from coord.wire.frames import (
     REPLY_HEADER_BYTES,
     WORD_BYTES_MAX,
@@ -109,6 +109,7 @@ _SYNC, _AUTH, _CLOSE_SESSION, _MULTI = int(Op.SYNC), int(Op.AUTH), int(Op.CLOSE_
 _PING, _GET_DATA, _MULTI_READ = int(Op.PING), int(Op.GET_DATA), int(Op.MULTI_READ)
 _SET_DATA, _SASL, _SESSION_MOVED = int(Op.SET_DATA), int(Op.SASL), int(ErrorCode.SESSION_MOVED)
 _EXISTS = int(Op.EXISTS)
+_BEFORE_ANNOUNCEMENT = frozenset({_AUTH, _SASL, *SETS_WATCHES})  # a client sends these before its name
 _HEADER_BYTES = 8
 _unpack_header = struct.Struct(">ii").unpack_from
 
@@ -121,7 +122,7 @@ class Connection:
     logged_ops: Set[int]
     """The opcodes that go through the log for this kind of session."""
     client_name = b""
-    """The name that the client has announced in its ConnectRequest, or else its address."""
+    """The name that the client has announced, or else its address. It is empty until the first request."""
 
     def __init__(
         self,
@@ -318,6 +319,8 @@ class Connection:
                 except struct.error:
                     raise _missing_header(frame) from None
                 recent.received += 1
+                if not self.client_name and op not in _BEFORE_ANNOUNCEMENT:
+                    self._name_client(op, frame[8:])
                 if (op in self.logged_ops or (op == _CLOSE_SESSION and pipeline)) and not pipeline.barriers:
                     left -= self._take_write(xid, op, frame, writes)
                 elif not pipeline and context.may_answer and (reply := cached_reply(frame[4:])) is not None:
@@ -340,6 +343,14 @@ class Connection:
             scheduler.budget -= share - left + (self.outbox_bytes - bytes_before) // REPLY_BYTES_PER_COST
             if writes:
                 self.kind.submit(self, writes)
+
+    def _name_client(self, op: int, body: bytes) -> None:
+        """Name the client after its first request. A later announcement has no effect, so each connection
+        costs the other members at most one update."""
+        announced = read_announcement(body) if op == _EXISTS else b""
+        self.client_name = announced or name_of_address(*self.address)
+        if self.context.by_session.get(self.session_id) is self:  # the session is a replicated one
+            self.context.names.connected(self.session_id, self.client_name)
 
     def _must_defer(self) -> bool:
         """Whether the next request must wait for the client to read its replies, or for a later iteration."""
@@ -542,7 +553,7 @@ class Connection:
             return
         err, reply = 0, b""
         try:
-            if op == _EXISTS and (body := without_owner_query(request[4:])) is not None:
+            if op == _EXISTS and (body := unwrap_owner_query(request[4:])) is not None:
                 reply = self._with_owner_name(read(context.machine, context.watches, self, body))
             else:
                 reply = read(context.machine, context.watches, self, request[4:])
@@ -669,7 +680,6 @@ class Connection:
         if frame is None:
             return None
         request, self.sends_read_only = decode_connect_request(frame)
-        self.client_name = read_announcement(frame, request) or name_of_address(*self.address)
         self.phase = ConnectionPhase.OPENING
         return request
 

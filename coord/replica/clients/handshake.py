@@ -324,6 +324,7 @@ class Handshakes:
         if connection is not None and connection.phase is ConnectionPhase.OPEN:
             log.info("local session upgraded", extra=fields(session=in_hex(session_id)))
             self._track(connection, session_id, timeout_ms, confirmed_ms)
+            self._context.names.connected(session_id, connection.client_name)
             connection.set_session_kind(self._replicated)
             if self._context.draining:
                 connection.answer_pending()
@@ -334,7 +335,6 @@ class Handshakes:
         self._context.by_session[session_id] = connection
         sessions.track(session_id, timeout_ms)
         sessions.set_owner(session_id, self._peer.my_id)
-        self._context.names.connected(session_id, connection.client_name)
         sessions.reports.set_confirmed_at(session_id, confirmed_ms)
         sessions.touch(session_id, timeout_ms, self._context.now_ms)
         if session_id not in self._machine.sessions.with_zookeeper_password:

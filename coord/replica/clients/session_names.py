@@ -1,9 +1,9 @@
 """The name of each replicated session's client, which every member keeps in memory.
 
-Names are soft state: they are in neither the log nor the snapshots. When a session opens or resumes, its
-member sends the name to the leader. The leader decides which name a session has, and sends changes to its
-*subscribers*: the members that have sent it a `ClientNames` message, and so can parse one. Each member can
-therefore answer a client without asking another. Invariants:
+Names are soft state: they are in neither the log nor the snapshots. A connection's first request determines
+its name, which its member sends to the leader. The leader decides which name a session has, and sends changes
+to its *subscribers*: the members that have sent it a `ClientNames` message, and so can parse one. Each member
+can therefore answer a client without asking another. Invariants:
 
 - There is at most one name per session, and it is removed when the session's closeSession is applied.
 - The leader accepts a name only from the member that owns the session.
@@ -43,8 +43,9 @@ class SessionNames:
         return self._names.get(session_id, b"")
 
     def connected(self, session_id: int, name: bytes) -> None:
-        """Record that a client with this name has opened or resumed the session at this member."""
-        if self._is_supported:
+        """Record the name of the session's client at this member, unless it is empty (not known yet)."""
+        has_moved = self._peer.elected and not self._sessions.may_own(session_id, self._peer.my_id)
+        if name and self._is_supported and not has_moved:
             self._names[session_id] = name
             self.unsent[session_id] = None
 
@@ -66,10 +67,11 @@ class SessionNames:
         # A snapshot from the leader may have ended sessions, without a closeSession that is applied here.
         alive = self._machine.sessions.timeouts
         known = {session_id: name for session_id, name in self._names.items() if session_id in alive}
+        named = {session_id: name for session_id, name in connected.items() if name}
         # A known name takes precedence, because another process may have resumed the session elsewhere.
-        self._names = connected | known
+        self._names = named | known
         if not self._peer.elected:
-            self._send_to_leader(connected)
+            self._send_to_leader(named)
 
     # -- messages --------------------------------------------------------------------------------------
 
@@ -95,6 +97,8 @@ class SessionNames:
         alive = self._machine.sessions.timeouts
         is_behind = self._machine.zxid < message.zxid  # then a session may be missing because it is new
         for session_id, name in message.names.items():
+            if session_id in self.unsent:
+                continue  # the leader has yet to see this member's name, and corrects it if it is outdated
             if is_behind or session_id in alive:
                 self._set(session_id, name)
 

@@ -18,9 +18,9 @@ from coord.config import Config, Member
 from coord.config.membership import READ_REPLICA_ID_STEP
 from coord.errors import ConfigError
 from coord.operating.readers.processes import read_replica_config
-from coord.wire.client_names import OWNER_QUERY
+from coord.wire.client_names import pack_owner_query
 from coord.wire.jute import Reader
-from coord.wire.records import STAT_BYTES, Op, PathWatchRequest
+from coord.wire.records import STAT_BYTES, Op
 from tests.support.rawclient import Closed, RawClient
 from tests.support.servers import HOST, Flavour, ServerProcess, free_ports
 from tests.support.waiting import wait_until
@@ -103,7 +103,7 @@ def test_each_process_names_the_clients_of_the_other(server: ServerProcess) -> N
         for owner, asker, path in ((one, other, "/owned-a"), (other, one, "/owned-b")):
             assert owner.create(path, flags=1).err == 0
             assert asker.path(Op.SYNC, path).err == 0
-            reply = asker.ask(Op.EXISTS, PathWatchRequest(path, False).encode() + OWNER_QUERY)
+            reply = asker.ask(Op.EXISTS, pack_owner_query(path))
             assert Reader(reply.body, STAT_BYTES).read_string() == f"{HOST}:{owner.sock.getsockname()[1]}"
 
 

@@ -29,7 +29,9 @@ from coord.client.connection.hosts import Address, Host, HostProvider
 from coord.client.protocol.calls import SessionHandle
 from coord.client.protocol.requests import Chroot
 from coord.client.protocol.session import Session
+from coord.errors import ErrorCode
 from coord.limits import RECORD_BYTES_MAX
+from coord.wire.client_names import read_announcement
 from coord.wire.frames import FrameBuffer, pack_frame
 from coord.wire.records import (
     ACK_PROBE_PATH,
@@ -50,6 +52,7 @@ from coord.wire.records import (
     PathReply,
     PathRequest,
     PathStatReply,
+    PathWatchRequest,
     Stat,
     StatReply,
     WatcherEvent,
@@ -116,10 +119,15 @@ class ScriptedServer:
         self.last_zxids: dict[str, int] = {}
         """The last zxid of each host, by name. A client that has seen a newer one is refused."""
         self.closes_at_handshake = False
+        self.is_strict = False
+        """Close the connection if extra bytes follow a ConnectRequest or an exists. ClickHouse Keeper rejects
+        the former, and mistakes the latter for the next request."""
         self.acks_reliable = True
         """Declare that acknowledgements keep the session alive, as coord's servers do."""
         self.asked_for_acks = 0
         """The number of probes for reliable acknowledgements, which `requests` omits."""
+        self.names: list[bytes] = []
+        """The name in each announcement. `requests` omits the announcements, and they never fail."""
         self.sessions: set[int] = set()  # the sessions that can be resumed
         self.read_only_sessions = 0
         """The number of read-only sessions opened so far. Their ids start at 1001."""
@@ -231,6 +239,8 @@ class ScriptedServer:
         self._received.set()
         if self.closes_at_handshake or request.last_zxid_seen > self._last_zxid(host):
             return None
+        if self.is_strict and frame != request.encode():
+            return None
         if host in self.read_only:
             if request.session_id in self.sessions and request.read_only and self.keeping_sessions:
                 reply = ConnectReply(0, self.timeout_ms, request.session_id, PASSWORD, True)
@@ -255,13 +265,18 @@ class ScriptedServer:
 
     def _shuts_down(self, frame: bytes) -> bool:
         _, op = struct.unpack_from(">ii", frame)
-        leaves = self.shuts_down_at(op, frame[8:])
+        leaves = not read_announcement(frame[8:]) and self.shuts_down_at(op, frame[8:])
         if leaves:
             self.requests.append((op, frame[8:]))
         return leaves
 
     def _answer(self, frame: bytes) -> bytes | None:
         xid, op = struct.unpack_from(">ii", frame)
+        if self.is_strict and op == Op.EXISTS and frame[8:] != PathWatchRequest.from_bytes(frame, 8).encode():
+            return None
+        if name := read_announcement(frame[8:]):
+            self.names.append(name)
+            return pack_frame(pack_reply_header(xid, self._zxid, ErrorCode.NO_NODE))
         if self.acks_reliable and (op, frame[8:]) == (Op.SYNC, PathRequest(ACK_PROBE_PATH).encode()):
             self.asked_for_acks += 1
             return pack_frame(pack_reply_header(xid, self._zxid, 0), PathReply(ACK_PROBE_REPLY).encode())
@@ -292,6 +307,7 @@ def client_of(
     core = Session(timeout, read_only=read_only, handle=session)
     addresses = HostProvider([Host(f"127.0.0.{i + 1}", 2181) for i in range(hosts)], Random(1))
     connector = Connector(core, addresses, connect_timeout=connect_timeout, open_stream=server.open_stream)
+    connector.announces_name = True
     return Client(connector, core, Chroot(chroot), patience=start_timeout)
 
 

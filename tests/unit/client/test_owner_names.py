@@ -14,11 +14,14 @@ import coord
 from coord import ACL, Id, Perms, owner_names
 from coord.client.compound_operations import OWNER_NAMES_SECONDS, READS_IN_FLIGHT
 from coord.config import Member
+from coord.errors import ErrorCode
 from coord.testing import EmbeddedEnsemble, embedded_ensemble, embedded_server
+from coord.wire.records import Op
 from tests.support.servers import free_port, own_host
 from tests.support.waiting import until
+from tests.unit.client.scripted import client_of, open_scripted
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.trio, pytest.mark.usefixtures("autojump_clock")]
 
 PID = os.getpid()
 NOBODY = [ACL(Perms.ALL, Id("digest", "nobody:nothing"))]
@@ -53,6 +56,29 @@ def followers(ensemble: EmbeddedEnsemble) -> list:
     return [member for member in ensemble.members if member is not ensemble.leader]
 
 
+# -- other servers -------------------------------------------------------------------------------------
+
+
+async def test_a_server_that_accepts_only_exact_records_keeps_the_connection():
+    async with open_scripted() as server:
+        server.is_strict = True
+        server.errors[Op.EXISTS] = ErrorCode.NO_NODE
+        async with client_of(server, start_timeout=5) as zk:
+            assert await owner_names(zk, ["/lock", "/"]) == ["", ""]
+            await zk.get("/a")
+        assert server.handshakes == 1
+
+
+async def test_each_connection_announces_the_name_once_without_the_chroot():
+    async with open_scripted() as server, client_of(server, chroot="/app") as zk:
+        await zk.get("/a")
+        await zk.get("/b")
+        await server.drop()
+        await until(lambda: len(server.names) == 2, "the idle client announces its name again")
+        await zk.get("/c")
+        assert server.names == [f"{socket.gethostname()}:{PID}".encode()] * 2
+
+
 # -- a standalone server -------------------------------------------------------------------------------
 
 
@@ -68,6 +94,42 @@ async def test_only_a_readable_ephemeral_znode_has_a_name():
         assert await owner_names(zk, []) == []
         with pytest.raises(coord.BadArguments):
             await owner_names(zk, ["relative"])
+
+
+async def test_credentials_may_be_added_after_connecting_to_a_server_that_requires_them():
+    async with (
+        embedded_server(enforced_schemes=frozenset({"digest"})) as server,
+        client_on("a", server) as zk,
+    ):
+        await trio.sleep(0.1)
+        await server.restart()
+        await until(lambda: zk.session.state.value is coord.SessionState.CONNECTED)
+        await trio.sleep(0.1)
+        await zk.add_auth("digest", b"user:secret")
+        await zk.create("/lock", ephemeral=True)
+        assert await owner_names(zk, ["/lock"]) == [f"a:{PID}"]
+        await server.restart()
+        assert await owner_names(zk, ["/lock"]) == [f"a:{PID}"]
+
+
+async def test_a_client_that_pings_before_its_first_request_is_named():
+    async with embedded_server() as server, client_on("a", server) as zk:
+        await trio.sleep(20)
+        await zk.create("/lock", ephemeral=True)
+        assert await owner_names(zk, ["/lock"]) == [f"a:{PID}"]
+
+
+async def test_an_observer_does_not_see_the_announcement():
+    operations = []
+
+    class Requests(coord.Observer):
+        def request_ended(self, operation, path, seconds, error):
+            operations.append(operation)
+
+    async with embedded_server() as server, client_on("a", server, observer=Requests()) as zk:
+        await zk.create("/lock", ephemeral=True)
+        assert operations == ["create"]
+        assert await owner_names(zk, ["/lock"]) == [f"a:{PID}"]
 
 
 async def test_many_names_come_in_the_order_of_the_paths_below_a_chroot():
@@ -87,7 +149,8 @@ async def test_a_resumed_session_gets_the_new_name_although_replies_are_cached()
         stat = await zk.exists("/lock")
         for _ in range(2):
             assert await owner_names(zk, ["/lock"]) == [f"first:{PID}"]
-        async with client_on("second", server, session=handle):
+        async with client_on("second", server, session=handle) as second:
+            await second.exists("/")  # the announcement precedes this request
             assert await owner_names(zk, ["/lock"]) == [f"second:{PID}"]
             assert await zk.exists("/lock") == stat
 
@@ -95,6 +158,8 @@ async def test_a_resumed_session_gets_the_new_name_although_replies_are_cached()
 async def test_a_name_returns_when_its_client_reconnects_to_a_restarted_server():
     async with embedded_server() as server, client_on("a", server) as holder:
         await holder.create("/lock", ephemeral=True)
+        watch = holder.watch()
+        await holder.exists("/lock", watch=watch)  # setWatches precedes the announcement
         await server.restart()
         await holder.exists("/")
         assert await names_at(server, "/lock") == [f"a:{PID}"]

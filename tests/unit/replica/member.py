@@ -71,10 +71,12 @@ class FakeClient:
         zxid: int = 0,
         *,
         read_only: bool = False,
-        name: bytes = b"",
     ) -> None:
         request = ConnectRequest(0, zxid, timeout_ms, session_id, password, read_only)
-        self.connection.receive(pack_frame(request.encode(), pack_announcement(name)))
+        self.connection.receive(pack_frame(request.encode()))
+
+    def announce(self, name: bytes) -> int:
+        return self.send_body(Op.EXISTS, pack_announcement(name))
 
     def connect_reply(self) -> ConnectReply:
         self.member.flush()

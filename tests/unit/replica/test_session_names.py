@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from coord.errors import ErrorCode
 from coord.replica.members.peer_info import PeerInfo
 from coord.replica.members.replica_messages import (
     ClientNames,
@@ -14,7 +15,7 @@ from coord.replica.members.replica_messages import (
     encode,
 )
 from coord.wire.peer_messages import Ack, Payload
-from coord.wire.records import CreateSessionRequest, Op, SetDataRequest
+from coord.wire.records import AuthPacket, CreateSessionRequest, Op, SetDataRequest, Xid
 from coord.zab.interfaces import Link
 from tests.unit.replica.member import FakeClient
 from tests.unit.replica.voter import BOOTSTRAP_ENTRIES, Voter, batch
@@ -53,7 +54,8 @@ def names_sent(voter: Voter, link: Link) -> list[dict[int, bytes]]:
 def connect(voter: Voter, link: Link, name: bytes) -> int:
     """Open a session at a follower, and return its id."""
     client = FakeClient(voter)
-    client.send_connect(name=name)
+    client.send_connect()
+    client.announce(name)
     voter.commit(link, voter.proposed(link))
     return client.connect_reply().session_id
 
@@ -80,12 +82,33 @@ def test_a_follower_without_clients_subscribes() -> None:
 def test_a_name_precedes_the_first_write_of_its_session(announced: bytes, name: bytes) -> None:
     voter, link = follower()
     client = FakeClient(voter)
-    client.send_connect(name=announced)
+    client.send_connect()
+    client.send(Op.AUTH, AuthPacket(0, "digest", b"user:secret"), Xid.AUTH)
+    if announced:
+        client.announce(announced)
     client.send(Op.SET_DATA, SetDataRequest("/", b"", -1))
     voter.commit(link, voter.proposed(link))
     names, forward = messages_sent(voter, link)
     assert names == ClientNames(voter.replica.machine.zxid, {client.connect_reply().session_id: name})
     assert isinstance(forward, Forward)
+
+
+def test_only_the_first_request_of_a_connection_names_it() -> None:
+    voter, link = follower()
+    client = voter.open_client()
+    assert names_sent(voter, link) == []
+    for pid in range(100):
+        client.announce(b"web:%d" % pid)
+        voter.run_iteration()
+    assert names_sent(voter, link) == [{client.connection.session_id: b"web:0"}]
+    assert [header.err for header, _ in client.receive()] == [ErrorCode.NO_NODE] * 100
+
+
+def test_a_connection_without_requests_does_not_erase_its_name_at_a_new_leader() -> None:
+    voter, link = follower()
+    voter.open_client()
+    voter.lose(link)
+    assert names_sent(voter, voter.follow(3, epoch=2)) == [{}]
 
 
 def test_an_older_leader_gets_no_names() -> None:
@@ -114,6 +137,15 @@ def test_a_stale_connection_does_not_restore_its_name_under_a_new_leader() -> No
     tell(voter, link, ClientNames(voter.replica.machine.zxid, {session_id: b"second:2"}))
     voter.lose(link)
     assert names_sent(voter, voter.follow(3, epoch=2)) == [{session_id: b"second:2"}]
+
+
+def test_an_earlier_name_from_the_leader_does_not_replace_an_unsent_one() -> None:
+    voter, link = follower()
+    client = voter.open_client()
+    session_id = client.connection.session_id
+    client.announce(b"second:2")
+    tell(voter, link, ClientNames(voter.replica.machine.zxid, {session_id: b"first:1"}))
+    assert names_sent(voter, link) == [{session_id: b"second:2"}]
 
 
 def test_a_name_may_arrive_before_its_session_but_not_after_its_end() -> None:
@@ -170,6 +202,19 @@ def test_a_late_name_from_the_previous_member_is_rejected_and_corrected() -> Non
     tell(voter, links[2], ClientNames(0, {session_id: b"first:1"}))
     assert voter.replica.context.names.name_of(session_id) == b"second:2"
     assert names_sent(voter, links[2]) == [{session_id: b"second:2"}]
+
+
+def test_a_late_announcement_at_the_leader_does_not_replace_the_name_of_a_moved_session() -> None:
+    voter, links = leader(2)
+    client = FakeClient(voter)
+    client.send_connect()
+    voter.run_iteration()
+    voter.receive(links[2], Ack(voter.peer.history.logged))
+    session_id = client.connect_reply().session_id
+    tell(voter, links[2], RevalidateSessions((session_id,)), ClientNames(0, {session_id: b"second:2"}))
+    client.announce(b"first:1")
+    assert client.connection.client_name == b"first:1"
+    assert voter.replica.context.names.name_of(session_id) == b"second:2"
 
 
 def test_a_session_that_resumes_at_an_older_member_loses_its_name() -> None:

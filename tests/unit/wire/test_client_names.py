@@ -8,31 +8,31 @@ from hypothesis import strategies as st
 
 from coord.limits import CLIENT_NAME_BYTES_MAX
 from coord.wire.client_names import (
-    OWNER_QUERY,
+    ANNOUNCEMENT_PREFIX,
     name_of_address,
     name_of_process,
     pack_announcement,
+    pack_owner_query,
     read_announcement,
     read_owner_name,
-    without_owner_query,
+    unwrap_owner_query,
 )
 from coord.wire.jute import pack_buffer
-from coord.wire.records import (
-    REPLY_HEADER_BYTES,
-    STAT_BYTES,
-    ConnectRequest,
-    PathWatchRequest,
-    decode_connect_request,
-)
+from coord.wire.paths import is_valid
+from coord.wire.records import REPLY_HEADER_BYTES, STAT_BYTES, PathWatchRequest
 
-REQUEST = ConnectRequest(0, 0, 5000, 0, bytes(16), False)
 EXISTS_REPLY = bytes(REPLY_HEADER_BYTES + STAT_BYTES)
 BUFFERS = st.binary(max_size=40) | st.binary(max_size=300).map(pack_buffer)
 
 
-def announced(frame: bytes) -> bytes:
-    request, _ = decode_connect_request(frame)
-    return read_announcement(frame, request)
+def exists(path: str, watch: bool = False) -> bytes:
+    return PathWatchRequest(path, watch).encode()
+
+
+def assert_is_ordinary_exists(body: bytes) -> None:
+    path = PathWatchRequest.from_bytes(body).path
+    assert is_valid(path)
+    assert body == exists(path)
 
 
 def assert_is_safe(name: str) -> None:
@@ -42,31 +42,41 @@ def assert_is_safe(name: str) -> None:
 
 
 def test_the_wire_format_is_stable() -> None:
-    assert pack_announcement(b"web:7") == b"coord:name\0\0\0\5web:7"
-    assert without_owner_query(b"\0\0\0\2/a\0coord:owner") == b"\0\0\0\2/a\0"
+    assert pack_announcement(b"web:7") == exists("/zookeeper/coord:name/7765623a37")
+    assert pack_owner_query("/a") == exists("/zookeeper/coord:owner/a")
     assert read_owner_name(EXISTS_REPLY + b"\0\0\0\5web:7") == "web:7"
 
 
-@pytest.mark.parametrize("password", [None, b"", bytes(16), b"coord:name" * 3])
-def test_a_name_follows_a_request_with_any_password(password: bytes | None) -> None:
-    request = ConnectRequest(0, 1, 5000, 2, password, True)
-    frame = request.encode() + pack_announcement(b"web:7")
-    assert decode_connect_request(frame) == (request, True)
-    assert announced(frame) == b"web:7"
+@given(st.binary(min_size=1) | st.sampled_from([b".", b"..", b"a//b/"]))
+def test_any_name_is_announced_in_an_ordinary_request(name: bytes) -> None:
+    assert_is_ordinary_exists(pack_announcement(name))
+
+
+@pytest.mark.parametrize("path", ["/", "/a", "/a/\u00fc", "/zookeeper/coord:owner/a"])
+def test_an_owner_query_is_an_ordinary_request(path: str) -> None:
+    assert_is_ordinary_exists(pack_owner_query(path))
+    assert unwrap_owner_query(pack_owner_query(path)) == exists(path)
 
 
 @pytest.mark.parametrize(
-    "frame",
+    "body",
     [
-        REQUEST.encode(),
-        REQUEST.encode()[:-1],
-        REQUEST.encode() + pack_buffer(b"another extension"),
-        REQUEST.encode() + pack_announcement(b"web:7")[:-1],
+        b"",
+        exists("/a"),
+        exists("/zookeeper/coord:name/"),
+        exists("/zookeeper/coord:name/web:7"),
+        exists("/zookeeper/coord:name/\u00fc"),
+        exists("/zookeeper/coord:name/77", watch=True),
+        exists("/zookeeper/coord:name/77")[:-1],
+        exists("/zookeeper/coord:owners"),
+        exists("/zookeeper/coord:owner/a", watch=True),
+        exists("/zookeeper/coord:owner/a") + b"\0",
+        exists("/app/zookeeper/coord:owner/a"),
     ],
-    ids=["plain", "without readOnly", "an unknown field", "truncated"],
 )
-def test_other_requests_announce_nothing(frame: bytes) -> None:
-    assert announced(frame) == b""
+def test_other_requests_are_neither_announcements_nor_queries(body: bytes) -> None:
+    assert read_announcement(body) == b""
+    assert unwrap_owner_query(body) is None
 
 
 @pytest.mark.parametrize(
@@ -80,7 +90,7 @@ def test_other_requests_announce_nothing(frame: bytes) -> None:
     ids=["controls", "a direction override", "at the limit", "too long"],
 )
 def test_names_are_sanitized_in_both_directions(sent: bytes, received: bytes) -> None:
-    assert announced(REQUEST.encode() + pack_announcement(sent)) == received
+    assert read_announcement(pack_announcement(sent)) == received
     assert read_owner_name(EXISTS_REPLY + pack_buffer(sent)) == received.decode()
 
 
@@ -103,16 +113,9 @@ def test_an_ipv6_address_is_set_apart_from_its_port() -> None:
     assert name_of_address("::1", 4000) == b"[::1]:4000"
 
 
-@given(st.text(max_size=20) | st.just("/" + OWNER_QUERY.decode()), st.booleans())
-def test_only_the_suffix_makes_an_exists_a_query(path: str, watch: bool) -> None:
-    body = PathWatchRequest(path, watch).encode()
-    assert without_owner_query(body) is None
-    assert without_owner_query(body + OWNER_QUERY) == body
-
-
-@given(st.sampled_from([b"", b"coord:name"]), BUFFERS)
-def test_any_bytes_after_a_connect_request(prefix: bytes, data: bytes) -> None:
-    assert_is_safe(announced(REQUEST.encode() + prefix + data).decode())
+@given(BUFFERS | BUFFERS.map(lambda data: data.hex().encode()))
+def test_any_bytes_in_an_announcement(data: bytes) -> None:
+    assert_is_safe(read_announcement(pack_buffer(ANNOUNCEMENT_PREFIX + data) + b"\0").decode())
 
 
 @given(st.sampled_from([b"", EXISTS_REPLY]), BUFFERS)
@@ -120,7 +123,7 @@ def test_any_bytes_in_a_reply(prefix: bytes, data: bytes) -> None:
     assert_is_safe(read_owner_name(prefix + data))
 
 
-@given(BUFFERS, st.sampled_from([b"", OWNER_QUERY, b"\0" + OWNER_QUERY]))
-def test_any_bytes_in_an_exists_request(data: bytes, suffix: bytes) -> None:
-    body = without_owner_query(data + suffix)
-    assert body is None or body + OWNER_QUERY == data + suffix
+@given(BUFFERS)
+def test_any_bytes_in_an_owner_query(data: bytes) -> None:
+    body = unwrap_owner_query(pack_buffer(b"/zookeeper/coord:owner/" + data) + b"\0")
+    assert body == pack_buffer(b"/" + data) + b"\0"

@@ -108,6 +108,7 @@ class Client(Process):
     def _reset_core(self) -> None:
         """Replace the client core with a new one that has no session."""
         self.core = Session(self.timeout)
+        self.core.set_client_name(b"client:%d" % self.id)
         self.watch_checker = WatchChecker(self.id, self._state_checker)
         self._unsent.clear()
         self._calls = 0

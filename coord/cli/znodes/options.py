@@ -256,7 +256,7 @@ def _limit_options(action: str) -> Callable[[Callable[..., Job]], Callable[..., 
     """Return a decorator that adds the four quota limits: as numbers, or as flags if `action` is "remove"."""
     number: dict[str, Any] = {"type": click.IntRange(min=-1), "default": -1, "metavar": "NUMBER"}
     if action == "remove":
-        number = {"flag_value": 0, "default": -1, "type": int}  # any value but -1 selects the limit
+        number = {"is_flag": True}  # click before 8.3 mixes up a flag's value and a default that is a number
     options = [
         click.option("-n", "znodes", help="Soft limit on the number of znodes.", **number),
         click.option("-b", "size", help="Soft limit on the bytes of data.", **number),
@@ -296,9 +296,10 @@ def list_quota(path: str) -> Job:
 @cli.command("delquota")
 @_limit_options("remove")
 @path_argument
-def delete_quota(path: str, **limits: int) -> Job:
+def delete_quota(path: str, **flags: bool) -> Job:
     """Remove a path's quota, or only the given limits."""
-    return with_client(quotas.delete_quota, path, quotas.Quota(**limits))
+    removed = {limit: 0 for limit, is_given in flags.items() if is_given}  # any value but -1 selects a limit
+    return with_client(quotas.delete_quota, path, quotas.Quota(**removed))
 
 
 @cli.command("whoami")

@@ -42,6 +42,11 @@ jobs:
       COORD_TEST_REQUIRE_TOOLS: "1"
       LANG: C.UTF-8
     steps:
+      # Without git, the checkout has no history. Git also refuses a clone that belongs to the runner's user.
+      - run: |
+          apt-get update -qq
+          apt-get install -y -qq --no-install-recommends ca-certificates git
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # test_mixed_workers.py runs the last release

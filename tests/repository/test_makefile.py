@@ -100,6 +100,16 @@ def test_the_nightly_workflow_has_a_job_for_each_nightly_target():
     assert workflow["jobs"]["nightly"]["strategy"]["matrix"]["target"] == targets
 
 
+def test_the_nightly_workflow_can_read_the_git_history():
+    """Without git, the checkout is a plain copy. With git, root must trust another user's clone."""
+    steps = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())["jobs"]["nightly"]["steps"]
+    (position,) = [i for i, step in enumerate(steps) if step.get("uses", "").startswith("actions/checkout")]
+    earlier = "\n".join(step.get("run", "") for step in steps[:position])
+    assert re.search(r"apt-get install .*\bgit\b", earlier)
+    assert "safe.directory" in earlier
+    assert steps[position]["with"]["fetch-depth"] == 0
+
+
 def test_each_marker_that_make_test_leaves_out_has_a_target_in_ci():
     options = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
     left_out = re.search(r"-m 'not \((.*)\)'", options["addopts"])[1].split(" or ")

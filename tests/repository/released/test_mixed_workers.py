@@ -1,7 +1,7 @@
 """Workers of the last release and of this version share a lock, a queue, both barriers and a broker registry.
 
 This is the situation during a rolling upgrade. The released code comes from the git history, so the tests are
-skipped in a shallow clone or a source archive.
+skipped in a shallow clone or a source archive, unless ``COORD_TEST_REQUIRE_TOOLS=1`` makes them fail.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def sources(tmp_path_factory):
     command = ["git", "archive", "--output", str(directory / "release.tar"), RELEASE, "coord", "recipes"]
     archived = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if archived.returncode:
-        pytest.skip(f"the commit {RELEASE[:8]} is not in this checkout's history: {archived.stderr.strip()}")
+        require(f"the Git history with the commit {RELEASE[:8]} is needed ({archived.stderr.strip()})")
     return [unpack(directory / "release.tar", directory), ROOT] * (WORKERS // 2)
 
 

@@ -73,22 +73,12 @@ test-nightly: $(VENV)/.ready  ## every test, including the slow ones, with many 
 	-$(PIP) install --editable '.[kerberos]'
 	COORD_TEST_EXTENT=nightly $(PYTEST) -m "" --timeout 3600 -o faulthandler_timeout=3900
 
-# The requirement for the oldest version that the extra of this name allows, such as celery==5.3.
-oldest = $(or $(shell sed -n 's/^$(1) = ."$(1)>=\([0-9.]*\).*/$(1)==\1/p' pyproject.toml),$(error no extra $(1)))
-OLDEST := build/oldest
-
-# The test client of the oldest Starlette needs an httpx before 0.28, and leaves streams open. Old frameworks use
-# deprecated functions.
-test-oldest: $(VENV)/pyvenv.cfg  ## the plugins with the oldest supported Celery, APScheduler, Django, FastAPI and Starlette
-	$(BIN)/python -m venv --clear $(OLDEST)
-	$(OLDEST)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --editable . \
-		$(foreach name,apscheduler celery django fastapi starlette,$(call oldest,$(name))) \
-		'pytest>=9,<10' pytest-trio pytest-asyncio pytest-timeout hypothesis pexpect pyte hypercorn flask 'httpx<0.28'
-	$(OLDEST)/bin/python -m pytest -m "" -W ignore::DeprecationWarning -W ignore::ResourceWarning $(PYTEST_OPTIONS) \
-		tests/integration/frameworks tests/repository/docs/test_schedulers.py
+test-oldest: $(VENV)/pyvenv.cfg  ## test the oldest allowed version of every dependency except PyTorch (ONLY=core or ONLY=frameworks)
+	$(BIN)/python -m tests.repository.oldest $(if $(ONLY),--only $(ONLY)) $(PYTEST_OPTIONS)
 
 test-oldest-torch: $(VENV)/.ready  ## the torchrun backend with the oldest supported PyTorch (downloads 3 GB)
-	COORD_TEST_TORCH=$(call oldest,torch) $(BIN)/python -m tests.interop.systems torchrun
+	torch=$$($(BIN)/python -m tests.repository.oldest --print torch) && \
+		COORD_TEST_TORCH=$$torch $(BIN)/python -m tests.interop.systems torchrun
 
 matrix:  ## the wheel and `make test` on each supported Python, in fresh copies (needs micromamba; ONLY="3.14 debian", BUSY=1)
 	.ci/matrix $(if $(BUSY),--busy) $(ONLY)

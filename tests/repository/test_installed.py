@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 import zipfile
 from collections.abc import Callable
+from importlib.metadata import distributions
 from pathlib import Path
 
 import pytest
@@ -108,6 +110,11 @@ def test_the_wheel_and_the_command_have_the_version_of_the_source(installed: Pat
     (metadata,) = installed.glob("*.dist-info/METADATA")
     assert f"\nVersion: {coord.__version__}\n" in metadata.read_text()
     assert run("-m", "coord", "--version") == f"coord {coord.__version__}\n"
+
+
+def test_the_cli_extra_is_enough_for_cron_expressions(installed: Path) -> None:
+    (distribution,) = distributions(path=[str(installed)])
+    assert any(re.fullmatch(r"cronsim.*; extra == .cli.", line) for line in distribution.requires)
 
 
 def test_a_source_archive_has_the_same_version_as_a_clone(tmp_path: Path) -> None:

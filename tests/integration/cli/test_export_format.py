@@ -174,7 +174,9 @@ HEADER = b'{"export": "coord", "version": 1, "path": "/a"}\n'
         (HEADER + b'{"end": true, "znodes": 0}\n{}\n', "line 3: unexpected data after the end"),
         (b"host=db1\n", "line 1: expected the header of a coord export"),
         (cbor2.dumps({"export": "coord"}), "offset 0: unsupported format version None"),
-        (cbor2.dumps({"export": "coord", "version": 1, "path": "/a"}) + b"\xff", "offset 31: not CBOR: "),
+        (cbor2.dumps({"export": "coord", "version": 1, "path": "/a"}) + b"\x1c", "offset 31: not CBOR: "),
+        # cbor2 5 decodes a stray "break" code as a value, so the reason depends on its version.
+        (cbor2.dumps({"export": "coord", "version": 1, "path": "/a"}) + b"\xff", "offset 31: "),
     ],
 )
 def test_damage_is_reported_with_line_or_offset(content: bytes, message: str) -> None:

@@ -75,7 +75,8 @@ PAGES = Starlette(
         Route("/broken", broken),
         Route("/pieces", pieces),
         Route("/patient", PATIENT.answer),
-        Route("/{name}", name),
+        # Old versions of Starlette refuse a method in a thread, during which the client cannot be evicted.
+        Route("/{name}", name, methods=["GET", "POST"]),
     ]
 )
 

@@ -54,6 +54,22 @@ def test_a_client_that_is_slightly_ahead_waits_until_this_member_has_caught_up()
     assert ann.connect_reply().session_id
 
 
+def test_a_session_is_not_resumed_on_a_state_that_is_older_than_its_client_has_seen() -> None:
+    """The leader's confirmation of the session does not mean that this member has caught up."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])
+    session_id = voter.open_client().connection.session_id
+    seen = batch(1, 4, (0, 0, Op.NOOP, b""))
+    moved = FakeClient(voter)
+    moved.send_connect(session_id, password_of(session_id, voter.replica.machine.secret), zxid=seen.last_zxid)
+    confirmation = Payload(encode(Revalidated((session_id,))))
+    voter.receive(link, confirmation)
+    assert moved.connection.phase is ConnectionPhase.OPENING
+    voter.commit(link, seen)
+    voter.receive(link, confirmation)
+    assert moved.connect_reply().session_id == session_id
+
+
 def test_a_client_that_is_too_far_ahead_is_disconnected() -> None:
     voter = Voter()
     voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])

@@ -18,8 +18,8 @@ from coord.replica.members.replica_messages import (
     decode,
     encode,
 )
-from coord.wire.peer_messages import Ack, EarlyCommit, LinkMessage, Payload
-from coord.wire.records import CreateSessionRequest, Op
+from coord.wire.peer_messages import Ack, EarlyCommit, LinkMessage, Payload, Ping, Pong
+from coord.wire.records import CreateSessionRequest, Op, PathRequest
 from coord.zab.interfaces import Link
 from tests.unit.replica.member import FakeClient
 from tests.unit.replica.voter import BOOTSTRAP_ENTRIES, Voter
@@ -57,6 +57,28 @@ def test_a_sync_waits_for_what_a_follower_may_have_committed() -> None:
     assert EarlyCommit(voter.peer.history.logged) in voter.sent(links[2])
     voter.receive(links[3], Payload(encode(Sync(7))))
     assert told(voter.sent(links[3])) == [Synced(7, voter.peer.history.logged)]
+
+
+def test_a_sync_at_the_leader_waits_for_what_a_follower_may_have_committed() -> None:
+    """One follower may have answered a write, while the other one confirms the leader without having it."""
+    voter, links = leader()
+    ann = FakeClient(voter)
+    ann.send_connect()
+    voter.run_iteration()
+    voter.receive(links[2], Ack(voter.peer.history.logged))
+    assert ann.connect_reply().session_id
+    open_session(voter, links[2])
+    early = voter.peer.history.logged
+    assert EarlyCommit(early) in voter.sent(links[2])
+    voter.sent(links[3])
+    xid = ann.send(Op.SYNC, PathRequest("/"))
+    voter.run_iteration()
+    (ping,) = [message for message in voter.sent(links[3]) if isinstance(message, Ping)]
+    voter.receive(links[3], Pong(ping.number))
+    assert voter.peer.role.is_ping_round_confirmed(ping.number)
+    assert ann.receive() == []
+    voter.receive(links[2], Ack(early))
+    assert [(header.xid, header.zxid) for header, _ in ann.receive()] == [(xid, early)]
 
 
 def test_a_member_may_speak_of_a_session_as_soon_as_it_has_committed_it() -> None:

@@ -48,6 +48,21 @@ def test_all_syncs_of_an_iteration_share_one_request() -> None:
     assert [header.xid for header, _ in late.receive()] == [later]
 
 
+def test_an_unanswered_sync_is_resent_to_the_new_leader() -> None:
+    voter = Voter()
+    old_link = voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])
+    ann = voter.open_client()
+    xid = sync(ann)
+    voter.run_iteration()
+    (token,) = questions(voter.sent(old_link))
+    voter.lose(old_link)
+    new_link = voter.follow(2, epoch=2)
+    assert questions(voter.sent(new_link)) == [token]
+    assert ann.receive() == []
+    voter.receive(new_link, Payload(encode(Synced(token, 0))))
+    assert [header.xid for header, _ in ann.receive()] == [xid]
+
+
 def answers(messages: list[LinkMessage]) -> list[int]:
     """The tokens of the questions that the leader has answered."""
     told = [decode(message.data) for message in messages if isinstance(message, Payload)]

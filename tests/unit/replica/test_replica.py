@@ -103,6 +103,19 @@ def test_a_read_behind_a_write_sees_it_and_waits_for_it() -> None:
     assert GetDataReply.from_bytes(replies[2][1]).data == b"new"
 
 
+def test_reads_between_two_writes_do_not_see_the_second() -> None:
+    """Their replies are so large that some reads still wait when the second write is applied."""
+    member = Member()
+    ann = member.open_client()
+    first = bytes(OUTBOX_BYTES_MAX // 20)
+    ann.send(Op.SET_DATA, SetDataRequest("/", first, -1))
+    reads = [ann.send(Op.GET_DATA, PathWatchRequest("/", False)) for _ in range(25)]
+    ann.send(Op.SET_DATA, SetDataRequest("/", b"second", -1))
+    member.run_iteration()
+    replies = {header.xid: body for header, body in ann.receive()}
+    assert [len(GetDataReply.from_bytes(replies[xid]).data) for xid in reads] == [len(first)] * len(reads)
+
+
 def test_a_read_of_another_connection_does_not_wait() -> None:
     member = Member()
     ann, bob = member.open_client(), member.open_client()

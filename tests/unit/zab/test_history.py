@@ -169,3 +169,19 @@ def test_truncation_reaches_what_is_no_longer_in_memory() -> None:
     history.truncate(zxid(1, 5))
     history.append(proposal_at(2, 1))
     assert [proposal.first_zxid for proposal in history.since(zxid(1, 5))] == [zxid(2, 1)]
+
+
+def test_proposals_after_a_truncation_of_the_stored_log_are_served_from_memory() -> None:
+    """After a restart, nothing is in memory. The new proposals may not be on the disk yet."""
+    history = History(zxid(1, 7))
+    history.truncate(zxid(1, 5))
+    history.append(proposal_at(2, 1))
+    assert history.recent_after == zxid(1, 5)
+    assert list(history.since(zxid(1, 5))) == [proposal_at(2, 1)]
+
+
+def test_truncated_proposals_no_longer_count_as_durable() -> None:
+    history = History(zxid(1, 7))
+    assert history.durable == zxid(1, 7)
+    history.truncate(zxid(1, 5))
+    assert history.durable == zxid(1, 5)

@@ -1,0 +1,219 @@
+"""Clients of the last release and of this version contend for locks, on servers of either version.
+
+Each server has an old and a new client, which connect only to it. ``make verify`` runs these tests. The
+released code comes from the git history, so they are skipped in a shallow clone or a source archive.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections import Counter
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from benchmarks.harness.wire import four_letter_word, serves
+from coord.wire.server_status import parse_status
+from tests.repository.released.lock_contender import PERMITS
+from tests.repository.released.test_mixed_workers import ROOT, sources  # noqa: F401  a fixture
+from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.waiting import WAIT_SECONDS, wait_until
+
+ROLES = ("lock", "reader", "writer", "permit")
+ROUNDS = 10
+"""How often each client must hold each role on every combination of servers."""
+SERVE = "import sys, coord.__main__ as program; print(program.__file__, flush=True); sys.exit(program.main())"
+
+
+@pytest.fixture(scope="module")
+def versions(sources):  # noqa: F811  a fixture
+    return {"old": sources[0], "new": ROOT}
+
+
+def python_for(source):
+    """The start of a command whose process, and each of its children, imports coord from `source`."""
+    return ["env", f"PYTHONPATH={source}", sys.executable, "-P"]
+
+
+class Server(ServerProcess):
+    """A server that can change its version whenever it starts."""
+
+    def __init__(self, directory, config):
+        super().__init__(directory, {"maxSessionTimeout": "120000", **config}, flavour=Flavour.COORD)
+        self.source = None
+
+    def launch(self, source):
+        """Stop the server if it is running, and start it from `source` without waiting."""
+        assert self.stop() == 0, self.tail()
+        self.source = source
+        self.spawn()
+
+    def wait_until_it_serves(self):
+        wait_until(lambda: serves(self.port, 10), lambda: f"a session on this server:\n{self.tail()}")
+        programs = [line for line in self.log.read_text().splitlines() if line.endswith("__main__.py")]
+        assert programs[-1] == str(self.source / "coord/__main__.py")
+
+    @property
+    def leads(self):
+        return parse_status(four_letter_word(self.port, "srvr")).mode == "leader"
+
+    def _command(self):
+        *_, config = super()._command()
+        return [*python_for(self.source), "-c", SERVE, "serve", config]
+
+
+class Contenders:
+    def __init__(self, journal, processes):
+        self._journal = journal
+        self._processes = processes
+
+    def events(self):
+        """Each event is a list: its name, the client, the role, and values."""
+        *complete_lines, _ = self._journal.read_text().split("\n")
+        return [json.loads(line) for line in complete_lines]
+
+    def take_turns(self):
+        """Wait until every client has held every role `ROUNDS` more times."""
+        start = len(self.events())
+
+        def late():
+            assert [name for name, process in self._processes.items() if process.poll() is not None] == []
+            held = Counter(
+                (name, role) for event, name, role, *_ in self.events()[start:] if event == "holds"
+            )
+            return [(name, role) for name in self._processes for role in ROLES if held[name, role] < ROUNDS]
+
+        wait_until(lambda: not late(), lambda: f"the turns of {late()}", interval=0.2)
+
+
+@contextmanager
+def contending(directory, servers, versions):
+    """Run an old and a new client on each server, and check their journal at the end."""
+    journal, processes = directory / "journal", {}
+    journal.touch()
+    with ExitStack() as stack:
+        for number, server in enumerate(servers):
+            for version, source in versions.items():
+                name = f"{version} {number}"
+                arguments = [Path(__file__).with_name("lock_contender.py"), server.hosts, journal, name]
+                processes[name] = stack.enter_context(subprocess.Popen([*python_for(source), *arguments]))
+                stack.callback(processes[name].kill)
+        contenders = Contenders(journal, processes)
+        yield contenders
+        for process in processes.values():
+            process.terminate()
+        assert [process.wait(WAIT_SECONDS) for process in processes.values()] == [0] * len(processes)
+    events = contenders.events()
+    for name, _, *files in (entry[1:] for entry in events if entry[0] == "imported"):
+        assert {Path(file).parents[1] for file in files} == {versions[version_of(name)]}
+    assert_mutual_exclusion(events)
+    assert_no_lost_increment(events)
+    assert_contention(events)
+
+
+def version_of(client):
+    return client.split()[0]
+
+
+def holders_at_each(events):
+    """Yield each event with the holders just after it, as a set of (client, role)."""
+    holders = set()
+    for event, client, role, *_ in events:
+        if event == "holds":
+            holders.add((client, role))
+        elif event == "releases":
+            holders.remove((client, role))
+        yield event, client, role, holders
+
+
+def assert_mutual_exclusion(events):
+    for *_, holders in holders_at_each(events):
+        held = Counter(role for _, role in holders)
+        assert held["lock"] <= 1, f"too many holders: {holders}"
+        assert held["writer"] + bool(held["reader"]) <= 1, f"too many holders: {holders}"
+        assert held["permit"] <= PERMITS, f"too many holders: {holders}"
+
+
+def assert_no_lost_increment(events):
+    for role in ("lock", "writer"):
+        counted = [entry[3:] for entry in events if entry[0] == "counts" and entry[2] == role]
+        values, tokens = map(list, zip(*counted, strict=True))
+        assert values == list(range(len(values)))
+        assert tokens == sorted(set(tokens))
+
+
+def assert_contention(events):
+    """Mutual exclusion means little unless each version was waiting while the other one held the lock."""
+    waiting, blocked = set(), set()
+    for event, client, role, holders in holders_at_each(events):
+        if event == "waits":
+            waiting.add((client, role))
+        elif event == "holds":
+            waiting.remove((client, role))
+        blocked |= {
+            (role, version_of(waiter), version_of(holder))
+            for waiter, role in waiting
+            for holder, held in holders
+            if held == role or {role, held} == {"reader", "writer"}
+        }
+    assert blocked >= {(role, *pair) for role in ROLES for pair in (("old", "new"), ("new", "old"))}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("version", ["old", "new"])
+def test_both_versions_share_locks_on_one_server(version, versions, tmp_path):
+    server = Server(tmp_path / "server", {})
+    server.source = versions[version]
+    with server, contending(tmp_path, [server, server], versions) as contenders:
+        server.wait_until_it_serves()
+        contenders.take_turns()
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+def test_both_versions_share_locks_during_a_rolling_upgrade(versions, tmp_path):
+    members = {f"server.{member}": f"{HOST}:{free_port()}:{free_port()}" for member in (1, 2, 3)}
+    config = {"tickTime": "6000", "initLimit": "10", "syncLimit": "5", **members}
+    servers = [Server(tmp_path / str(member), config) for member in (1, 2, 3)]
+
+    def leader():
+        return wait_until(lambda: [server for server in servers if server.process and server.leads])[0]
+
+    def restart(server, version):
+        server.launch(versions[version])
+        server.wait_until_it_serves()
+
+    with ExitStack() as stack:
+        for member, server in enumerate(servers, start=1):
+            (server.directory / "data").mkdir()
+            (server.directory / "data/myid").write_text(f"{member}\n")
+            stack.callback(server.kill)
+            server.launch(versions["old"])
+        for server in servers:
+            server.wait_until_it_serves()
+        with contending(tmp_path, servers, versions) as contenders:
+            contenders.take_turns()
+            first_leader = leader()
+            for follower in (server for server in servers if server is not first_leader):
+                restart(follower, "new")
+                contenders.take_turns()
+            assert leader() is first_leader, "an old server should have led new ones"
+            first_leader.kill()
+            assert leader().source == versions["new"]
+            restart(first_leader, "old")
+            contenders.take_turns()
+            restart(first_leader, "new")
+            contenders.take_turns()
+
+
+@pytest.mark.parametrize(
+    "roles", [("lock", "lock"), ("writer", "writer"), ("reader", "writer"), ("permit",) * (PERMITS + 1)]
+)
+def test_one_holder_too_many_is_reported(roles):
+    events = [["holds", f"new {number}", role] for number, role in enumerate(roles)]
+    assert_mutual_exclusion(events[:-1])
+    with pytest.raises(AssertionError, match="too many holders"):
+        assert_mutual_exclusion(events)

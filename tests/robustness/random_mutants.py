@@ -18,6 +18,8 @@ import argparse
 import ast
 import os
 import random
+import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -25,7 +27,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.robustness.simulation.mutants import ROOT, copy_sources, seen_by_tests
+from tests.robustness.simulation.mutant_list import ROOT
 
 PACKAGES: Final = ("bridge", "cli", "client", "config", "operating", "recipes", "server", "storage")
 """The packages of coord that are mutated."""
@@ -110,7 +112,9 @@ def detected_by(change: Change) -> str | None:
     package = change.file.relative_to(ROOT).parts[1]
     with tempfile.TemporaryDirectory() as directory:
         copy = Path(directory, "coord")
-        copy_sources(copy)
+        # The bytecode is copied, too. It stays valid for all files but the mutated one.
+        left_out = shutil.ignore_patterns(".*", "*.edn", "*.egg-info", "_build", "build")
+        shutil.copytree(ROOT, copy, ignore=left_out)
         (copy / change.file.relative_to(ROOT)).write_text(applied(change))
         for selection in selections(package):
             cases = ["-n2", *selection]
@@ -123,10 +127,23 @@ def detected_by(change: Change) -> str | None:
 
 
 def _fails(sources: Path, cases: list[str]) -> str:
+    """Return the first test that fails, or whose fixture fails, or ""."""
     try:
-        return seen_by_tests(sources, ["--timeout=100", *cases], TIMEOUT_SECONDS)
+        run = subprocess.run(
+            [sys.executable, "-m", "pytest", "-xq", "-p", "no:cacheprovider", "--timeout=100", *cases],
+            cwd=sources,
+            env={**os.environ, "PYTHONPATH": str(sources)},  # child processes also import these sources
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT_SECONDS,
+            check=False,
+        )
     except subprocess.TimeoutExpired:
         return "a test that waits forever"
+    report = r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$|^ImportError while loading (conftest)"
+    failed = re.search(report, run.stdout + run.stderr, re.MULTILINE)
+    assert failed or run.returncode == 0, run.stdout[-1000:] + run.stderr[-1000:]
+    return failed[1] or failed[2] if failed else ""
 
 
 def main() -> int:

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.robustness.simulation.mutants import ROOT
+from tests.robustness.simulation.mutant_list import ROOT
 from tests.support.waiting import WAIT_SECONDS
 
 RUN_WITHOUT_FORK = """

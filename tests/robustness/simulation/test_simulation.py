@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import count
 from random import Random
 
 import pytest
@@ -10,9 +11,11 @@ import pytest
 from coord.wire.peer_messages import Ack, Proposal
 from coord.zab.interfaces import Link, WriteBatch
 from tests.robustness.simulation.cluster import Cluster
+from tests.robustness.simulation.configurations import change_to
 from tests.robustness.simulation.consensus_checker import Violation
 from tests.robustness.simulation.disk import Disk, decode, encode
-from tests.robustness.simulation.mutants import ROOT, Mutant, problems, verdict
+from tests.robustness.simulation.mutant_list import ROOT, Mutant, problems
+from tests.robustness.simulation.mutants import Result, verdict
 from tests.robustness.simulation.seeds import outcomes, run_seed
 
 SEEDS = 10
@@ -45,24 +48,53 @@ def test_a_seed_determines_the_run() -> None:
     assert run_seed("peers", 3) == run_seed("peers", 3)
 
 
+def test_a_member_with_a_new_disk_does_not_bootstrap_a_second_ensemble() -> None:
+    """The first configuration has only this member as a voter, so it would be a quorum by itself."""
+    cluster = next(
+        cluster
+        for cluster in map(Cluster, count())
+        if cluster.quorum.voters == {1} and cluster.observers == [11, 12]
+    )
+    founder, *others = cluster.members.values()
+    cluster.heal()  # starts every member, and injects no faults
+    cluster.timeline.run(500)
+    founder.propose(change_to({1, 11, 12}), 1)
+    cluster.timeline.run(500)
+    assert founder.saved_configuration.quorum.voters == {1, 11, 12}
+    for member in (*others, founder):
+        member.crash(host_too=False)
+    founder.disk.wipe()
+    founder.start()
+    cluster.timeline.run(500)
+    assert not founder.peer.leading
+    assert founder.disk.epochs.recovering
+
+
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
         ({}, ""),
-        ({"scenario": "crash", "test": "test_a.py::test_a", "reason": "it needs a clock"}, ""),
+        ({"seed": "", "test": "test_a.py::test_a", "reason": "it needs a clock"}, ""),
         ({"module": "moved"}, "moved.py does not exist"),
         ({"old": "renamed = 1"}, "found it 0 times"),
         ({"old": " = "}, "found it 2 times"),
         ({"new": "a = 1"}, "changes nothing"),
         ({"new": "a ="}, "does not compile"),
-        ({"scenario": "renamed"}, "no scenario 'renamed'"),
-        ({"test": "test_a.py::test_a"}, "both `test` and `reason`"),
-        ({"test": "test_a.py::test_b", "reason": "it needs a clock"}, "test_a.py::test_b does not exist"),
-        ({"test": "test_b.py::test_a", "reason": "it needs a clock"}, "test_b.py::test_a does not exist"),
+        ({"seed": "", "scenario": "renamed"}, "no scenario 'renamed'"),
+        ({"seed": "", "test": "test_a.py::test_a"}, "both `test` and `reason`"),
+        ({"seed": "", "test": "test_a.py::test_b", "reason": "a clock"}, "test_a.py::test_b does not exist"),
+        ({"seed": "", "test": "test_b.py::test_a", "reason": "a clock"}, "test_b.py::test_a does not exist"),
+        ({"seed": "", "test": "test_a.py", "reason": "a clock"}, "test_a.py does not exist"),
+        ({"seed": "", "test": "test_a.py::test_a[1]", "reason": "a clock"}, ""),
+        ({"seed": "", "scenario": "crash"}, ""),
+        ({"seed": ""}, "that detects it, but found 0"),
+        ({"scenario": "crash"}, "that detects it, but found 2"),
+        ({"seed": "any"}, "expected a number"),
+        ({"part": "renamed"}, "no part 'renamed'"),
     ],
 )
 def test_an_outdated_mutant_is_reported(changes, expected, tmp_path):
-    mutant = Mutant("example", "example", "a = 1", "a = 0")
+    mutant = Mutant("example", "example", "a = 1", "a = 0", seed="0")
     (tmp_path / mutant.file).parent.mkdir(parents=True)
     (tmp_path / mutant.file).write_text("a = 1\nb = 2\n")
     (tmp_path / "test_a.py").write_text("def test_a(): ...\n")
@@ -72,11 +104,13 @@ def test_an_outdated_mutant_is_reported(changes, expected, tmp_path):
 
 def test_a_mutant_survives_unless_its_checker_detects_it() -> None:
     """This mutant appends to a module, so that it does not depend on the module's text."""
-    mutant = Mutant("one disk is a quorum", "leading", "", "")
-    source = (ROOT / mutant.file).read_text()
+    source = (ROOT / "coord/zab/leading.py").read_text()
+    mutant = Mutant("one disk is a quorum", "leading", source, source, seed="0")
     bug = "quorum_zxid = lambda quorum, acknowledged: max(acknowledged.values())\n"
-    assert verdict(mutant._replace(old=source, new=source + bug), seeds=1).startswith("seed 0: Violation: ")
-    assert verdict(mutant._replace(old=source, new=source), seeds=1) == ""
+    detected = verdict(mutant._replace(new=source + bug), seeds=1)
+    assert detected.result is Result.DETECTED
+    assert detected.explanation.startswith("peers, seed 0: Violation: ")
+    assert verdict(mutant, seeds=1).result is Result.SURVIVED
 
 
 def test_the_checker_reports_planted_violations() -> None:

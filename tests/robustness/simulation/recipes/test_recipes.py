@@ -11,7 +11,8 @@ import sys
 
 import pytest
 
-from tests.robustness.simulation.mutants import ROOT, make_copy, mutants, seen_by_seeds
+from tests.robustness.simulation.mutant_list import ROOT, mutants
+from tests.robustness.simulation.mutants import verdict
 from tests.robustness.simulation.recipes.scenarios import SCENARIOS
 from tests.support.extent import extent, nightly_only
 
@@ -45,6 +46,7 @@ def test_a_seed_repeats_exactly():
 @pytest.mark.parametrize(
     "name", [name if name == REGRESSION else nightly_only(name) for name in PLANTED_BUGS]
 )
-def test_a_planted_bug_is_found(name, tmp_path):
-    make_copy(PLANTED_BUGS[name], tmp_path)
-    assert "AssertionError" in seen_by_seeds(tmp_path, "recipes", 1000)
+def test_a_planted_bug_is_found(name):
+    found = verdict(PLANTED_BUGS[name], seeds=1000)
+    assert found.is_detected, found.explanation
+    assert "AssertionError" in found.explanation

@@ -32,6 +32,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument("names", nargs="*", metavar="scenario", help=f"of {', '.join(known)}")
     parser.add_argument("--large", action="store_true", help="run the scenarios that are too large to finish")
     parser.add_argument("--seconds", type=float, default=inf, help="the time limit for each scenario")
+    parser.add_argument("--short", action="store_true", help="at most one write in each scenario")
     parser.add_argument("--writes", type=int, help="in each scenario")
     parser.add_argument("--faults", type=int, help="in each scenario")
     parser.add_argument("--elections", type=int, help="in each scenario")
@@ -43,6 +44,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     overrides = {name: value for name, value in bounds.items() if value is not None}
     names = arguments.names or (LARGE if arguments.large else SCENARIOS)
     chosen = {name: replace(known[name], **overrides) for name in names}
+    if arguments.short:
+        chosen = {name: replace(each, writes=min(each.writes, 1)) for name, each in chosen.items()}
     if arguments.replay is not None:
         (scenario,) = chosen.values()
         for line in Explorer(scenario).replay(arguments.replay.read_text().splitlines()):

@@ -9,6 +9,7 @@ import pytest
 
 from coord.zab import leading
 from coord.zab.learner import Learner
+from tests.robustness.exploration.__main__ import main
 from tests.robustness.exploration.explorer import Explorer
 from tests.robustness.exploration.scenarios import SCENARIOS
 from tests.robustness.simulation.__main__ import main as simulate
@@ -19,6 +20,12 @@ def test_a_small_scenario_is_explored_completely() -> None:
     assert outcome.failure is None, outcome.trace
     assert outcome.ended
     assert outcome.states > 1000
+
+
+def test_a_short_run_has_one_write(capsys: pytest.CaptureFixture[str]) -> None:
+    states = Explorer(replace(SCENARIOS["crash"], writes=1, faults=0)).explore().states
+    assert main(["crash", "--short", "--faults=0", "--processes=1"]) == 0
+    assert f"crash: all {states:,} states" in capsys.readouterr().out
 
 
 def test_replies_to_a_client_match_the_log() -> None:

@@ -33,7 +33,7 @@ def main(argv: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.robustness.simulation", description=__doc__.split("\n")[0]
     )
-    parser.add_argument("--part", choices=PARTS, help="run only this part")
+    parser.add_argument("--part", choices=PARTS, action="append", help="run only this part; repeatable")
     parser.add_argument("--seeds", type=int, default=1000, help="the number of seeds (default 1000)")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default 0)")
     parser.add_argument("--seed", type=int, help="run only this seed")
@@ -47,7 +47,7 @@ def main(argv: list[str] | None = None) -> int:
     if arguments.replay is not None:
         scenario, file = arguments.replay
         return exploration.main([scenario, "--replay", file])
-    parts = [arguments.part] if arguments.part else list(PARTS)
+    parts = arguments.part or list(PARTS)
     if arguments.seed is not None:
         for part in parts:
             PARTS[part](arguments.seed, print if arguments.trace else None).run()

@@ -23,11 +23,12 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from enum import StrEnum
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -152,11 +153,16 @@ def tests_pass(chosen: Sequence[Mutant]) -> bool:
 
 def judge(chosen: Sequence[Mutant], seeds: int, processes: int) -> dict[str, Verdict]:
     """Print each mutant's verdict, and return the verdicts by name."""
+
+    def timed_verdict(mutant: Mutant) -> tuple[Verdict, float]:
+        began = time.monotonic()
+        return verdict(mutant, seeds), time.monotonic() - began
+
     verdicts = {}
     with ThreadPoolExecutor(processes) as pool:
-        for mutant, found in zip(chosen, pool.map(partial(verdict, seeds=seeds), chosen), strict=True):
+        for mutant, (found, seconds) in zip(chosen, pool.map(timed_verdict, chosen), strict=True):
             verdicts[mutant.name] = found
-            print(f"{found.result}: {mutant.name}: {found.explanation}", flush=True)
+            print(f"{found.result}: {mutant.name}: {found.explanation} ({seconds:.0f} s)", flush=True)
     return verdicts
 
 

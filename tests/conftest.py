@@ -1,4 +1,4 @@
-"""Settings for all tests: hypothesis's profile, the signals that processes inherit, and required tools."""
+"""Settings for all tests: hypothesis's profile, inherited signals, required tools and the report of costs."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from hypothesis import settings
 
 from benchmarks.harness.java import missing_zookeeper
 from tests.support.extent import NIGHTLY, extent
+from tests.support.tiers import TierReport
 from tests.support.tools import require
 
 # Examples have no deadline, because their duration depends on the machine. Every run draws the same examples,
@@ -22,8 +23,9 @@ settings.register_profile(
 settings.load_profile("coord")
 
 
-def pytest_configure() -> None:
-    """Background jobs and `nohup` start with these signals ignored, which child processes would inherit."""
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(TierReport())
+    # Background jobs and `nohup` start with these signals ignored, which child processes would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGQUIT, signal.SIG_DFL)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)

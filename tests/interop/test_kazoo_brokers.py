@@ -6,7 +6,6 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-import pytest
 import trio
 from kazoo.client import KazooClient
 
@@ -17,7 +16,6 @@ from tests.unit.recipes.kafka_cluster import until_gone, until_led, until_view
 ORDERS = TopicPartition("orders", 0)
 
 
-@pytest.mark.trio
 async def test_kazoo_creates_moves_and_deletes_a_topic_and_reads_what_became_of_it(
     kazoo: KazooClient,
 ) -> None:

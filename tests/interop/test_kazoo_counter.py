@@ -17,7 +17,6 @@ from tests.support.servers import ServerProcess
 TIMES = 25
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("codec", "step", "options"),
     [

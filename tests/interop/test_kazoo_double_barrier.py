@@ -31,7 +31,6 @@ async def until_members(zk: Client, path: str, count: int) -> None:
                     return
 
 
-@pytest.mark.trio
 async def test_a_barrier_of_either_kind_holds_both(server: ServerProcess) -> None:
     async with coord.connect(server.hosts, timeout=30) as zk:
         barrier = Barrier(zk, "/shared/gate")
@@ -55,7 +54,6 @@ async def test_a_barrier_of_either_kind_holds_both(server: ServerProcess) -> Non
             await barrier.wait()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("ours", "theirs"), [(1, 1), (2, 1), (1, 2)])
 async def test_kazoos_members_and_ours_start_and_finish_together(
     server: ServerProcess, ours: int, theirs: int
@@ -109,7 +107,6 @@ async def test_kazoos_members_and_ours_start_and_finish_together(
             assert await zk.children(f"{path}/{number}") == []
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("we_leave_first", [False, True])
 async def test_members_may_come_and_go_in_any_order(server: ServerProcess, we_leave_first: bool) -> None:
     path = f"{PATH}-order-{we_leave_first}"
@@ -146,7 +143,6 @@ async def test_members_may_come_and_go_in_any_order(server: ServerProcess, we_le
         assert await zk.children(path) == []
 
 
-@pytest.mark.trio
 async def test_a_newcomer_does_not_block_kazoos_leaving_member(server: ServerProcess) -> None:
     """It creates a `ready` that kazoo's member would wait for, after deleting the previous one."""
     path = f"{PATH}-newcomer"

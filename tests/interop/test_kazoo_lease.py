@@ -36,7 +36,6 @@ async def theirs(kazoo: KazooClient, path: str, seconds: float, who: str = "kazo
     return await trio.to_thread.run_sync(take)
 
 
-@pytest.mark.trio
 async def test_one_lease_for_both(server: ServerProcess, kazoo: KazooClient, path: str) -> None:
     async with coord.connect(server.hosts) as zk:
 
@@ -57,7 +56,6 @@ async def test_one_lease_for_both(server: ServerProcess, kazoo: KazooClient, pat
         assert await theirs(kazoo, path, 171, "another")
 
 
-@pytest.mark.trio
 async def test_they_exclude_each_other_while_they_take_it(
     server: ServerProcess, kazoo: KazooClient, path: str
 ) -> None:
@@ -78,7 +76,6 @@ async def test_they_exclude_each_other_while_they_take_it(
     assert len(got) == 1
 
 
-@pytest.mark.trio
 async def test_several_leases(server: ServerProcess, kazoo: KazooClient, path: str) -> None:
     def take() -> bool:
         clock = NOW.replace(tzinfo=None)

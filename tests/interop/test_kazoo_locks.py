@@ -67,7 +67,6 @@ class Inside:
 # -- read/write locks ----------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_readers_and_writers_of_both_exclude_each_other(hosts: str, path: str, zk: Client) -> None:
     inside = Inside()
 
@@ -100,7 +99,6 @@ async def test_readers_and_writers_of_both_exclude_each_other(hosts: str, path: 
     assert inside.entered == 6 * ROUNDS + ROUNDS  # each of coord's writers was a reader, too
 
 
-@pytest.mark.trio
 async def test_a_writer_of_kazoo_waits_for_our_downgraded_reader(hosts: str, path: str, zk: Client) -> None:
     """A reader of kazoo gets in as well, a writer does not."""
     rw = ReadWriteLock(zk, path)
@@ -128,7 +126,6 @@ async def test_a_writer_of_kazoo_waits_for_our_downgraded_reader(hosts: str, pat
         await until_gone_by("writer")
 
 
-@pytest.mark.trio
 async def test_one_order_of_readers_and_writers(hosts: str, path: str, zk: Client) -> None:
     """They wait for each other, in the order in which they came."""
     rw, inside = ReadWriteLock(zk, path), Inside()
@@ -170,7 +167,6 @@ async def test_one_order_of_readers_and_writers(hosts: str, path: str, zk: Clien
 # -- semaphores ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_permits_of_both_are_counted_together(hosts: str, path: str, zk: Client) -> None:
     inside = Inside()
 
@@ -204,7 +200,6 @@ async def test_permits_of_both_are_counted_together(hosts: str, path: str, zk: C
     assert await zk.children(f"{path}-__lock__") == []
 
 
-@pytest.mark.trio
 async def test_a_queue_of_both_and_a_limit_that_both_check(hosts: str, path: str, zk: Client) -> None:
     semaphore = Semaphore(zk, path, 1, b"ours")
     order: list[str] = []
@@ -240,7 +235,6 @@ async def test_a_queue_of_both_and_a_limit_that_both_check(hosts: str, path: str
     assert order == ["theirs", "ours"]
 
 
-@pytest.mark.trio
 async def test_the_limit_of_a_semaphore_that_kazoo_made(hosts: str, path: str, zk: Client) -> None:
     held, release = threading.Event(), threading.Event()
 
@@ -265,7 +259,6 @@ async def test_the_limit_of_a_semaphore_that_kazoo_made(hosts: str, path: str, z
         release.set()
 
 
-@pytest.mark.trio
 async def test_a_limit_that_changes_while_kazoo_waits(hosts: str, path: str, zk: Client) -> None:
     """kazoo uses the number it was created with; coord never takes more than the stored number."""
     semaphore = Semaphore(zk, path, 2)
@@ -300,7 +293,6 @@ async def test_a_limit_that_changes_while_kazoo_waits(hosts: str, path: str, zk:
 # -- locks and elections -------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_locks_of_both_exclude_each_other(hosts: str, path: str, zk: Client) -> None:
     inside = Inside()
 
@@ -326,7 +318,6 @@ async def test_locks_of_both_exclude_each_other(hosts: str, path: str, zk: Clien
     assert (inside.most, inside.entered) == (1, 4 * ROUNDS)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("preferred", [False, True])
 async def test_leaders_of_both_follow_each_other(hosts: str, path: str, zk: Client, preferred: bool) -> None:
     """Observers see the leaders of both. coord's leader is asked to step down, and kazoo's follows."""

@@ -17,7 +17,6 @@ PATH = "/shared/party"
 LAYOUTS = pytest.mark.parametrize("layout", [KAZOO, KAZOO_SHALLOW])
 
 
-@pytest.mark.trio
 async def test_kazoo_sees_a_members_latest_data(server: ServerProcess) -> None:
     path = f"{PATH}/state"
     with kazoo_client(server.hosts) as client:
@@ -26,7 +25,6 @@ async def test_kazoo_sees_a_members_latest_data(server: ServerProcess) -> None:
             assert await trio.to_thread.run_sync(list, client.Party(path)) == ["busy"]
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_each_sees_the_other(server: ServerProcess, layout: Layout) -> None:
     def call(fn: Any, *args: Any) -> Any:

@@ -22,7 +22,6 @@ def path(tmp_path: Path) -> str:
     return f"/queues/{tmp_path.name}"
 
 
-@pytest.mark.trio
 async def test_each_item_is_worked_on_by_one(server: ServerProcess, path: str) -> None:
     seen: list[bytes] = []
     working: set[bytes] = set()
@@ -73,7 +72,6 @@ async def test_each_item_is_worked_on_by_one(server: ServerProcess, path: str) -
     assert sorted(seen) == expected
 
 
-@pytest.mark.trio
 async def test_an_item_held_by_one_is_not_given_to_the_other(server: ServerProcess, path: str) -> None:
     """coord's item is given back, kazoo's when its session ends. Priorities are shared."""
     async with coord.connect(server.hosts) as zk:
@@ -104,7 +102,6 @@ async def test_an_item_held_by_one_is_not_given_to_the_other(server: ServerProce
         assert await queue.size() == 0
 
 
-@pytest.mark.trio
 async def test_kazoo_gets_a_delayed_item_only_after_it_was_moved(server: ServerProcess, path: str) -> None:
     async with coord.connect(server.hosts) as zk:
         queue = Queue(zk, path)
@@ -118,7 +115,6 @@ async def test_kazoo_gets_a_delayed_item_only_after_it_was_moved(server: ServerP
                 assert await trio.to_thread.run_sync(theirs.get, WAIT_SECONDS) == b"theirs"
 
 
-@pytest.mark.trio
 async def test_a_waiting_kazoo_gets_the_item_that_coord_gives_back(server: ServerProcess, path: str) -> None:
     got: list[bytes] = []
     looked = threading.Event()

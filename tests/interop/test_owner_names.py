@@ -26,7 +26,6 @@ def address_of(kazoo: KazooClient) -> str:
     return f"{host}:{port}"
 
 
-@pytest.mark.trio
 async def test_a_kazoo_client_is_named_by_its_address(tmp_path: Path) -> None:
     with ServerProcess(tmp_path, flavour=Flavour.COORD) as server, kazoo_client(server.hosts) as kazoo:
         lock = kazoo.Lock("/lock")
@@ -36,7 +35,6 @@ async def test_a_kazoo_client_is_named_by_its_address(tmp_path: Path) -> None:
 
 
 @pytest.mark.java
-@pytest.mark.trio
 async def test_zookeeper_ignores_the_name_and_the_query(tmp_path: Path) -> None:
     with ServerProcess(tmp_path, flavour=Flavour.ZOOKEEPER) as server:
         observer = Disconnects()

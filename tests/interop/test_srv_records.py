@@ -51,7 +51,6 @@ async def records(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> Rec
     return found
 
 
-@pytest.mark.trio
 async def test_the_servers_are_those_in_the_records(records: Records) -> None:
     with server_in_thread() as server:
         records[NAME] = ["0 0 1 127.0.0.1.", f"0 0 {server.port} localhost."]
@@ -61,7 +60,6 @@ async def test_the_servers_are_those_in_the_records(records: Records) -> None:
             await zk.create("/a")
 
 
-@pytest.mark.trio
 async def test_search_domains_complete_a_short_name(records: Records) -> None:
     dns.asyncresolver.get_default_resolver().search = [
         dns.name.from_text(domain) for domain in ("other.example.test", "example.test")
@@ -72,7 +70,6 @@ async def test_search_domains_complete_a_short_name(records: Records) -> None:
             await zk.create("/a")
 
 
-@pytest.mark.trio
 async def test_one_server_without_an_address_does_not_hide_the_others(records: Records) -> None:
     with server_in_thread() as server:
         Resolver(**{"here.test": 0})
@@ -86,7 +83,6 @@ async def test_one_server_without_an_address_does_not_hide_the_others(records: R
             await zk.create("/a")
 
 
-@pytest.mark.trio
 async def test_locks_of_two_ensembles_are_two(records: Records) -> None:
     """A reentrant lock can be reacquired by its holder, but the same path on another ensemble is another
     lock.
@@ -100,7 +96,6 @@ async def test_locks_of_two_ensembles_are_two(records: Records) -> None:
             assert await zk.children("/lock")
 
 
-@pytest.mark.trio
 async def test_commands_ask_the_servers_in_the_records(records: Records) -> None:
     servers = f"dns-srv://{NAME}/app"
     async with embedded_server() as server:
@@ -113,7 +108,6 @@ async def test_commands_ask_the_servers_in_the_records(records: Records) -> None
             await config(servers, Recorder())
 
 
-@pytest.mark.trio
 async def test_a_name_without_records(records: Records, caplog: pytest.LogCaptureFixture) -> None:
     with pytest.raises(trio.TooSlowError):
         async with coord.connect("dns-srv://other.example.test", patience=0.3):

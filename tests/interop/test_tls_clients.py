@@ -125,7 +125,6 @@ def test_zookeepers_command_line(secure: Secure, tmp_path: Path, kind: str) -> N
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 @needs_curator[0]
 @needs_curator[1]
 async def test_curator_shares_a_lock(secure: Secure, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

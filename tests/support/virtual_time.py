@@ -9,6 +9,7 @@ never advances. A test that waits for something in real time, such as a thread, 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from inspect import iscoroutinefunction
 from typing import TypeVar
 
 import pytest
@@ -22,9 +23,9 @@ Result = TypeVar("Result")
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Use virtual time, unless the test chooses its own runner or runs against Apache ZooKeeper."""
-    markers = list(item.iter_markers("trio"))
-    has_runner = any("run" in marker.kwargs for marker in markers)
-    if markers and not has_runner and chosen_flavour() is Flavour.COORD:
+    is_async = iscoroutinefunction(getattr(item, "obj", None))
+    has_runner = any("run" in marker.kwargs for marker in item.iter_markers("trio"))
+    if is_async and not has_runner and chosen_flavour() is Flavour.COORD:
         item.add_marker(pytest.mark.trio(run=_run), append=False)
 
 

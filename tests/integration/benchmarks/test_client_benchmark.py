@@ -11,7 +11,6 @@ from benchmarks.harness.servers import standalone_server
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_every_library_is_measured(capsys: pytest.CaptureFixture[str]) -> None:
     with standalone_server() as hosts:
         server, table = await client.measure(hosts, TINY, 1)

@@ -21,7 +21,6 @@ from benchmarks.recipes.table import Measured, Row, show
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_every_scenario_is_measured_with_both_libraries(capsys: pytest.CaptureFixture[str]) -> None:
     with standalone_server() as hosts:
         server, rows = await recipes.measure(hosts, TINY, 1)
@@ -94,7 +93,6 @@ def test_percentiles_are_those_of_single_operations() -> None:
     assert math.isclose(sample.percentile(99), 0.99)
 
 
-@pytest.mark.trio
 async def test_a_scenario_that_does_not_end_is_cancelled(
     autojump_clock: trio.testing.MockClock, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -110,7 +108,6 @@ async def test_a_scenario_that_does_not_end_is_cancelled(
     assert shown.split() == ["a", "lock", "1", "/s", "1,234", "failed", "kazoo", "12.3", "3.00"]
 
 
-@pytest.mark.trio
 async def test_a_scenario_that_raises_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     async def run() -> Sample:
         raise OSError("the disk is full")

@@ -275,7 +275,6 @@ def test_connections_to_a_hung_server_are_dropped(
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_one_server_of_several_dies(tmp_path: Path) -> None:
     """The clients of the other servers continue to the end, and all znodes are deleted."""
     async with EnsembleProcesses(tmp_path) as ensemble:

@@ -156,7 +156,6 @@ def test_thousands_of_znodes_and_large_ones(app: Coord, lasting: ThreadedServer,
     app("deleteall /thousands")
 
 
-@pytest.mark.trio
 async def test_an_export_that_is_stopped_leaves_no_file(tmp_path: Path) -> None:
     class Stopping(Recorder):
         """An output that cancels the command when the first znodes are written."""
@@ -172,7 +171,6 @@ async def test_an_export_that_is_stopped_leaves_no_file(tmp_path: Path) -> None:
         assert list(await trio.Path(tmp_path).iterdir()) == []
 
 
-@pytest.mark.trio
 async def test_an_import_reports_its_progress_when_the_server_dies_and_can_be_continued(
     tmp_path: Path,
 ) -> None:
@@ -211,7 +209,6 @@ async def test_an_import_reports_its_progress_when_the_server_dies_and_can_be_co
         assert await zk.count_descendants(copy) == count - 1
 
 
-@pytest.mark.trio
 async def test_ephemerals_are_left_out_unless_asked_for(tmp_path: Path) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         await zk.create("/e")
@@ -231,7 +228,6 @@ async def test_ephemerals_are_left_out_unless_asked_for(tmp_path: Path) -> None:
         assert stat.ephemeral_owner == 0
 
 
-@pytest.mark.trio
 async def test_hidden_password_hashes_are_reported(tmp_path: Path) -> None:
     async with embedded_server() as server:
         async with coord.connect(server.connect_string, auth=[("digest", "ann:secret")]) as ann:
@@ -246,7 +242,6 @@ async def test_hidden_password_hashes_are_reported(tmp_path: Path) -> None:
             assert "password hashes hidden from this client: 1" in str(out.lines[0])
 
 
-@pytest.mark.trio
 async def test_import_keeps_flags_and_can_drop_acls(tmp_path: Path) -> None:
     acl = '[{"scheme": "world", "id": "anyone", "perms": "cr"}]'
     (tmp_path / "made").write_text(
@@ -304,7 +299,6 @@ def test_an_import_that_ends_early_reports_its_progress(
     app("deleteall /early")
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("on_conflict", ON_CONFLICT)
 async def test_restricted_parents_get_their_children_and_their_acl(
     tmp_path: Path, on_conflict: OnConflict
@@ -329,7 +323,6 @@ async def test_restricted_parents_get_their_children_and_their_acl(
             assert [(await ann.get_acl(path))[0] for path in paths] == acls
 
 
-@pytest.mark.trio
 async def test_a_failed_import_opens_no_acl_to_others(tmp_path: Path) -> None:
     invalid = '"acl": [{"scheme": "nonsense", "id": "x", "perms": "r"}]'
     shut = '"acl": [{"scheme": "world", "id": "anyone", "perms": "r"}]'
@@ -344,7 +337,6 @@ async def test_a_failed_import_opens_no_acl_to_others(tmp_path: Path) -> None:
         assert (await zk.get_acl("/a"))[0] == [coord.ACL(coord.Perms.READ, coord.Id("world", "anyone"))]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("number", "moments"), [(1200, range(0, 200, 20)), (2, itertools.count(0, 7))])
 async def test_a_cancelled_import_leaves_no_open_acl_and_reports_exactly_what_was_done(
     tmp_path: Path, number: int, moments: Iterable[int]

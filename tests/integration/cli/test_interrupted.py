@@ -118,7 +118,6 @@ def test_a_tree_is_drawn_by_rich_on_a_terminal(command: list[str], ok: Coord) ->
     assert child.exitstatus == 0
 
 
-@pytest.mark.trio
 async def test_a_slow_reader_does_not_expire_the_session() -> None:
     """The command sends pings only if it has no other requests, so it is blocked then."""
     async with embedded_server(max_session_timeout=6.0) as server:

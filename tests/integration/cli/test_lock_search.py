@@ -16,8 +16,6 @@ from recipes import CURATOR, KAZOO, Election, Layout, Lock, Once, Semaphore
 from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.test_views import hold, in_line, seen, several, want
 
-pytestmark = pytest.mark.trio
-
 GUID = "f" * 32
 
 

@@ -27,7 +27,6 @@ from tests.support.servers import HOST, free_port
 from tests.support.waiting import time_limit
 
 
-@pytest.mark.trio
 async def test_leadership_transfer_while_clients_write(ensemble: EnsembleProcesses) -> None:
     """No client gets an error, and all of them continue."""
     with time_limit("the end of the test"):
@@ -61,7 +60,6 @@ async def test_leadership_transfer_while_clients_write(ensemble: EnsembleProcess
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_silent_servers_are_listed(tmp_path: Path) -> None:
     with time_limit("the end of the test"):
         async with EnsembleProcesses(tmp_path, config={"4lw.commands.whitelist": "srvr"}) as ensemble:
@@ -86,7 +84,6 @@ async def test_silent_servers_are_listed(tmp_path: Path) -> None:
                 await yield_leadership(ensemble.hosts(), Recorder())
 
 
-@pytest.mark.trio
 async def test_why_a_server_is_silent(tmp_path: Path) -> None:
     tls = Authority(tmp_path).server_settings(client_auth=ClientAuth.NONE)
 
@@ -104,7 +101,6 @@ async def test_why_a_server_is_silent(tmp_path: Path) -> None:
     assert [server.status.reason for server in found] == reasons
 
 
-@pytest.mark.trio
 async def test_the_members_of_the_ensemble_are_those_of_its_configuration(
     ensemble: EnsembleProcesses,
 ) -> None:

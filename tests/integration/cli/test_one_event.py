@@ -16,7 +16,6 @@ from tests.integration.cli.recorder import Recorder
 from tests.support.waiting import until
 
 
-@pytest.mark.trio
 async def test_each_waits_for_its_own_event() -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         await zk.create("/a", b"1")
@@ -47,7 +46,6 @@ async def test_each_waits_for_its_own_event() -> None:
         assert await seen("ls", "/a", "create_below") == f"{happened}NodeChildrenChanged path:/a"
 
 
-@pytest.mark.trio
 async def test_a_missing_znode_is_an_error_unless_it_is_waited_for() -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         with pytest.raises(coord.NoNode):
@@ -56,7 +54,6 @@ async def test_a_missing_znode_is_an_error_unless_it_is_waited_for() -> None:
             await commands.stat(zk, Recorder(), "/nope")
 
 
-@pytest.mark.trio
 async def test_the_end_of_the_session_ends_the_waiting() -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         out = Recorder()

@@ -62,7 +62,6 @@ def test_errors_name_the_command_and_the_znode(ok: Coord, refused: Refused) -> N
     assert (code, text) == (4, "export /guarded/child: permission denied by the znode's ACL")
 
 
-@pytest.mark.trio
 async def test_a_znode_that_may_not_be_deleted_ends_it_with_a_progress_report(zk: coord.Client) -> None:
     for path in ("/g", "/g/a", "/g/a/x", "/g/b", "/g/b/y"):
         await zk.create(path)
@@ -75,7 +74,6 @@ async def test_a_znode_that_may_not_be_deleted_ends_it_with_a_progress_report(zk
     assert await zk.exists("/g/b/y") is None
 
 
-@pytest.mark.trio
 async def test_changes_by_others_do_not_stop_a_deletion(zk: coord.Client) -> None:
     for path in ("/t", "/t/a", "/t/a/new", "/t/a/new/deep"):
         await zk.create(path)
@@ -85,7 +83,6 @@ async def test_changes_by_others_do_not_stop_a_deletion(zk: coord.Client) -> Non
     assert sum(done) == 3
 
 
-@pytest.mark.trio
 async def test_a_deletion_continues_after_a_server_restart(tmp_path: Path) -> None:
     """The server is killed with transactions in flight, whose outcome is unknown."""
 
@@ -122,7 +119,6 @@ async def test_a_deletion_continues_after_a_server_restart(tmp_path: Path) -> No
         assert await zk.exists("/d") is None
 
 
-@pytest.mark.trio
 async def test_below_a_chroot_all_of_it_can_be_deleted() -> None:
     async with embedded_server() as server, coord.connect(f"{server.connect_string}/app") as zk:
         await zk.ensure_chroot()
@@ -134,7 +130,6 @@ async def test_below_a_chroot_all_of_it_can_be_deleted() -> None:
         assert await zk.exists("/") is None
 
 
-@pytest.mark.trio
 async def test_recursive_set_acl_can_print_each_stat(zk: coord.Client) -> None:
     for path in ("/s", "/s/a"):
         await zk.create(path)
@@ -143,7 +138,6 @@ async def test_recursive_set_acl_can_print_each_stat(zk: coord.Client) -> None:
     assert [result.json()["stat"]["aclVersion"] for result in out.results] == [1, 1]
 
 
-@pytest.mark.trio
 async def test_a_pipeline_starts_batches_in_order_and_stops_at_the_first_failure() -> None:
     begun: list[int] = []
     ended: list[int] = []
@@ -167,7 +161,6 @@ async def test_a_pipeline_starts_batches_in_order_and_stops_at_the_first_failure
     assert set(begun) - set(ended) == {3}
 
 
-@pytest.mark.trio
 async def test_a_cancelled_pipeline_finishes_the_batches_in_flight(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
@@ -198,7 +191,6 @@ async def test_a_cancelled_pipeline_finishes_the_batches_in_flight(
     assert trio.current_time() == CANCEL_GRACE_SECONDS + 1 + CANCEL_GRACE_SECONDS
 
 
-@pytest.mark.trio
 async def test_a_cancelled_deletion_reports_exactly_what_was_done(zk: coord.Client) -> None:
     """At whichever point it is cancelled, it reports exactly what the server has done."""
     root, out = "/counted", Recorder()
@@ -223,7 +215,6 @@ async def many(zk: coord.Client, root: str, count: int) -> None:
             transaction.create(f"{root}/{number}")
 
 
-@pytest.mark.trio
 async def test_the_acls_of_applications_are_not_lost_by_mistake(zk: coord.Client) -> None:
     """The root can be closed twice, but not when applications have closed what is theirs."""
     close = partial(set_all_acls, zk, Recorder(), "/", list(coord.READ_ACL))

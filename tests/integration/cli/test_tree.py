@@ -37,7 +37,6 @@ def test_the_tree_shows_totals(ok: Coord, refused: Refused) -> None:
     assert refused("tree /none") == (1, "tree /none: there is no such znode")
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("words", ["*", "srvr"])
 async def test_owners_and_watches_are_shown_if_reported(words: str) -> None:
     async with (

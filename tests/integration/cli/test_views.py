@@ -97,7 +97,6 @@ def seen(out: Recorder) -> list[tuple[str, str, str]]:
 # -- locks, leader ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_lock_and_its_waiters() -> None:
     async with several() as (zk, ann, bob), trio.open_nursery() as nursery:
         out = Recorder()
@@ -121,7 +120,6 @@ async def test_a_lock_and_its_waiters() -> None:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_two_hundred_waiters_are_listed_in_order() -> None:
     async with several(1) as (zk,):
         await zk.create("/long")
@@ -134,7 +132,6 @@ async def test_two_hundred_waiters_are_listed_in_order() -> None:
         ]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR])
 async def test_readers_and_permits(layout: Layout) -> None:
     async with several() as (zk, ann, bob), trio.open_nursery() as nursery:
@@ -159,7 +156,6 @@ async def _waits(zk: Client, out: Recorder) -> bool:
     return len(seen(out)) == 2
 
 
-@pytest.mark.trio
 async def test_leader_with_watch() -> None:
     async with several() as (zk, ann, bob), trio.open_nursery() as nursery:
         out = Recorder()
@@ -183,7 +179,6 @@ async def test_leader_with_watch() -> None:
 # -- brokers ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_brokers_and_leaderless_partitions() -> None:
     async with several() as (zk, one, two), trio.open_nursery() as nursery:
         out = Recorder()
@@ -211,7 +206,6 @@ async def test_brokers_and_leaderless_partitions() -> None:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_brokers_data_cannot_move_the_cursor() -> None:
     async with several(1) as (zk,):
         info = BrokerInfo(1, [("PLAINTEXT", "host1", 9092)], rack="r\x1b[2J\n")
@@ -224,7 +218,6 @@ async def test_a_brokers_data_cannot_move_the_cursor() -> None:
 # -- watch -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_changes_are_printed_after_a_restart_of_the_server(tmp_path: Path) -> None:
     with time_limit("the end of the test"):
         async with (
@@ -262,7 +255,6 @@ STORM = EVENTS_MAX + 500
 """More events than the client itself keeps for a slow reader."""
 
 
-@pytest.mark.trio
 async def test_many_changes_are_printed_completely_and_in_order() -> None:
     async with several(2) as (zk, writer), trio.open_nursery() as nursery:
         out = Recorder()
@@ -332,7 +324,6 @@ def test_the_tree_on_an_ascii_terminal(command: list[str], ok: Coord) -> None:
 # -- top -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_top_once_prints_a_table(closed_address: str) -> None:
     with time_limit("the end of the test"):
         async with embedded_server() as server:
@@ -346,7 +337,6 @@ async def test_top_once_prints_a_table(closed_address: str) -> None:
             assert await top(closed_address, Recorder(), TopOptions(once=True), live=False) == 1
 
 
-@pytest.mark.trio
 async def test_without_a_terminal_lines_follow_with_rates() -> None:
     with time_limit("the end of the test"):
         async with embedded_server() as server, trio.open_nursery() as nursery:
@@ -365,7 +355,6 @@ async def test_without_a_terminal_lines_follow_with_rates() -> None:
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_server_that_hangs_delays_no_other() -> None:
     """It accepts connections and answers nothing, so each question to it takes two seconds."""
     (hangs,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

@@ -12,7 +12,6 @@ from coord.bridge.fast_path import DirectReader
 from tests.unit.client.test_direct_read import shared
 
 pytestmark = [
-    pytest.mark.trio,
     pytest.mark.skipif(sys.platform != "linux", reason="direct reads need epoll, which only Linux has"),
 ]
 

@@ -84,7 +84,6 @@ class States:
         self.last = settings, workers
 
 
-@pytest.mark.trio
 async def test_with_coord_a_worker_is_registered_again_after_its_session_has_ended(
     coord_trio_server: EmbeddedServer, autojump_clock: object
 ) -> None:
@@ -105,7 +104,6 @@ async def test_with_coord_a_worker_is_registered_again_after_its_session_has_end
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_workers_of_both_versions_see_each_other(
     coord_server: ServerHandle, client: KazooClient
 ) -> None:

@@ -35,7 +35,6 @@ def test_with_kazoo_each_customer_pays_once(client: KazooClient, other: KazooCli
     assert charged == list(CUSTOMERS)
 
 
-@pytest.mark.trio
 async def test_with_coord_each_customer_pays_once(coord_trio_server: EmbeddedServer) -> None:
     charged: list[str] = []
 
@@ -69,7 +68,6 @@ def test_kazoos_job_continues_without_the_lock(
     assert charged == [("host1", "anna"), ("host2", "bert"), ("host2", "carl"), ("host1", "bert")]
 
 
-@pytest.mark.trio
 async def test_coords_job_is_stopped(coord_trio_server: EmbeddedServer, autojump_clock: object) -> None:
     charged: list[tuple[str, str]] = []
 

@@ -102,7 +102,6 @@ def works(host: str, worked: list[tuple[str, float]]) -> Callable[[int], Awaitab
     return work
 
 
-@pytest.mark.trio
 async def test_with_coord_a_leader_that_is_cut_off_stops_before_its_successor_starts(
     coord_trio_ensemble: EmbeddedEnsemble, autojump_clock: object, worked: list[tuple[str, float]]
 ) -> None:
@@ -124,7 +123,6 @@ async def test_with_coord_a_leader_that_is_cut_off_stops_before_its_successor_st
     assert set(hosts) == {"host1", "host2"}
 
 
-@pytest.mark.trio
 async def test_with_coord_the_next_instance_works_when_the_session_of_the_first_ends(
     coord_trio_ensemble: EmbeddedEnsemble, autojump_clock: object, worked: list[tuple[str, float]]
 ) -> None:

@@ -84,7 +84,6 @@ def test_the_image_starts_is_healthy_and_stops(
         assert path.stat().st_mode & 0o067 == (0 if path.name == "newest" else 0o060), path
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("client_auth", ClientAuth)
 async def test_a_server_that_speaks_only_tls_is_healthy(
     tmp_path: Path, directories: dict[str, str], monkeypatch: pytest.MonkeyPatch, client_auth: ClientAuth

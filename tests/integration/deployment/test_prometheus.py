@@ -195,7 +195,6 @@ def rules_for_a_test() -> dict[str, Any]:
 
 @pytest.mark.nightly
 @needs_prometheus
-@pytest.mark.trio
 async def test_dashboard_and_alerts_before_and_after_a_failover(tmp_path: Path) -> None:
     rules = rules_for_a_test()
     async with scraped(tmp_path, rules) as (ensemble, prometheus):

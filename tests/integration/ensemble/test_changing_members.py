@@ -231,7 +231,6 @@ def test_a_new_member_without_an_address_is_reached_where_it_came_from(members: 
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_initial_members_that_lost_their_disks_find_a_leader_that_joined_later(tmp_path: Path) -> None:
     """Their zoo.cfg does not list the leader. Only one of the two is still a member."""
     with time_limit("the end of the test", TEST_SECONDS):

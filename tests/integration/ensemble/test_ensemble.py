@@ -37,7 +37,6 @@ def leaves_connected(zk: coord.Client, nursery: trio.Nursery) -> list[SessionSta
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_kazoo_survives_the_loss_of_any_member(tmp_path: Path) -> None:
     async with three_members(tmp_path) as ensemble:
         states: list[KazooState] = []
@@ -62,7 +61,6 @@ async def test_kazoo_survives_the_loss_of_any_member(tmp_path: Path) -> None:
             }
 
 
-@pytest.mark.trio
 async def test_clients_of_a_survivor_do_not_notice_that_the_leader_is_killed(
     ensemble: EnsembleProcesses,
 ) -> None:
@@ -112,7 +110,6 @@ async def test_clients_of_a_survivor_do_not_notice_that_the_leader_is_killed(
             assert (await zk.get("/counter"))[0] == b"%d" % even[-1]
 
 
-@pytest.mark.trio
 async def test_a_linearizable_read_through_a_follower_sees_the_newest_write(
     ensemble: EnsembleProcesses,
 ) -> None:
@@ -137,7 +134,6 @@ def name_of(event: coord.WatchEvent | coord.Resynced) -> str:
 # -- sessions ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_sessions_survive_leaders_and_expire_once_when_their_clients_are_silent(tmp_path: Path) -> None:
     async with three_members(tmp_path, minSessionTimeout="1000", tickTime="2000") as ensemble:
         leader = await ensemble.leader()
@@ -160,7 +156,6 @@ async def test_sessions_survive_leaders_and_expire_once_when_their_clients_are_s
                 assert again.session.timeout_ms == 0, "the session is over"
 
 
-@pytest.mark.trio
 async def test_a_session_that_has_moved_ends_the_old_connection_at_its_next_write(
     ensemble: EnsembleProcesses,
 ) -> None:
@@ -179,7 +174,6 @@ async def test_a_session_that_has_moved_ends_the_old_connection_at_its_next_writ
                     assert after.end_session().err == 0
 
 
-@pytest.mark.trio
 async def test_without_a_quorum_no_session_is_opened(ensemble: EnsembleProcesses) -> None:
     with time_limit("the end of the test"):
         leader = await ensemble.leader()
@@ -203,7 +197,6 @@ async def test_without_a_quorum_no_session_is_opened(ensemble: EnsembleProcesses
 # -- members ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_stopped_leader_is_replaced_and_serves_nothing_stale_when_it_wakes(
     tmp_path: Path,
 ) -> None:
@@ -227,7 +220,6 @@ async def test_a_stopped_leader_is_replaced_and_serves_nothing_stale_when_it_wak
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 @pytest.mark.parametrize(
     "from_memory",
     [nightly_only(True, id="from memory"), pytest.param(False, id="from disk")],
@@ -258,7 +250,6 @@ async def test_a_wiped_member_comes_back(tmp_path: Path, from_memory: bool) -> N
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_a_leader_survives_history_that_it_cannot_read(tmp_path: Path) -> None:
     async with three_members(tmp_path, snapCount="200") as ensemble:
         async with coord.connect(ensemble.hosts()) as zk, trio.open_nursery() as nursery:
@@ -284,7 +275,6 @@ async def test_a_leader_survives_history_that_it_cannot_read(tmp_path: Path) -> 
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_s22_a_wiped_voter_does_not_help_to_lose_acknowledged_writes(tmp_path: Path) -> None:
     """Two of three members have a write. One of the two loses its disk, and the third has never received the
     write."""
@@ -316,7 +306,6 @@ def has_repeated_votes(heard: Mapping[tuple[int, int], int], one: int, other: in
     return heard[one, other] > 8
 
 
-@pytest.mark.trio
 async def test_nothing_acknowledged_is_lost_when_all_are_killed_at_once(tmp_path: Path) -> None:
     async with three_members(tmp_path, snapCount="200") as ensemble:
         acknowledged: list[str] = []
@@ -344,7 +333,6 @@ async def test_nothing_acknowledged_is_lost_when_all_are_killed_at_once(tmp_path
             await ensemble.until_all_serve()
 
 
-@pytest.mark.trio
 async def test_a_member_with_a_full_disk_leaves_and_returns(ensemble: EnsembleProcesses) -> None:
     with time_limit("the end of the test"):
         for whose in ("follower", "leader"):

@@ -113,7 +113,6 @@ async def five(directory: Path, seed: int) -> AsyncIterator[Five]:
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_three_of_five_continue_when_the_leader_and_another_are_killed(tmp_path: Path) -> None:
     async with five(tmp_path, seed=1) as members:
         ensemble = members.ensemble
@@ -129,7 +128,6 @@ async def test_three_of_five_continue_when_the_leader_and_another_are_killed(tmp
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 @pytest.mark.parametrize("leader_is", ["with the two", nightly_only("with the three")])
 async def test_pitfall_24_two_of_five_that_are_cut_off_serve_nothing_stale(
     tmp_path: Path, leader_is: str
@@ -168,7 +166,6 @@ async def test_pitfall_24_two_of_five_that_are_cut_off_serve_nothing_stale(
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_cuts_in_one_direction_break_no_promise(tmp_path: Path) -> None:
     """Cuts in one direction: from the leader to others, from others to the leader, and in a ring."""
     async with five(tmp_path, seed=3) as members:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from functools import partial
 
-import pytest
 import trio
 
 import coord
@@ -23,7 +22,6 @@ async def mntr(ensemble: EnsembleProcesses, one: int) -> dict[str, str]:
     return parse_mntr(await word(ensemble, one, b"mntr"))
 
 
-@pytest.mark.trio
 async def test_monitoring_shows_leader_and_followers(ensemble: EnsembleProcesses) -> None:
     with time_limit("the end of the test"):
         leader = await ensemble.leader()
@@ -82,7 +80,6 @@ def events(ensemble: EnsembleProcesses, one: int) -> list[str]:
     return [line for line in lines if line.startswith(words)]
 
 
-@pytest.mark.trio
 async def test_an_election_can_be_followed_in_the_logs(ensemble: EnsembleProcesses) -> None:
     with time_limit("the end of the test"):
         old = await ensemble.leader()

@@ -40,7 +40,6 @@ async def one_of_three(directory: Path) -> AsyncIterator[tuple[EnsembleProcesses
             yield ensemble, last, other
 
 
-@pytest.mark.trio
 async def test_clients_read_without_a_quorum_and_write_when_it_is_back(tmp_path: Path) -> None:
     async with (
         one_of_three(tmp_path) as (ensemble, last, other),
@@ -68,7 +67,6 @@ async def test_clients_read_without_a_quorum_and_write_when_it_is_back(tmp_path:
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_kazoo_reads_without_a_quorum_and_writes_when_it_is_back(tmp_path: Path) -> None:
     async with one_of_three(tmp_path) as (ensemble, last, other):
         zk = KazooClient(ensemble.hosts(), timeout=30, read_only=True)

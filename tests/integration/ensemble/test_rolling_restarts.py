@@ -11,7 +11,6 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
-import pytest
 import trio
 from kazoo.client import KazooState
 
@@ -30,7 +29,6 @@ class Throttle:
             await trio.sleep(self.seconds)
 
 
-@pytest.mark.trio
 async def test_a_rolling_restart_fails_no_request(tmp_path: Path) -> None:
     async with three_members(tmp_path) as ensemble:
         hosts, throttle = ensemble.hosts(), Throttle()

@@ -175,7 +175,6 @@ def write(hosts: str) -> int:
         zk.close()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     "text",
     [

@@ -25,8 +25,6 @@ from tests.support.network import SERVICE_NAME, Network, Ports
 from tests.support.waiting import until
 from tests.unit.server.members import configs_of, running_ensemble
 
-pytestmark = pytest.mark.trio
-
 
 class NetworkedMachine(Machine):
     """A machine in the virtual network. It has no `--advertise` until `advertise` is called."""

@@ -33,8 +33,6 @@ from tests.integration.joining.test_joining import SECRET, Machine, World
 from tests.support.servers import HOST, free_port
 from tests.support.waiting import WAIT_SECONDS, until
 
-pytestmark = pytest.mark.trio
-
 
 @asynccontextmanager
 async def running(directory: Path, machines: int) -> AsyncIterator[World]:

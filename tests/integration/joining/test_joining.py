@@ -24,8 +24,6 @@ from coord.storage.files import DirectoryInUse
 from tests.support.servers import HOST, free_ports
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
-pytestmark = pytest.mark.trio
-
 HURRY = JoinTimings(
     retry_interval=0.1,
     bootstrap_window=0.2,

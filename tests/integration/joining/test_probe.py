@@ -36,7 +36,6 @@ async def run_remedy(reason: str, program: str) -> None:
     await trio.run_process(["sh", "-c", re.search(rf"`({program} .*?)`", reason)[1]])
 
 
-@pytest.mark.trio
 async def test_the_younger_of_two_ensembles_stops_until_an_operator_acts(tmp_path: Path, caplog) -> None:
     async with running(tmp_path, 2) as world:
         real, accidental = world.machines
@@ -71,7 +70,6 @@ async def two_more_probes(machine: Machine) -> None:
             await machine.member.probe.next_results()
 
 
-@pytest.mark.trio
 async def test_an_unrelated_ensemble_at_a_recycled_address_stops_nobody(tmp_path: Path, caplog) -> None:
     async with running(tmp_path, 4) as world:
         survivor, recycled, *rest = world.machines
@@ -91,7 +89,6 @@ async def test_an_unrelated_ensemble_at_a_recycled_address_stops_nobody(tmp_path
         assert "another ensemble answers" not in caplog.text
 
 
-@pytest.mark.trio
 async def test_a_member_survives_a_probe_without_a_thread_for_dns(tmp_path: Path) -> None:
     class NoThreads(trio.abc.HostnameResolver):
         async def getaddrinfo(self, *_arguments, **_options):
@@ -108,7 +105,6 @@ async def test_a_member_survives_a_probe_without_a_thread_for_dns(tmp_path: Path
         assert "can't start new thread" in machine.member.probe.results.unreachable["zk.test"]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("in_contact", [True, False], ids=["at_startup", "while_running"])
 async def test_one_of_two_clones_stops(tmp_path: Path, in_contact: bool) -> None:
     async with running(tmp_path, 2) as world:
@@ -144,7 +140,6 @@ async def test_one_of_two_clones_stops(tmp_path: Path, in_contact: bool) -> None
         await world.until_voting(world.machines.index(loser))
 
 
-@pytest.mark.trio
 async def test_probes_of_a_healthy_ensemble_leave_no_trace(tmp_path: Path, caplog) -> None:
     async with running(tmp_path, 1) as world:
         await world.form(0)
@@ -185,7 +180,6 @@ def test_both_sides_agree_on_which_ensemble_stops(winner: PeerInfo, loser: PeerI
     assert not why_preferred(winner, replace(loser, created=0))
 
 
-@pytest.mark.trio
 async def test_a_member_outwaits_its_own_old_process(tmp_path: Path) -> None:
     """Kubernetes may attach a volume to a new pod while the old one still answers."""
     async with running(tmp_path, 2) as world:
@@ -203,7 +197,6 @@ async def test_a_member_outwaits_its_own_old_process(tmp_path: Path) -> None:
         assert not new.member._fenced
 
 
-@pytest.mark.trio
 async def test_the_preferred_clone_keeps_its_vote_despite_a_later_branch(tmp_path: Path) -> None:
     """Otherwise both would stop: one as the losing clone, and the other because its history looks stale."""
     async with running(tmp_path, 2) as world:

@@ -48,7 +48,6 @@ async def assert_programs_wait(directory: Path) -> None:
         await open_stream(str(directory))
 
 
-@pytest.mark.trio
 async def test_a_tmp_cleaner_never_causes_silent_data_loss(
     directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -83,7 +82,6 @@ async def test_a_tmp_cleaner_never_causes_silent_data_loss(
     assert caplog.text.count(f"all data in {home} was deleted") == 1
 
 
-@pytest.mark.trio
 async def test_a_server_keeps_all_files_in_use(directory: Path) -> None:
     """Recovery never reads an older snapshot, for example. Its modification time must not change."""
     unread = directory / "coord/snapshots/unread"
@@ -96,7 +94,6 @@ async def test_a_server_keeps_all_files_in_use(directory: Path) -> None:
     assert unread.stat().st_mtime == 1000
 
 
-@pytest.mark.trio
 async def test_coord_serve_takes_over(directory: Path, tmp_path: Path) -> None:
     """Programs keep their sessions, and then wait for `coord serve` while it is down."""
     home = directory / "coord"
@@ -119,7 +116,6 @@ async def test_coord_serve_takes_over(directory: Path, tmp_path: Path) -> None:
         assert is_marked_local(home)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("remaining", "mode"), [("owner", 0o750), ("log", 0o750), ("owner", 0o1770)])
 async def test_a_directory_of_coord_serve_never_becomes_local(
     directory: Path, remaining: str, mode: int
@@ -140,7 +136,6 @@ def test_a_shared_directory_keeps_its_permissions(tmp_path: Path) -> None:
 
 
 @as_root
-@pytest.mark.trio
 @pytest.mark.parametrize(("existing", "named"), [("coord", ""), ("", ""), ("", "not/yet/there")])
 async def test_root_is_refused_in_the_directory_of_a_service(
     directory: Path, existing: str, named: str

@@ -61,7 +61,6 @@ def test_concurrent_programs_share_one_server(directory: Path) -> None:
     assert (directory / "coord/server.log").read_text().count("started by a program") == 1
 
 
-@pytest.mark.trio
 async def test_a_killed_server_is_replaced(directory: Path) -> None:
     """Its clients notice a pause."""
     async with coord.connect(f"local:{directory}") as zk, Lock(zk, "/lock") as grant:
@@ -73,7 +72,6 @@ async def test_a_killed_server_is_replaced(directory: Path) -> None:
         assert (zk.session.id, grant.lost) == (session, False)
 
 
-@pytest.mark.trio
 async def test_two_hundred_clients(directory: Path) -> None:
     """More than `maxClientCnxns` allows to one host."""
     connected = 0
@@ -94,7 +92,6 @@ async def test_two_hundred_clients(directory: Path) -> None:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_path_that_is_too_long_for_a_socket(directory: Path) -> None:
     deep = directory.joinpath(*["d" * 100] * 3)
     async with coord.connect(f"local:{deep}#/jobs") as zk:
@@ -147,7 +144,6 @@ def test_an_idle_server_exits(directory: Path) -> None:
     assert outputs([program(directory)]) == ["reporting"], "the next server finds what this one has left"
 
 
-@pytest.mark.trio
 async def test_directories_that_cannot_be_used(directory: Path, tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     assert "Not a directory" in await refused(tmp_path / "file/app")
@@ -158,7 +154,6 @@ async def test_directories_that_cannot_be_used(directory: Path, tmp_path: Path) 
     assert (directory / "coord" / STARTING).read_text(), "others need not try the same at once"
 
 
-@pytest.mark.trio
 async def test_a_server_that_is_slow_to_fail_is_reported(directory: Path, monkeypatch) -> None:
     monkeypatch.setattr("coord.client.client.LOCAL_START_SECONDS", 0.001)
     (directory / "coord").mkdir(parents=True)
@@ -168,7 +163,6 @@ async def test_a_server_that_is_slow_to_fail_is_reported(directory: Path, monkey
         assert str(directory / "coord/log") in await refused(directory)
 
 
-@pytest.mark.trio
 async def test_the_newest_version_serves(directory: Path, tmp_path: Path) -> None:
     """A program of an older version runs the interpreter of a newer one, if that is still installed."""
     home, newer = directory / "coord", tmp_path / "python3.99"
@@ -245,7 +239,6 @@ def test_unusual_programs_start_a_server(directory: Path, host: str) -> None:
     assert (done.returncode, done.stdout, errors_in(done.stderr)) == (0, "reporting\n", [])
 
 
-@pytest.mark.trio
 async def test_a_server_whose_files_are_gone(directory: Path) -> None:
     """A server ends with its directory, and does not touch that of its successor."""
     async with coord.connect(f"local:{directory}"):
@@ -257,7 +250,6 @@ async def test_a_server_whose_files_are_gone(directory: Path) -> None:
             connect_in(directory / "coord").close()
 
 
-@pytest.mark.trio
 async def test_the_socket_is_for_its_owner(directory: Path) -> None:
     async with coord.connect(f"local:{directory}") as zk:
         assert (directory / "coord/clients").stat().st_mode & 0o777 == 0o600
@@ -270,6 +262,5 @@ async def test_the_socket_is_for_its_owner(directory: Path) -> None:
         assert await zk.get("/mine")
 
 
-@pytest.mark.trio
 async def test_programs_and_servers_are_killed(directory: Path) -> None:
     assert await kills.run(directory.parent, 200 if NIGHTLY else 2) == []

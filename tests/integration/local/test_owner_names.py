@@ -15,8 +15,6 @@ import pytest
 import coord
 from coord import owner_names
 
-pytestmark = pytest.mark.trio
-
 PRELUDE = """
 import os, sys
 from coord.blocking import connect

@@ -29,7 +29,6 @@ from recipes import Lock
 from tests.support.waiting import time_limit, until
 
 pytestmark = [
-    pytest.mark.trio,
     pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="the server needs pidfds to see an exit"),
 ]
 

@@ -55,7 +55,6 @@ def test_invalid_arguments(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
             main(arguments)
 
 
-@pytest.mark.trio
 async def test_a_port_where_nobody_listens_is_silent() -> None:
     assert await status_of(free_port()) == ("silent", 0)
 
@@ -90,7 +89,6 @@ class Command:
         }
 
 
-@pytest.mark.trio
 async def test_an_ensemble_starts_loses_its_leader_and_ends(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "coord", "ensemble", "3", "--dir", str(tmp_path)]
     process = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE)

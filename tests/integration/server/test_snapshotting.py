@@ -22,7 +22,6 @@ from coord.storage.log import MemoryLog
 from tests.support.waiting import wait_until
 
 
-@pytest.mark.trio
 async def test_an_installed_snapshot_replaces_the_one_that_is_due(tmp_path: Path) -> None:
     machine = Machine()
     machine.zxid = 10
@@ -33,7 +32,6 @@ async def test_an_installed_snapshot_replaces_the_one_that_is_due(tmp_path: Path
     )
 
 
-@pytest.mark.trio
 async def test_a_child_that_exits_without_output_is_reported_as_killed(monkeypatch, tmp_path: Path) -> None:
     """That happens if the system runs out of memory."""
     (tmp_path / "python").write_text("#!/bin/sh\nkill -9 $$\n")

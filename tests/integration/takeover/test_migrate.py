@@ -17,7 +17,6 @@ from tests.unit.takeover.test_samples import unpacked
 
 
 @pytest.mark.java
-@pytest.mark.trio
 async def test_zookeeper_starts_from_what_coord_has_written(tmp_path: Path) -> None:
     contents = unpacked(SAMPLE, tmp_path)
     cfg = zoo_cfg(tmp_path)

@@ -20,7 +20,6 @@ async def until_mode(port: int, mode: str) -> None:
     await until(has_mode, f"the server reports the mode {mode}")
 
 
-@pytest.mark.trio
 async def test_a_killed_leader_comes_back_as_a_follower() -> None:
     with time_limit("the ensemble recovers from the kill"):
         async with local_ensemble() as ensemble, coord.connect(ensemble.connect_string) as zk:
@@ -43,7 +42,6 @@ async def test_a_killed_leader_comes_back_as_a_follower() -> None:
     assert not any(server.alive for server in ensemble.servers)
 
 
-@pytest.mark.trio
 async def test_a_member_ends_when_its_standard_input_does(tmp_path: Path) -> None:
     (member,) = prepare(tmp_path, 1)
     process = await start_process(member)
@@ -58,7 +56,6 @@ async def test_a_member_ends_when_its_standard_input_does(tmp_path: Path) -> Non
     assert "standard input was closed" in member.log_file.read_text()
 
 
-@pytest.mark.trio
 async def test_a_server_that_does_not_start_causes_an_error_with_its_reason() -> None:
     async with local_ensemble(1) as ensemble:
         with pytest.raises(OSError, match="in use"):

@@ -13,7 +13,7 @@ from recipes import Barrier, DoubleBarrier
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator, until_waiting
 from tests.support.waiting import time_limit, until
 
-pytestmark = [*needs_curator, pytest.mark.trio]
+pytestmark = needs_curator
 
 PATH = "/shared/barrier"
 

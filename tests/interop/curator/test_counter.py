@@ -11,7 +11,7 @@ from coord.recipes.counter import Codec
 from recipes import INT32, INT64, Counter
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator
 
-pytestmark = [*needs_curator, pytest.mark.trio]
+pytestmark = needs_curator
 
 PATH = "/stats/hits"
 

@@ -19,7 +19,7 @@ from tests.interop.curator.driver import (
 )
 from tests.support.waiting import time_limit
 
-pytestmark = [*needs_curator, pytest.mark.trio]
+pytestmark = needs_curator
 
 PATH = "/service/leader"
 KINDS = pytest.mark.parametrize(

@@ -27,7 +27,7 @@ from tests.interop.curator.driver import (
 )
 from tests.support.waiting import WAIT_SECONDS, time_limit
 
-pytestmark = [*needs_curator, pytest.mark.trio]
+pytestmark = needs_curator
 
 PATH = "/shared/lock"
 NAME = re.compile(r"_c_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}-lock-[0-9]{10}")

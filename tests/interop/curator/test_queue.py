@@ -16,7 +16,7 @@ from recipes import CURATOR, ItemLost, Queue
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator, until_waiting
 from tests.support.waiting import time_limit
 
-pytestmark = [*needs_curator, pytest.mark.trio]
+pytestmark = needs_curator
 
 PATH, LOCKS = "/shared/queue", "/shared/queue-locks"
 

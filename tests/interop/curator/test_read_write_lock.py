@@ -11,7 +11,7 @@ from coord import Client
 from recipes import CURATOR, ReadWriteLock
 from tests.interop.curator.driver import Curator, CuratorClient, Mutex, needs_curator, until_waiting
 
-pytestmark = [*needs_curator, pytest.mark.trio]
+pytestmark = needs_curator
 
 PATH = "/shared/lock"
 

@@ -10,7 +10,7 @@ import coord
 from tests.interop.curator.driver import Jvm, check_shared_lock, needs_curator
 from tests.support.servers import Flavour, ServerProcess
 
-pytestmark = [*needs_curator, pytest.mark.nightly, pytest.mark.trio]
+pytestmark = [*needs_curator, pytest.mark.nightly]
 
 JAAS = """\
 Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_bob="bob secret"; };

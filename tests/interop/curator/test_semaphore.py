@@ -17,7 +17,7 @@ from recipes import CURATOR, PermitLost, Semaphore
 from tests.interop.curator.driver import Curator, CuratorClient, Mutex, needs_curator, until_waiting
 from tests.support.waiting import WAIT_SECONDS, time_limit
 
-pytestmark = [*needs_curator, pytest.mark.trio]
+pytestmark = needs_curator
 
 PATH = "/licences"
 COUNT = "/licences-limit"

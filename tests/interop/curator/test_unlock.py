@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from coord import Client
@@ -11,7 +10,7 @@ from tests.integration.cli.recorder import Recorder
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator, until_waiting
 from tests.support.waiting import time_limit
 
-pytestmark = [*needs_curator, pytest.mark.trio]
+pytestmark = needs_curator
 
 PATH = "/stuck"
 

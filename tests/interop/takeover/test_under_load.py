@@ -13,7 +13,6 @@ from tests.interop.takeover import under_load
 @pytest.mark.needs(missing_curator())
 @pytest.mark.nightly
 @pytest.mark.java
-@pytest.mark.trio
 @pytest.mark.parametrize("by_network", [False, True])
 async def test_nothing_is_lost(by_network: bool) -> None:
     try:

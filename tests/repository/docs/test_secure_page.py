@@ -174,7 +174,6 @@ class Member:
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 @pytest.mark.parametrize("full_lines", [False, True])
 async def test_no_write_fails_on_the_way_to_tls(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nursery: trio.Nursery, full_lines: bool

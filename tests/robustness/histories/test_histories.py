@@ -85,14 +85,12 @@ async def journal() -> Journal:
     return journal
 
 
-@pytest.mark.trio
 async def test_registers_are_linearizable_while_connections_are_dropped(journal: Journal) -> None:
     check(journal.operations, INITIAL)
     assert {seen.register for seen in journal.history()} == set(journal.all_registers)
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_porcupine_agrees_that_registers_are_linearizable(
     porcupine: Path, journal: Journal, tmp_path: Path
 ) -> None:

@@ -13,7 +13,6 @@ FAULTS = ("change the members", "hang the disk of the leader")
 
 
 @pytest.mark.nightly
-@pytest.mark.trio
 async def test_a_few_faults(tmp_path: Path) -> None:
     nemesis = Nemesis(tmp_path, 1, 3, print, WAIT_SECONDS, only=FAULTS)
     await nemesis.run_faults(len(FAULTS))

@@ -79,7 +79,6 @@ def test_a_lost_lock_raises_after_the_call(world):
 
 
 @pytest.mark.parametrize(("name", "limit"), [("with_lock", ()), ("with_semaphore", (2,))])
-@pytest.mark.trio
 async def test_trio_tasks_take_turns(autojump_clock, name, limit):
     async with embedded_server() as server, coord.LazyClient(server.connect_string) as zk:
         inside, counts = set(), []

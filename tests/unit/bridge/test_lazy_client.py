@@ -97,7 +97,6 @@ def test_a_provider_does_not_avoid_an_instance_for_hours_in_the_next_trio_run(co
     assert [run_at(start, pick_twice_and_report) for start in (100_000, 0)] == [{"a", "b"}] * 2
 
 
-@pytest.mark.trio
 async def test_connecting_counts_against_the_timeout_and_is_retried(autojump_clock):
     async with embedded_server() as server:
         await server.kill()

@@ -39,8 +39,6 @@ from recipes import (
 from tests.integration.cli.recorder import Recorder
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.trio
-
 GUID = "0" * 32
 DASHED = "_c_00000000-0000-0000-0000-000000000000"
 

@@ -56,7 +56,6 @@ def test_it_gives_up_at_the_next_scheduled_time() -> None:
     assert 10 < waited < 60
 
 
-@pytest.mark.trio
 async def test_it_names_the_client_that_is_still_running_the_job(capsys: pytest.CaptureFixture[str]) -> None:
     began = trio.Event()
 

@@ -52,7 +52,6 @@ def run(outcome: str, **fields: Any) -> Record:
     return Record(DUE_MS, outcome, worker="host7", began_ms=DUE_MS, ended_ms=DUE_MS + 500, **fields)
 
 
-@pytest.mark.trio
 async def test_once_shows_its_current_and_completed_turns(zk: coord.Client) -> None:
     once = Once(zk, "/jobs/report", data=b"host7")
     async with once.turn("monday"):
@@ -68,13 +67,11 @@ async def test_once_shows_its_current_and_completed_turns(zk: coord.Client) -> N
     assert 0 < runs[1]["began_ms"] <= runs[0]["began_ms"]
 
 
-@pytest.mark.trio
 async def test_the_first_release_of_once_has_no_times_for_earlier_turns(zk: coord.Client) -> None:
     await put(zk, "/jobs/report", json.dumps({"done": [1, 2], "asked_ms": DUE_MS}).encode())
     assert (await text(zk, "/jobs/report"))[1] == "unknown time  done, turn 1"
 
 
-@pytest.mark.trio
 async def test_celery_entries_with_and_without_a_history(zk: coord.Client) -> None:
     await put_entry(zk, "new", runs=0)
     await put_entry(zk, "old")
@@ -92,14 +89,12 @@ async def test_celery_entries_with_and_without_a_history(zk: coord.Client) -> No
     assert await text(zk, "/shop/report") == await text(zk, "/shop/entries/report") == runs
 
 
-@pytest.mark.trio
 async def test_a_run_of_an_earlier_version_is_newer_than_the_history(zk: coord.Client) -> None:
     await put_entry(zk, "report", at_ms=DUE_MS + 3_600_000)
     await put(zk, "/shop/history/report", History([run("failed")]).encode())
     assert await text(zk, "/shop") == [f"report  Celery  last: {local_time(DUE_MS + 3_600_000)} done"]
 
 
-@pytest.mark.trio
 async def test_apscheduler_shows_its_schedule_and_skipped_times(zk: coord.Client) -> None:
     skipped = Record(DUE_MS + 1000, "skipped", last_due_ms=DUE_MS + 9000, error="too late")
     await put(zk, "/jobs/report/history", History([run("done", schedule="cron[hour='2']"), skipped]).encode())
@@ -112,7 +107,6 @@ async def test_apscheduler_shows_its_schedule_and_skipped_times(zk: coord.Client
     ]
 
 
-@pytest.mark.trio
 async def test_control_characters_are_escaped_in_text_and_kept_in_json(zk: coord.Client) -> None:
     name = "a/b\n\x1b[2J"
     await put_entry(zk, name)
@@ -123,7 +117,6 @@ async def test_control_characters_are_escaped_in_text_and_kept_in_json(zk: coord
     assert (await text(zk, job.json()["path"]))[0].endswith(r"x\ny")
 
 
-@pytest.mark.trio
 async def test_a_timetable_keeps_its_output_next_to_other_jobs(zk: coord.Client) -> None:
     await put(zk, "/jobs/report/timetable", JobState(schedules={"every 1": Cursor(10**10)}).encode())
     await zk.ensure_path("/jobs/report/timetable/runs")
@@ -137,7 +130,6 @@ async def test_a_timetable_keeps_its_output_next_to_other_jobs(zk: coord.Client)
     assert (timetable.json()["kind"], once.json()["kind"]) == ("Timetable", "Once")
 
 
-@pytest.mark.trio
 async def test_other_znodes_are_not_jobs(zk: coord.Client) -> None:
     await Queue(zk, "/app").put(b"item")
     for name, data in {"binary": b"\xff", "deep": b"[" * 100_000, "todo": b'{"done": ["a"]}'}.items():
@@ -150,7 +142,6 @@ async def test_other_znodes_are_not_jobs(zk: coord.Client) -> None:
                 await listed(zk, path)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("order", scheduled_jobs.JOB_COMMANDS)
 async def test_only_jobs_of_a_timetable_can_be_controlled(zk: coord.Client, order: str) -> None:
     await put_entry(zk, "report")

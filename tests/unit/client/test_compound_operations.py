@@ -13,8 +13,6 @@ from coord.wire.records import Op
 from tests.support.proxy import open_proxy
 from tests.support.waiting import time_limit
 
-pytestmark = pytest.mark.trio
-
 NOBODY = [ACL(Perms.ALL, Id("digest", "nobody:nothing"))]
 
 

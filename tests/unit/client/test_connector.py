@@ -29,7 +29,6 @@ def children(*names: str) -> bytes:
 # -- connecting -----------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_entering_waits_for_a_server_that_comes_late(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, trio.open_nursery() as nursery:
         server.refusing = True
@@ -46,7 +45,6 @@ async def test_entering_waits_for_a_server_that_comes_late(autojump_clock: MockC
         assert len(server.attempts) < 50, "it must not hammer the server"
 
 
-@pytest.mark.trio
 async def test_entering_can_be_bounded(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.refusing = True
@@ -65,7 +63,6 @@ async def test_entering_can_be_bounded(autojump_clock: MockClock) -> None:
             await zk.get("/a")
 
 
-@pytest.mark.trio
 async def test_start_timeout_also_works_under_its_former_name(autojump_clock: MockClock) -> None:
     with socket.socket() as closed_port:
         closed_port.bind(("127.0.0.1", 0))
@@ -83,7 +80,6 @@ def test_start_timeout_and_its_former_name_exclude_each_other() -> None:
         coord.connect("127.0.0.1:1", start_timeout=3, patience=3)
 
 
-@pytest.mark.trio
 async def test_a_client_has_to_be_entered_and_only_once(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         client = client_of(server)
@@ -110,7 +106,6 @@ def test_asyncio_programs_are_pointed_to_coord_aio() -> None:
         asyncio.run(enter())
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("fault", ["closes_at_handshake", "silent"])
 async def test_a_server_without_a_handshake_is_left_for_the_next(
     fault: str, autojump_clock: MockClock
@@ -127,7 +122,6 @@ async def test_a_server_without_a_handshake_is_left_for_the_next(
             assert len(set(server.attempts)) == 3
 
 
-@pytest.mark.trio
 async def test_requests_made_while_a_connection_ends_go_to_the_next_one(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
@@ -154,7 +148,6 @@ async def test_requests_made_while_a_connection_ends_go_to_the_next_one(
                 assert len(server.attempts) == 2
 
 
-@pytest.mark.trio
 async def test_refused_credentials_end_the_client(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.errors[Op.AUTH] = ErrorCode.AUTH_FAILED
@@ -169,7 +162,6 @@ async def test_refused_credentials_end_the_client(autojump_clock: MockClock) -> 
 # -- the body's exceptions are the body's own -----------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_an_exception_leaves_the_block_as_it_is(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         with pytest.raises(ValueError, match="mine"):
@@ -178,7 +170,6 @@ async def test_an_exception_leaves_the_block_as_it_is(autojump_clock: MockClock)
         assert server.ops() == [Op.CLOSE_SESSION]
 
 
-@pytest.mark.trio
 async def test_cancelling_the_block_still_closes_the_session(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         with trio.move_on_after(1) as scope:
@@ -188,7 +179,6 @@ async def test_cancelling_the_block_still_closes_the_session(autojump_clock: Moc
         assert server.ops() == [Op.CLOSE_SESSION]
 
 
-@pytest.mark.trio
 async def test_an_exception_survives_an_exit_that_is_cancelled(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
 
@@ -201,7 +191,6 @@ async def test_an_exception_survives_an_exit_that_is_cancelled(autojump_clock: M
             await fail_and_cancel(scope)
 
 
-@pytest.mark.trio
 async def test_closing_is_bounded_when_the_server_is_silent(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         async with client_of(server) as zk:
@@ -211,7 +200,6 @@ async def test_closing_is_bounded_when_the_server_is_silent(autojump_clock: Mock
         assert zk.session.state.value is SessionState.CLOSED
 
 
-@pytest.mark.trio
 async def test_closing_without_a_connection_takes_no_time(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         async with client_of(server) as zk:
@@ -222,7 +210,6 @@ async def test_closing_without_a_connection_takes_no_time(autojump_clock: MockCl
         assert trio.current_time() == began
 
 
-@pytest.mark.trio
 async def test_all_waiting_calls_fail_when_the_client_is_closed(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, trio.open_nursery() as nursery:
         raised: list[BaseException] = []
@@ -253,7 +240,6 @@ async def test_all_waiting_calls_fail_when_the_client_is_closed(autojump_clock: 
 # -- losing the connection ------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_lost_write_is_reported_and_a_lost_read_repeated(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         server.lose = lose_first(Op.SET_DATA)
@@ -266,7 +252,6 @@ async def test_a_lost_write_is_reported_and_a_lost_read_repeated(autojump_clock:
         assert zk.session.generation == 1
 
 
-@pytest.mark.trio
 async def test_a_write_is_sent_to_the_next_server_when_one_shuts_down(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         server.shuts_down_at = lose_first(Op.SET_DATA)
@@ -275,7 +260,6 @@ async def test_a_write_is_sent_to_the_next_server_when_one_shuts_down(autojump_c
         assert zk.session.generation == 1
 
 
-@pytest.mark.trio
 async def test_closing_moves_to_the_next_server_after_a_shutdown_notice(
     autojump_clock: MockClock,
 ) -> None:
@@ -285,7 +269,6 @@ async def test_closing_moves_to_the_next_server_after_a_shutdown_notice(
         assert server.ops().count(Op.CLOSE_SESSION) == 2
 
 
-@pytest.mark.trio
 async def test_a_client_closes_its_session_at_the_next_server_if_the_last_one_shut_down(
     autojump_clock: MockClock,
 ) -> None:
@@ -298,7 +281,6 @@ async def test_a_client_closes_its_session_at_the_next_server_if_the_last_one_sh
         assert server.ops()[-1] == Op.CLOSE_SESSION
 
 
-@pytest.mark.trio
 async def test_a_linearizable_read_is_a_sync_and_a_read_in_one_go(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         await zk.get("/a", linearizable=True)
@@ -309,7 +291,6 @@ async def test_a_linearizable_read_is_a_sync_and_a_read_in_one_go(autojump_clock
         await zk.get("/a")
 
 
-@pytest.mark.trio
 async def test_a_silent_server_is_left_after_half_the_timeout(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server, hosts=2) as zk:
         began = trio.current_time()
@@ -322,7 +303,6 @@ async def test_a_silent_server_is_left_after_half_the_timeout(autojump_clock: Mo
         assert len(set(server.attempts)) == 2
 
 
-@pytest.mark.trio
 async def test_calls_made_without_a_connection_wait_for_one(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         server.refusing = True
@@ -338,7 +318,6 @@ async def test_calls_made_without_a_connection_wait_for_one(autojump_clock: Mock
         assert server.ops() == [Op.SET_DATA], "the abandoned read never left"
 
 
-@pytest.mark.trio
 async def test_an_idle_client_pings_a_third_of_the_timeout_apart(
     autojump_clock: MockClock,
 ) -> None:
@@ -350,7 +329,6 @@ async def test_an_idle_client_pings_a_third_of_the_timeout_apart(
         assert 890 <= len(pings) <= 910
 
 
-@pytest.mark.trio
 async def test_waiting_calls_fail_when_the_session_expires_and_a_new_one_follows(
     autojump_clock: MockClock,
 ) -> None:
@@ -367,7 +345,6 @@ async def test_waiting_calls_fail_when_the_session_expires_and_a_new_one_follows
         assert (zk.session.generation, zk.session.id != old) == (2, True)
 
 
-@pytest.mark.trio
 async def test_a_handle_that_has_expired_leads_to_a_new_session(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server, session=SessionHandle(77, PASSWORD)) as zk:
         assert (zk.session.generation, zk.session.id) == (2, 1)
@@ -376,7 +353,6 @@ async def test_a_handle_that_has_expired_leads_to_a_new_session(autojump_clock: 
 # -- guards ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_guard_outlasts_any_number_of_timeouts(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with zk.session.guard() as guard:
@@ -385,7 +361,6 @@ async def test_a_guard_outlasts_any_number_of_timeouts(autojump_clock: MockClock
         assert not guard.lost
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("policy", "after"), [(Loss.IMMEDIATE, 6), (Loss.DEADLINE, 10)], ids=lambda value: str(value)
 )
@@ -408,7 +383,6 @@ async def test_pitfall_23_a_silent_server_costs_the_guarantee(
             guard.ensure()
 
 
-@pytest.mark.trio
 async def test_an_advisory_guard_lasts_until_the_expiry_is_reported(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         began = trio.current_time()
@@ -423,7 +397,6 @@ async def test_an_advisory_guard_lasts_until_the_expiry_is_reported(autojump_clo
         assert trio.current_time() - began > 100
 
 
-@pytest.mark.trio
 async def test_a_short_interruption_loses_only_immediate_guards(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with zk.session.guard() as patient:
@@ -435,7 +408,6 @@ async def test_a_short_interruption_loses_only_immediate_guards(autojump_clock: 
         assert not patient.lost
 
 
-@pytest.mark.trio
 async def test_an_expired_session_cancels_at_once(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         began = trio.current_time()
@@ -447,7 +419,6 @@ async def test_an_expired_session_cancels_at_once(autojump_clock: MockClock) -> 
         assert trio.current_time() - began < 1
 
 
-@pytest.mark.trio
 async def test_a_guard_ends_earlier_where_the_next_server_grants_less(autojump_clock: MockClock) -> None:
     """The server then uses its own timeout, and may expire the session after that."""
     told: list[float] = []
@@ -478,7 +449,6 @@ async def test_a_guard_ends_earlier_where_the_next_server_grants_less(autojump_c
             assert not advisory.lost
 
 
-@pytest.mark.trio
 async def test_a_new_session_does_not_revive_a_guard(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with zk.session.guard() as guard:
@@ -491,7 +461,6 @@ async def test_a_new_session_does_not_revive_a_guard(autojump_clock: MockClock) 
                 assert guard.lost
 
 
-@pytest.mark.trio
 async def test_a_guard_notices_without_a_checkpoint(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with zk.session.guard() as guard:
@@ -502,7 +471,6 @@ async def test_a_guard_notices_without_a_checkpoint(autojump_clock: MockClock) -
         assert guard.lost
 
 
-@pytest.mark.trio
 async def test_lost_does_not_change_after_the_block(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with zk.session.guard() as guard:
@@ -512,7 +480,6 @@ async def test_lost_does_not_change_after_the_block(autojump_clock: MockClock) -
         assert not guard.lost
 
 
-@pytest.mark.trio
 async def test_a_guard_lets_exceptions_and_outer_cancellation_pass(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with pytest.raises(ValueError, match="mine"), zk.session.guard():
@@ -523,7 +490,6 @@ async def test_a_guard_lets_exceptions_and_outer_cancellation_pass(autojump_cloc
         assert not guard.lost
 
 
-@pytest.mark.trio
 async def test_a_guard_entered_without_a_guarantee_is_lost(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         server.silent = True
@@ -541,7 +507,6 @@ async def test_a_guard_entered_without_a_guarantee_is_lost(autojump_clock: MockC
 # -- the janitor ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_the_janitor_repeats_interrupted_deletes(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         server.lose = lose_first(Op.DELETE)
@@ -552,7 +517,6 @@ async def test_the_janitor_repeats_interrupted_deletes(autojump_clock: MockClock
         assert server.ops().count(Op.DELETE) == 2
 
 
-@pytest.mark.trio
 async def test_the_janitor_finds_znodes_by_their_marker(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         server.replies[Op.GET_CHILDREN] = children("x-1", "mark-2", "a-mark")
@@ -563,7 +527,6 @@ async def test_the_janitor_finds_znodes_by_their_marker(autojump_clock: MockCloc
         assert [b"/p/mark-2" in deleted[0], b"/p/a-mark" in deleted[1], len(deleted)] == [True, True, 2]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("error", [ErrorCode.NO_NODE, ErrorCode.NO_AUTH, ErrorCode.NOT_EMPTY])
 async def test_the_janitor_gives_up_on_znodes_that_cannot_be_deleted(
     error: ErrorCode, autojump_clock: MockClock
@@ -575,7 +538,6 @@ async def test_the_janitor_gives_up_on_znodes_that_cannot_be_deleted(
         assert server.ops() == [Op.DELETE]
 
 
-@pytest.mark.trio
 async def test_the_janitor_forgets_znodes_that_ended_with_the_session(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         server.silent = True
@@ -588,7 +550,6 @@ async def test_the_janitor_forgets_znodes_that_ended_with_the_session(autojump_c
         assert server.ops() == [Op.DELETE]
 
 
-@pytest.mark.trio
 async def test_closing_lets_the_janitor_finish_first(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         async with client_of(server) as zk:
@@ -599,7 +560,6 @@ async def test_closing_lets_the_janitor_finish_first(autojump_clock: MockClock) 
 # -- channels -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_states_continue_in_the_next_session(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk, zk.watch_data("/a") as states:
         first = await states.receive()
@@ -612,7 +572,6 @@ async def test_states_continue_in_the_next_session(autojump_clock: MockClock) ->
         assert zk.session.generation == 2
 
 
-@pytest.mark.trio
 async def test_states_are_not_repeated_and_survive_a_cancellation(
     autojump_clock: MockClock,
 ) -> None:
@@ -627,7 +586,6 @@ async def test_states_are_not_repeated_and_survive_a_cancellation(
         assert await states.receive() == ("a", "b")
 
 
-@pytest.mark.trio
 async def test_one_task_at_a_time_receives_states(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk, zk.watch_exists("/a") as states:
         await states.receive()
@@ -642,7 +600,6 @@ async def test_one_task_at_a_time_receives_states(autojump_clock: MockClock) -> 
             await states.receive()
 
 
-@pytest.mark.trio
 async def test_a_persistent_watch_says_where_events_may_be_missing(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server, chroot="/app") as zk:
         async with zk.add_watch("/a") as events:
@@ -657,7 +614,6 @@ async def test_a_persistent_watch_says_where_events_may_be_missing(autojump_cloc
         await server.wait_for_request(Op.REMOVE_WATCHES)
 
 
-@pytest.mark.trio
 async def test_a_reader_that_takes_all_events_misses_none() -> None:
     storm = 10 * EVENTS_MAX
     async with open_scripted() as server:
@@ -668,7 +624,6 @@ async def test_a_reader_that_takes_all_events_misses_none() -> None:
                 assert isinstance(await events.receive(), coord.WatchEvent)
 
 
-@pytest.mark.trio
 async def test_a_slow_reader_is_notified_of_dropped_events(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
 ) -> None:

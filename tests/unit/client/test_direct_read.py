@@ -17,7 +17,6 @@ from coord.client.connection.transport import Transport
 from tests.unit.client.test_transport import plain
 
 pytestmark = [
-    pytest.mark.trio,
     pytest.mark.skipif(sys.platform != "linux", reason="direct reads need epoll, which only Linux has"),
 ]
 

@@ -44,7 +44,6 @@ async def open_without_probe(address):
     return WithoutProbe(await open_stream(address))
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("is_free", [True, False], ids=["a free lock", "a handover"])
 async def test_a_lock_is_granted_at_once_at_every_phase_of_the_ping_cycle(is_free, autojump_clock):
     delays = {}

@@ -31,7 +31,6 @@ async def calls_in(work: Callable[[], Awaitable[object]]) -> int:
     return count
 
 
-@pytest.mark.trio
 async def test_a_request_costs_the_same_however_much_is_guarded(autojump_clock: MockClock) -> None:
     async def cost(zk: Client) -> int:
         await zk.get("/a")

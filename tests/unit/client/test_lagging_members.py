@@ -14,8 +14,6 @@ from coord.testing.embedded import make_config, server_nursery
 from coord.testing.faults import HOST, Port
 from tests.support.ensemble.lag import lagging
 
-pytestmark = pytest.mark.trio
-
 LAG_SECONDS = 3.0
 OBSERVER = 4
 

@@ -110,7 +110,6 @@ def test_liveness_checks_are_never_wrong(
             assert lease.valid_until > now, "while all is well, nothing is lost"
 
 
-@pytest.mark.trio
 async def test_a_guard_lasts_at_any_server(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         server.acks_reliable = False
@@ -127,7 +126,6 @@ async def test_a_guard_lasts_at_any_server(autojump_clock: MockClock) -> None:
             assert len(server.ops()) == asked, "nobody does any more"
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("cut_off", [{Op.SYNC, Op.MULTI}, {Op.MULTI}], ids=["no leader", "no quorum"])
 async def test_pings_alone_keep_no_guard(autojump_clock: MockClock, cut_off: set[int]) -> None:
     async with open_scripted() as server, client_of(server) as zk:
@@ -144,7 +142,6 @@ async def test_pings_alone_keep_no_guard(autojump_clock: MockClock, cut_off: set
         assert len(server.attempts) > 1, "it looks for another server"
 
 
-@pytest.mark.trio
 async def test_confirm_needs_an_answer(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         assert await zk.session.confirm(), "a new session is known to live"
@@ -163,7 +160,6 @@ async def test_confirm_needs_an_answer(autojump_clock: MockClock) -> None:
         assert not guard.lost
 
 
-@pytest.mark.trio
 async def test_coords_servers_need_no_liveness_checks(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         for _ in range(3):
@@ -176,7 +172,6 @@ async def test_coords_servers_need_no_liveness_checks(autojump_clock: MockClock)
         assert server.asked_for_acks == 1
 
 
-@pytest.mark.trio
 async def test_an_answer_behind_many_others_is_not_late(autojump_clock: MockClock) -> None:
     """The answers arrive in order, each half a second after the previous one."""
     async with open_scripted() as server, client_of(server) as zk:
@@ -192,7 +187,6 @@ async def test_an_answer_behind_many_others_is_not_late(autojump_clock: MockCloc
         assert len(server.attempts) == 1
 
 
-@pytest.mark.trio
 async def test_a_session_is_relied_on_for_the_timeout_with_which_it_was_opened(
     autojump_clock: MockClock,
 ) -> None:
@@ -210,7 +204,6 @@ async def test_a_session_is_relied_on_for_the_timeout_with_which_it_was_opened(
                     assert zk.session.valid_until <= trio.current_time() + relied_on
 
 
-@pytest.mark.trio
 async def test_a_malformed_answer_proves_nothing(autojump_clock: MockClock) -> None:
     for op, reply in ((Op.SYNC, b""), (Op.MULTI, encode_multi_reply([]))):
         async with open_scripted() as server, client_of(server) as zk:

@@ -141,7 +141,6 @@ def test_a_resumed_session_accepts_a_read_only_server_only_after_its_sync():
     assert reconnect(session).read_only
 
 
-@pytest.mark.trio
 async def test_a_client_syncs_when_it_gets_its_session_back(autojump_clock):
     async with open_scripted() as server, client_of(server) as first:
         await first.get("/a")
@@ -155,7 +154,6 @@ async def test_a_client_syncs_when_it_gets_its_session_back(autojump_clock):
 # -- lost data ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_session_ends_if_restored_servers_know_it_but_lack_what_it_has_seen(autojump_clock):
     async with open_scripted() as server, client_of(server) as zk:
         await zk.get("/a")

@@ -16,7 +16,6 @@ from tests.support.recording import Recorder
 from tests.unit.client.conftest import LiveServer
 
 
-@pytest.mark.trio
 async def test_requests_are_reported_with_path_time_and_error(server: LiveServer) -> None:
     seen = Recorder()
     async with coord.connect(server.connect_string, observer=seen) as zk:
@@ -36,7 +35,6 @@ async def test_requests_are_reported_with_path_time_and_error(server: LiveServer
     ]
 
 
-@pytest.mark.trio
 async def test_cancelled_requests_are_reported_with_their_duration(server: LiveServer) -> None:
     seen = Recorder()
     async with coord.connect(server.connect_string, observer=seen) as zk:
@@ -50,7 +48,6 @@ async def test_cancelled_requests_are_reported_with_their_duration(server: LiveS
     assert event[4] == "Cancelled"
 
 
-@pytest.mark.trio
 async def test_connections_and_states_are_reported(server: LiveServer) -> None:
     seen = Recorder()
     async with coord.connect(server.connect_string, observer=seen) as zk:
@@ -80,7 +77,6 @@ class Asker(coord.Observer):
         self.askers[path] = who.get()
 
 
-@pytest.mark.trio
 async def test_an_observer_is_called_in_the_callers_context(server: LiveServer) -> None:
     seen = Asker()
     async with coord.connect(server.connect_string, observer=seen) as zk, trio.open_nursery() as nursery:
@@ -90,7 +86,6 @@ async def test_an_observer_is_called_in_the_callers_context(server: LiveServer) 
     assert seen.askers == {"/a": "asker of /a", "/b": "asker of /b", "": "asker of /b"}
 
 
-@pytest.mark.trio
 async def test_deletes_of_the_janitor_are_not_part_of_a_trace(server: LiveServer) -> None:
     """If a client is opened during a program's first request, its later work must not be added to that
     request's trace."""
@@ -111,7 +106,6 @@ class Broken(coord.Observer):
         raise self._error
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("error", [ValueError, SystemExit])
 async def test_an_observer_that_fails_is_not_called_again(
     server: LiveServer, caplog: pytest.LogCaptureFixture, error: type[BaseException]

@@ -53,7 +53,6 @@ def sdk() -> Iterator[Sdk]:
     sdk.meters.shutdown()
 
 
-@pytest.mark.trio
 async def test_a_request_is_a_span_below_the_callers(server: LiveServer, sdk: Sdk) -> None:
     async with coord.connect(server.connect_string, observer=sdk.observer()) as zk:
         with sdk.tracers.get_tracer("test").start_as_current_span("mine") as mine:
@@ -74,7 +73,6 @@ async def test_a_request_is_a_span_below_the_callers(server: LiveServer, sdk: Sd
     assert not get.status.is_ok
 
 
-@pytest.mark.trio
 async def test_waiting_and_holding_are_spans_with_their_length(server: LiveServer, sdk: Sdk) -> None:
     async with (
         coord.connect(server.connect_string, timeout=30) as other,
@@ -95,7 +93,6 @@ async def test_waiting_and_holding_are_spans_with_their_length(server: LiveServe
         assert dict(span.attributes or {}) == {"coord.recipe": "Lock", "coord.path": "/lock"}
 
 
-@pytest.mark.trio
 async def test_a_loss_is_an_error(server: LiveServer, sdk: Sdk, zk: coord.Client) -> None:
     async with coord.connect(server.connect_string, timeout=30, observer=sdk.observer()) as other:
 
@@ -112,7 +109,6 @@ async def test_a_loss_is_an_error(server: LiveServer, sdk: Sdk, zk: coord.Client
     assert point.attributes == {"coord.recipe": "Lock", "error.type": "lost"}
 
 
-@pytest.mark.trio
 async def test_metrics_tell_only_named_paths_apart(server: LiveServer, sdk: Sdk) -> None:
     async with coord.connect(server.connect_string, observer=sdk.observer("/nightly")) as zk:
         async with Lock(zk, "/nightly"):
@@ -133,7 +129,6 @@ async def test_metrics_tell_only_named_paths_apart(server: LiveServer, sdk: Sdk)
     assert states == {"CONNECTED", "CLOSED"}
 
 
-@pytest.mark.trio
 async def test_a_lock_that_is_not_free_is_no_error_of_the_span(
     server: LiveServer, sdk: Sdk, zk: coord.Client
 ) -> None:

@@ -16,14 +16,12 @@ from tests.unit.client.conftest import LiveServer
 # -- create ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_create_returns_the_path_and_get_the_data(zk: Client) -> None:
     assert await zk.create("/a", b"x") == "/a"
     data, stat = await zk.get("/a")
     assert (data, stat.version, stat.data_length) == (b"x", 0, 1)
 
 
-@pytest.mark.trio
 async def test_null_data_reads_as_empty(zk: Client) -> None:
     await zk.create("/a", None)
     assert (await zk.get("/a"))[0] == b""
@@ -31,7 +29,6 @@ async def test_null_data_reads_as_empty(zk: Client) -> None:
     assert (await zk.get("/a"))[0] == b""
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("data", "hint"), [(5, "int"), ([b"x"], "list")])
 async def test_data_that_is_not_bytes_is_not_sent(data: Any, hint: str, zk: Client) -> None:
     tx = zk.transaction()
@@ -48,7 +45,6 @@ async def test_data_that_is_not_bytes_is_not_sent(data: Any, hint: str, zk: Clie
     assert len(tx) == 0
 
 
-@pytest.mark.trio
 async def test_bytes_like_objects_are_accepted_as_data(zk: Client) -> None:
     numbers = array("H", [1, 2, 3])
     await zk.create("/a", memoryview(numbers))  # type: ignore[arg-type]  # promised are bytes only
@@ -57,7 +53,6 @@ async def test_bytes_like_objects_are_accepted_as_data(zk: Client) -> None:
     assert (await zk.get("/a"))[0] == b"x"
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("options", "numbered", "owned"),
     [
@@ -80,7 +75,6 @@ async def test_kinds_of_znodes(options: dict[str, Any], numbered: bool, owned: b
     assert other == ("/n0000000001" if numbered else "")
 
 
-@pytest.mark.trio
 async def test_parents_are_made_on_request(zk: Client) -> None:
     with pytest.raises(coord.NoNode) as caught:
         await zk.create("/a/b/c")
@@ -93,7 +87,6 @@ async def test_parents_are_made_on_request(zk: Client) -> None:
     assert (await zk.get("/a/b/c"))[0] == b"x"
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     "options",
     [{"container": True, "ephemeral": True}, {"ttl": 1.0, "ephemeral": True}, {"ttl": 0.0}, {"ttl": 1e12}],
@@ -104,7 +97,6 @@ async def test_options_that_exclude_each_other(options: dict[str, Any], zk: Clie
         await zk.create("/a", b"", **options)
 
 
-@pytest.mark.trio
 async def test_a_bad_path_is_not_sent(zk: Client) -> None:
     calls = [
         zk.create("a"),
@@ -121,7 +113,6 @@ async def test_a_bad_path_is_not_sent(zk: Client) -> None:
             await call
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("version", [2**40, 2**31, -(2**31) - 1])
 async def test_numbers_out_of_range_are_not_sent(version: int, zk: Client) -> None:
     acl = [ACL(version, Id("world", "anyone"))]
@@ -147,7 +138,6 @@ async def test_numbers_out_of_range_are_not_sent(version: int, zk: Client) -> No
         assert (caught.value.path, caught.value.operation) == ("/a", operation)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("version", [2**31 - 1, -(2**31)])
 async def test_numbers_in_range_are_checked_by_the_server(version: int, zk: Client) -> None:
     await zk.create("/a")
@@ -158,7 +148,6 @@ async def test_numbers_in_range_are_checked_by_the_server(version: int, zk: Clie
 # -- errors ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_errors_name_the_path_and_the_operation(zk: Client) -> None:
     await zk.create("/a/b", make_parents=True)
     await zk.create("/e", ephemeral=True)
@@ -185,7 +174,6 @@ async def test_errors_name_the_path_and_the_operation(zk: Client) -> None:
 # -- read and change ------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_the_janitor_deletes_only_a_znode_with_its_mark(zk: Client) -> None:
     await zk.create("/of")
     for path, data, ephemeral in (
@@ -204,7 +192,6 @@ async def test_the_janitor_deletes_only_a_znode_with_its_mark(zk: Client) -> Non
     assert sorted(await zk.children("/of")) == ["nobodys", "others"]
 
 
-@pytest.mark.trio
 async def test_set_and_delete_honour_the_version(zk: Client) -> None:
     await zk.create("/a", b"0")
     stat = await zk.set("/a", b"1", version=0)
@@ -214,7 +201,6 @@ async def test_set_and_delete_honour_the_version(zk: Client) -> None:
     assert await zk.exists("/a") is None
 
 
-@pytest.mark.trio
 async def test_children_with_stat(zk: Client) -> None:
     await zk.create("/p")
     for name in "abc":
@@ -224,7 +210,6 @@ async def test_children_with_stat(zk: Client) -> None:
     assert await zk.count_descendants("/p") == 3
 
 
-@pytest.mark.trio
 async def test_children_in_pages(zk: Client) -> None:
     """A server that knows no pages sends all children at once, which makes no difference here."""
     await zk.create("/p")
@@ -248,7 +233,6 @@ async def test_children_in_pages(zk: Client) -> None:
         zk.children_pages("/p", size=0)
 
 
-@pytest.mark.trio
 async def test_linearizable_reads_and_sync(zk: Client) -> None:
     await zk.sync()
     await zk.create("/a", b"x")
@@ -259,7 +243,6 @@ async def test_linearizable_reads_and_sync(zk: Client) -> None:
         await zk.get("/x", linearizable=True)
 
 
-@pytest.mark.trio
 async def test_ephemerals_are_listed_and_go_with_the_session(zk: Client, server: LiveServer) -> None:
     async with coord.connect(server.connect_string) as other:
         await other.create("/e1", ephemeral=True)
@@ -271,7 +254,6 @@ async def test_ephemerals_are_listed_and_go_with_the_session(zk: Client, server:
     assert sorted(await zk.children("/")) == ["e3"]
 
 
-@pytest.mark.trio
 async def test_delete_recursive_takes_everything_below(zk: Client) -> None:
     for i in range(5):
         for j in range(3):
@@ -280,7 +262,6 @@ async def test_delete_recursive_takes_everything_below(zk: Client) -> None:
     assert await zk.exists("/a") is None
 
 
-@pytest.mark.trio
 async def test_delete_recursive_ends_although_each_deleted_znode_is_put_back(server: LiveServer) -> None:
     deleted: list[str] = []
 
@@ -296,7 +277,6 @@ async def test_delete_recursive_ends_although_each_deleted_znode_is_put_back(ser
         assert (await zk.exists("/a"), deleted) == (None, ["/a/b"])
 
 
-@pytest.mark.trio
 async def test_delete_recursive_outruns_a_steady_producer(server: LiveServer) -> None:
     asked: list[str] = []
 
@@ -314,7 +294,6 @@ async def test_delete_recursive_outruns_a_steady_producer(server: LiveServer) ->
         assert len(asked) < 200
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("linearizable", [False, True])
 async def test_multi_read(zk: Client, linearizable: bool) -> None:
     await zk.create("/a", b"x")
@@ -332,7 +311,6 @@ async def test_multi_read(zk: Client, linearizable: bool) -> None:
 # -- transactions ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_transaction_does_everything(zk: Client) -> None:
     await zk.create("/a", b"0")
     async with zk.transaction() as tx:
@@ -350,7 +328,6 @@ async def test_a_transaction_does_everything(zk: Client) -> None:
     assert stat.version == 1
 
 
-@pytest.mark.trio
 async def test_a_transaction_does_nothing_if_one_operation_fails(zk: Client) -> None:
     await zk.create("/a")
     tx = zk.transaction()
@@ -366,7 +343,6 @@ async def test_a_transaction_does_nothing_if_one_operation_fails(zk: Client) -> 
     assert sorted(await zk.children("/")) == ["a"]
 
 
-@pytest.mark.trio
 async def test_an_exception_in_the_block_commits_nothing(zk: Client) -> None:
     async def fail() -> None:
         async with zk.transaction() as tx:
@@ -378,7 +354,6 @@ async def test_an_exception_in_the_block_commits_nothing(zk: Client) -> None:
     assert await zk.exists("/a") is None
 
 
-@pytest.mark.trio
 async def test_a_transaction_is_committed_only_once(zk: Client) -> None:
     tx = zk.transaction()
     assert (await tx.commit(), len(tx)) == ([], 0)
@@ -391,7 +366,6 @@ async def test_a_transaction_is_committed_only_once(zk: Client) -> None:
 # -- access ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_credentials_open_what_an_acl_closes(zk: Client, server: LiveServer) -> None:
     async with coord.connect(server.connect_string, auth=[("digest", "me:pw")]) as me:
         await me.create("/mine", b"x", acl=coord.CREATOR_ACL)
@@ -409,7 +383,6 @@ async def test_credentials_open_what_an_acl_closes(zk: Client, server: LiveServe
         await zk.set("/mine", b"")
 
 
-@pytest.mark.trio
 async def test_an_existing_path_is_ensured_without_the_right_to_create(zk: Client) -> None:
     await zk.create("/shut")
     await zk.create("/shut/in")
@@ -420,7 +393,6 @@ async def test_an_existing_path_is_ensured_without_the_right_to_create(zk: Clien
     await zk.who_am_i()
 
 
-@pytest.mark.trio
 async def test_an_unknown_scheme_is_refused(server: LiveServer) -> None:
     async with coord.connect(server.connect_string) as zk:
         with pytest.raises(coord.AuthFailed):
@@ -434,7 +406,6 @@ async def test_an_unknown_scheme_is_refused(server: LiveServer) -> None:
 # -- chroot ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_everything_happens_below_the_chroot(zk: Client, server: LiveServer) -> None:
     async with coord.connect(server.connect_string + "/apps/one") as app:
         with pytest.raises(coord.NoNode) as caught:
@@ -464,7 +435,6 @@ async def test_everything_happens_below_the_chroot(zk: Client, server: LiveServe
         await app.delete_recursive("/a")
 
 
-@pytest.mark.trio
 async def test_make_parents_makes_the_chroot(zk: Client, server: LiveServer) -> None:
     async with coord.connect(server.connect_string + "/x/y") as app:
         await app.create("/a/b", make_parents=True)
@@ -474,14 +444,12 @@ async def test_make_parents_makes_the_chroot(zk: Client, server: LiveServer) -> 
 # -- size and number ------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_big_data(zk: Client) -> None:
     big = bytes(range(256)) * 4000
     await zk.create("/big", big)
     assert (await zk.get("/big"))[0] == big
 
 
-@pytest.mark.trio
 async def test_a_request_that_is_too_large_fails_alone(zk: Client) -> None:
     with pytest.raises(coord.RequestTooLarge) as caught:
         await zk.create("/big", bytes(3_000_000))
@@ -490,7 +458,6 @@ async def test_a_request_that_is_too_large_fails_alone(zk: Client) -> None:
     assert zk.session.generation == 1
 
 
-@pytest.mark.trio
 async def test_a_reply_larger_than_a_request_may_be(zk: Client) -> None:
     names = [f"{i:04}-{'x' * 180}" for i in range(7000)]
     await zk.create("/many")
@@ -501,7 +468,6 @@ async def test_a_reply_larger_than_a_request_may_be(zk: Client) -> None:
     assert sorted(await zk.children("/many")) == names
 
 
-@pytest.mark.trio
 async def test_a_thousand_concurrent_calls_find_their_own_replies(zk: Client) -> None:
     await zk.create("/n")
     mistaken: list[int] = []
@@ -518,7 +484,6 @@ async def test_a_thousand_concurrent_calls_find_their_own_replies(zk: Client) ->
     assert len(await zk.children("/n")) == 1000
 
 
-@pytest.mark.trio
 async def test_one_clients_requests_take_effect_in_order(zk: Client) -> None:
     await zk.create("/a", b"")
     async with trio.open_nursery() as nursery:

@@ -95,7 +95,6 @@ def test_a_reason_is_logged_once_with_all_its_servers() -> None:
     assert outage.end_round(0) == "a:2181 (192.0.2.1), c:2181: refused; [::1]:2181: late; still trying"
 
 
-@pytest.mark.trio
 async def test_a_name_that_cannot_be_resolved_is_skipped() -> None:
     resolver = Resolver()
     known = Host("127.0.0.1", 2181)
@@ -103,7 +102,6 @@ async def test_a_name_that_cannot_be_resolved_is_skipped() -> None:
     assert "unknown" in resolver.asked
 
 
-@pytest.mark.trio
 async def test_a_client_warns_that_no_server_can_be_reached_and_why(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
@@ -121,7 +119,6 @@ async def test_a_client_warns_that_no_server_can_be_reached_and_why(
         assert "127.0.0.2:2181" in first
 
 
-@pytest.mark.trio
 async def test_an_unreachable_server_is_logged_once_per_reason(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
@@ -149,7 +146,6 @@ def test_the_lines_of_an_outage_are_bounded() -> None:
     assert outage.record_failure(ONE, "reason 1")
 
 
-@pytest.mark.trio
 async def test_nothing_is_logged_if_the_first_round_finds_a_server(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
@@ -202,7 +198,6 @@ def test_a_host_may_serve_only_one_address_family() -> None:
     assert rounds_until_lost(Outage(), {v4: 4}, v6, other) is None
 
 
-@pytest.mark.trio
 async def test_a_client_continues_when_its_servers_have_lost_their_data(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
@@ -229,7 +224,6 @@ async def test_a_client_continues_when_its_servers_have_lost_their_data(
     assert said[-1] == "session ended: EXPIRED"
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("other", ["has it", "has no quorum", "is down"])
 async def test_a_client_waits_for_a_server_that_may_have_the_data_it_has_seen(
     other: str, autojump_clock: MockClock
@@ -249,7 +243,6 @@ async def test_a_client_waits_for_a_server_that_may_have_the_data_it_has_seen(
         assert zk.session.generation == 1
 
 
-@pytest.mark.trio
 async def test_a_server_that_lags_behind_is_waited_for(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         await zk.get("/a")
@@ -264,7 +257,6 @@ async def test_a_server_that_lags_behind_is_waited_for(autojump_clock: MockClock
 # -- names ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_slow_lookup_does_not_delay_other_hosts(autojump_clock: MockClock) -> None:
     names = ("slow", "127.0.0.1", "quick")
     Resolver(slow=20, quick=0.01)
@@ -282,14 +274,12 @@ async def test_a_slow_lookup_does_not_delay_other_hosts(autojump_clock: MockCloc
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_name_that_resolves_in_time_keeps_its_position(autojump_clock: MockClock) -> None:
     names = ("quick", "127.0.0.1")
     Resolver(quick=0.05)
     assert (await take(HostProvider(hosts(*names), seed("quick", names)), 1))[0].host.name == "quick"
 
 
-@pytest.mark.trio
 async def test_a_name_has_one_lookup_at_a_time(autojump_clock: MockClock) -> None:
     resolver = Resolver(hanging=1000)
     addresses = HostProvider(hosts("hanging", "127.0.0.1"), Random(1))
@@ -302,7 +292,6 @@ async def test_a_name_has_one_lookup_at_a_time(autojump_clock: MockClock) -> Non
     assert resolver.asked == ["hanging"]
 
 
-@pytest.mark.trio
 async def test_names_that_do_not_resolve_are_logged_with_the_other_reasons(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
@@ -315,7 +304,6 @@ async def test_names_that_do_not_resolve_are_logged_with_the_other_reasons(
     assert "slow:2181: the host name is not resolved yet" in second
 
 
-@pytest.mark.trio
 async def test_a_round_ends_if_no_name_resolves(autojump_clock: MockClock) -> None:
     Resolver(slow=1000)
     addresses = HostProvider(hosts("slow"), Random(1))
@@ -326,7 +314,6 @@ async def test_a_round_ends_if_no_name_resolves(autojump_clock: MockClock) -> No
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_slow_name_does_not_hide_the_server_with_a_quorum(autojump_clock: MockClock) -> None:
     Resolver(slow=1000)
     async with open_scripted() as server:

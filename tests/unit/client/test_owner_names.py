@@ -21,7 +21,7 @@ from tests.support.servers import free_port, own_host
 from tests.support.waiting import until
 from tests.unit.client.scripted import client_of, open_scripted
 
-pytestmark = [pytest.mark.trio, pytest.mark.usefixtures("autojump_clock")]
+pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 PID = os.getpid()
 NOBODY = [ACL(Perms.ALL, Id("digest", "nobody:nothing"))]

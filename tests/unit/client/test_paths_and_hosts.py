@@ -145,7 +145,6 @@ async def take(addresses: HostProvider, count: int) -> list[Address]:
     return taken
 
 
-@pytest.mark.trio
 async def test_every_host_is_tried_before_the_first_backoff(autojump_clock: trio.testing.MockClock) -> None:
     addresses = HostProvider(HOSTS, Random(1))
     began = trio.current_time()
@@ -157,7 +156,6 @@ async def test_every_host_is_tried_before_the_first_backoff(autojump_clock: trio
     assert 0 < trio.current_time() - began <= 0.05
 
 
-@pytest.mark.trio
 async def test_pauses_grow_to_a_bound_and_differ(autojump_clock: trio.testing.MockClock) -> None:
     pauses = []
     for seed in range(2):
@@ -173,7 +171,6 @@ async def test_pauses_grow_to_a_bound_and_differ(autojump_clock: trio.testing.Mo
     assert len(set(pauses)) == len(pauses)
 
 
-@pytest.mark.trio
 async def test_after_a_connection_the_other_hosts_come_next(autojump_clock: trio.testing.MockClock) -> None:
     addresses = HostProvider(HOSTS, Random(1))
     (lucky,) = await take(addresses, 1)

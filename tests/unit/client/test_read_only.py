@@ -107,7 +107,6 @@ def test_what_a_server_without_a_quorum_acknowledges_never_extends_a_real_sessio
 # -- the client ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_the_client_moves_to_a_server_with_a_quorum(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST, SECOND}
@@ -137,7 +136,6 @@ async def test_the_client_moves_to_a_server_with_a_quorum(autojump_clock: MockCl
         assert server.attempts[-1].name == SECOND
 
 
-@pytest.mark.trio
 async def test_the_janitor_waits_for_a_quorum(autojump_clock: MockClock) -> None:
     """A regular session that is resumed in read-only mode keeps its ephemeral znodes, so the client must not
     forget them."""
@@ -156,7 +154,6 @@ async def test_the_janitor_waits_for_a_quorum(autojump_clock: MockClock) -> None
         assert zk.session.generation == 1
 
 
-@pytest.mark.trio
 async def test_a_guard_can_be_waited_for_while_nothing_is_guaranteed(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server, read_only=True) as zk:
         with zk.session.guard() as guard:
@@ -171,7 +168,6 @@ async def test_a_guard_can_be_waited_for_while_nothing_is_guaranteed(autojump_cl
         assert await guard.wait_lost()  # it was entered in a read-only session
 
 
-@pytest.mark.trio
 async def test_the_search_for_a_quorum_backs_off(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST}
@@ -182,7 +178,6 @@ async def test_the_search_for_a_quorum_backs_off(autojump_clock: MockClock) -> N
             assert len(server.attempts) < 250
 
 
-@pytest.mark.trio
 async def test_servers_that_cannot_be_asked_are_asked_again(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST, SECOND}
@@ -199,7 +194,6 @@ async def test_servers_that_cannot_be_asked_are_asked_again(autojump_clock: Mock
             await zk.session.state.wait_value(SessionState.CONNECTED)
 
 
-@pytest.mark.trio
 async def test_without_the_option_it_waits_for_a_quorum(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST}
@@ -207,7 +201,6 @@ async def test_without_the_option_it_waits_for_a_quorum(autojump_clock: MockCloc
             await client_of(server, start_timeout=60).__aenter__()
 
 
-@pytest.mark.trio
 async def test_writes_are_refused_and_say_so(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST}
@@ -220,7 +213,6 @@ async def test_writes_are_refused_and_say_so(autojump_clock: MockClock) -> None:
                 await zk.get("/a", linearizable=True)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("policy", list(Loss))
 async def test_no_guard_holds_in_a_read_only_session(policy: Loss, autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
@@ -234,7 +226,6 @@ async def test_no_guard_holds_in_a_read_only_session(policy: Loss, autojump_cloc
                 guard.ensure()
 
 
-@pytest.mark.trio
 async def test_a_guard_of_a_real_session_ends_in_time_while_only_read_only_servers_are_left(
     autojump_clock: MockClock,
 ) -> None:
@@ -252,7 +243,6 @@ async def test_a_guard_of_a_real_session_ends_in_time_while_only_read_only_serve
         assert (zk.session.generation, zk.session.id) == (1, 1)
 
 
-@pytest.mark.trio
 async def test_a_handle_is_not_given_up_for_a_read_only_session(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST}

@@ -41,7 +41,6 @@ async def ensemble_of_three() -> AsyncIterator[tuple[EmbeddedEnsemble, coord.Cli
             yield ensemble, zk
 
 
-@pytest.mark.trio
 async def test_members_leave_join_and_are_replaced() -> None:
     async with ensemble_of_three() as (_, zk):
         first, _ = await zk.get(CONFIG, linearizable=True)
@@ -65,7 +64,6 @@ async def test_members_leave_join_and_are_replaced() -> None:
         assert ids(others) == [2, 3]
 
 
-@pytest.mark.trio
 async def test_what_is_refused_changes_nothing() -> None:
     async with ensemble_of_three() as (ensemble, zk):
         before, stat = await zk.get(CONFIG, linearizable=True)
@@ -88,14 +86,12 @@ async def test_what_is_refused_changes_nothing() -> None:
         assert await zk.get(CONFIG, linearizable=True) == (before, stat)
 
 
-@pytest.mark.trio
 async def test_a_standalone_server_has_no_members_to_change() -> None:
     async with embedded_server(reconfig_enabled=True) as server, coord.connect(server.connect_string) as zk:
         with pytest.raises(coord.Unimplemented):
             await zk.reconfig(leaving="3")
 
 
-@pytest.mark.trio
 async def test_reconfig_ignores_the_chroot() -> None:
     async with (
         ensemble_of_three() as (ensemble, _),

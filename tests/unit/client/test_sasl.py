@@ -123,7 +123,6 @@ def test_a_server_that_shuts_down_meanwhile() -> None:
 USERS = SaslSettings(users={"bob": "secret"})
 
 
-@pytest.mark.trio
 async def test_the_server_knows_the_client_after_each_reconnect() -> None:
     async with (
         embedded_server(sasl=USERS, enforced_schemes=frozenset({"sasl"})) as server,
@@ -138,7 +137,6 @@ async def test_the_server_knows_the_client_after_each_reconnect() -> None:
         assert [entry.id for entry in acl] == [coord.Id("sasl", "bob")]
 
 
-@pytest.mark.trio
 async def test_sasl_credentials_can_be_given_in_auth() -> None:
     async with (
         embedded_server(sasl=USERS) as server,
@@ -147,7 +145,6 @@ async def test_sasl_credentials_can_be_given_in_auth() -> None:
         assert {who.scheme for who in await zk.who_am_i()} == {"ip", "sasl", "digest"}
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("settings", "password", "message"),
     [

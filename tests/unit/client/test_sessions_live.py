@@ -27,7 +27,6 @@ def closed_port() -> Iterator[int]:
 # -- sessions -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_dead_hosts_are_passed_over(server: LiveServer, closed_port: int) -> None:
     hosts = f"127.0.0.1:{closed_port},{server.hosts},127.0.0.1:{closed_port}"
     for _ in range(5):
@@ -35,7 +34,6 @@ async def test_dead_hosts_are_passed_over(server: LiveServer, closed_port: int) 
             await zk.get("/")
 
 
-@pytest.mark.trio
 async def test_a_session_tells_which_server_it_is_connected_to(server: LiveServer, closed_port: int) -> None:
     async with coord.connect(f"127.0.0.1:{closed_port},{server.hosts}/chroot") as zk:
         assert zk.session.server == server.hosts
@@ -48,7 +46,6 @@ async def test_a_session_tells_which_server_it_is_connected_to(server: LiveServe
     assert zk.session.server == ""
 
 
-@pytest.mark.trio
 async def test_a_session_survives_a_restart_with_its_ephemerals(server: LiveServer) -> None:
     async with coord.connect(server.connect_string, timeout=20) as zk:
         session_id = zk.session.id
@@ -64,7 +61,6 @@ async def test_a_session_survives_a_restart_with_its_ephemerals(server: LiveServ
         assert stat.ephemeral_owner == session_id
 
 
-@pytest.mark.trio
 async def test_a_session_is_resumed_by_its_handle(server: LiveServer) -> None:
     async with coord.connect(server.connect_string, timeout=20) as first:
         await first.create("/e", ephemeral=True)
@@ -73,7 +69,6 @@ async def test_a_session_is_resumed_by_its_handle(server: LiveServer) -> None:
             assert await second.ephemerals() == ["/e"]
 
 
-@pytest.mark.trio
 async def test_a_session_goes_to_other_servers(server: LiveServer) -> None:
     async with (
         open_proxy(server.connect_string) as old,
@@ -93,7 +88,6 @@ async def test_a_session_goes_to_other_servers(server: LiveServer) -> None:
         assert zk.session.server == new_address
 
 
-@pytest.mark.trio
 async def test_a_client_can_end_without_its_session(zk: Client, server: LiveServer) -> None:
     async with coord.connect(server.connect_string, timeout=20) as first:
         await first.create("/e", ephemeral=True)
@@ -108,7 +102,6 @@ async def test_a_client_can_end_without_its_session(zk: Client, server: LiveServ
     assert await zk.exists("/e") is None
 
 
-@pytest.mark.trio
 async def test_clients_do_not_take_a_session_from_each_other(server: LiveServer) -> None:
     async with coord.connect(server.connect_string, timeout=20) as first:
         handle = first.session.handle
@@ -125,7 +118,6 @@ async def test_clients_do_not_take_a_session_from_each_other(server: LiveServer)
     assert first.session.generation == 1
 
 
-@pytest.mark.trio
 async def test_an_unknown_handle_expires_into_a_new_session(server: LiveServer) -> None:
     handle = coord.SessionHandle(0x1234567, b"x" * 16)
     async with coord.connect(server.connect_string, session=handle) as zk:
@@ -133,7 +125,6 @@ async def test_an_unknown_handle_expires_into_a_new_session(server: LiveServer) 
         await zk.get("/")
 
 
-@pytest.mark.trio
 async def test_a_session_another_client_closes_expires(server: LiveServer) -> None:
     async with coord.connect(server.connect_string, timeout=20) as zk:
         await zk.create("/e", ephemeral=True)
@@ -152,7 +143,6 @@ async def test_a_session_another_client_closes_expires(server: LiveServer) -> No
         assert await zk.exists("/e") is None
 
 
-@pytest.mark.trio
 async def test_a_guard_ends_before_the_server_expires_the_session(zk: Client, server: LiveServer) -> None:
     async with open_proxy(server.connect_string) as proxy, coord.connect(proxy.hosts, timeout=2) as holder:
         await holder.create("/held", ephemeral=True)
@@ -169,14 +159,12 @@ async def test_a_guard_ends_before_the_server_expires_the_session(zk: Client, se
         assert holder.session.generation == 2
 
 
-@pytest.mark.trio
 async def test_the_timeout_is_what_the_server_grants(server: LiveServer) -> None:
     async with coord.connect(server.connect_string, timeout=100_000) as zk:
         assert zk.session.timeout == 60.0
         assert 0 < zk.session.valid_until - trio.current_time() <= 50.0
 
 
-@pytest.mark.trio
 async def test_a_short_session_is_kept_alive_by_pings(server: LiveServer) -> None:
     async with coord.connect(server.connect_string, timeout=0.4) as zk:
         with zk.session.guard() as guard:
@@ -185,7 +173,6 @@ async def test_a_short_session_is_kept_alive_by_pings(server: LiveServer) -> Non
         assert (guard.lost, zk.session.generation) == (False, 1)
 
 
-@pytest.mark.trio
 async def test_writes_in_flight_when_the_server_dies_are_accounted_for(server: LiveServer) -> None:
     """Every create either succeeded or raised. Those that succeeded must exist after the restart."""
     acknowledged: list[str] = []
@@ -218,7 +205,6 @@ async def test_writes_in_flight_when_the_server_dies_are_accounted_for(server: L
     assert lost
 
 
-@pytest.mark.trio
 async def test_the_janitor_reaches_a_server_that_was_away(zk: Client, server: LiveServer) -> None:
     async with coord.connect(server.connect_string, timeout=20) as other:
         path = await other.create("/lock-", ephemeral=True, sequential=True)
@@ -235,7 +221,6 @@ async def test_the_janitor_reaches_a_server_that_was_away(zk: Client, server: Li
 # -- watches --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_one_shot_watches(zk: Client) -> None:
     await zk.create("/a")
     with zk.watch() as data, zk.watch() as children, zk.watch() as coming:
@@ -252,7 +237,6 @@ async def test_one_shot_watches(zk: Client) -> None:
         assert not data.ready
 
 
-@pytest.mark.trio
 async def test_a_failed_read_arms_nothing(zk: Client) -> None:
     with zk.watch() as watch:
         with pytest.raises(coord.NoNode):
@@ -261,7 +245,6 @@ async def test_a_failed_read_arms_nothing(zk: Client) -> None:
         assert not watch.ready
 
 
-@pytest.mark.trio
 async def test_events_come_before_the_reply_that_shows_the_change(zk: Client) -> None:
     await zk.create("/a")
     for i in range(50):
@@ -271,7 +254,6 @@ async def test_events_come_before_the_reply_that_shows_the_change(zk: Client) ->
             assert watch.ready
 
 
-@pytest.mark.trio
 async def test_watches_survive_a_restart_and_get_the_events_since(server: LiveServer) -> None:
     hosts = server.connect_string
     async with coord.connect(hosts, timeout=20) as zk:
@@ -297,7 +279,6 @@ async def test_watches_survive_a_restart_and_get_the_events_since(server: LiveSe
             assert (await later.wait())[:2] == (EventType.DELETED, "/c")
 
 
-@pytest.mark.trio
 async def test_states_follow_a_znode_through_everything(zk: Client, server: LiveServer) -> None:
     async with (
         zk.watch_data("/a") as nodes,
@@ -328,7 +309,6 @@ async def test_states_follow_a_znode_through_everything(zk: Client, server: Live
             pass
 
 
-@pytest.mark.trio
 async def test_a_recursive_watch_gets_all_events_below(zk: Client, server: LiveServer) -> None:
     await zk.create("/a")
     async with zk.add_watch("/a") as events, coord.connect(server.connect_string) as other:
@@ -353,7 +333,6 @@ async def test_a_recursive_watch_gets_all_events_below(zk: Client, server: LiveS
     await zk.create("/a/after")
 
 
-@pytest.mark.trio
 async def test_a_persistent_watch_of_one_znode(zk: Client) -> None:
     await zk.create("/a")
     async with zk.add_watch("/a", recursive=False) as events:
@@ -365,7 +344,6 @@ async def test_a_persistent_watch_of_one_znode(zk: Client) -> None:
         assert kinds == [(EventType.DATA_CHANGED, "/a")] * 3 + [(EventType.CHILDREN_CHANGED, "/a")]
 
 
-@pytest.mark.trio
 async def test_an_event_carries_the_zxid_of_its_change(zk: Client, server: LiveServer) -> None:
     await zk.create("/a")
     with zk.watch() as watch:
@@ -374,7 +352,6 @@ async def test_an_event_carries_the_zxid_of_its_change(zk: Client, server: LiveS
         assert (await watch.wait()).zxid == (-1 if server.differs("event-zxid") else stat.mzxid)
 
 
-@pytest.mark.trio
 async def test_a_one_shot_watch_leaves_a_persistent_one_alone(zk: Client, server: LiveServer) -> None:
     await zk.create("/a")
     async with zk.add_watch("/a", recursive=False) as events:

@@ -29,7 +29,6 @@ def suspend(monkeypatch: pytest.MonkeyPatch) -> Suspend:
     return suspend
 
 
-@pytest.mark.trio
 async def test_a_guard_is_lost_when_the_machine_wakes_up(autojump_clock: MockClock, suspend: Suspend) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         began = trio.current_time()
@@ -42,7 +41,6 @@ async def test_a_guard_is_lost_when_the_machine_wakes_up(autojump_clock: MockClo
         assert trio.current_time() == began
 
 
-@pytest.mark.trio
 async def test_the_blocks_next_checkpoint_is_its_last(autojump_clock: MockClock, suspend: Suspend) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         began = trio.current_time()
@@ -53,7 +51,6 @@ async def test_the_blocks_next_checkpoint_is_its_last(autojump_clock: MockClock,
         assert trio.current_time() == began
 
 
-@pytest.mark.trio
 async def test_a_short_suspension_shortens_the_guard(autojump_clock: MockClock, suspend: Suspend) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with zk.session.guard() as guard:
@@ -66,7 +63,6 @@ async def test_a_short_suspension_shortens_the_guard(autojump_clock: MockClock, 
         assert trio.current_time() - began == pytest.approx(TIMEOUT * 5 / 6 - 4, abs=0.1)
 
 
-@pytest.mark.trio
 async def test_a_suspension_that_nobody_noticed_counts_later(
     autojump_clock: MockClock, suspend: Suspend
 ) -> None:
@@ -81,7 +77,6 @@ async def test_a_suspension_that_nobody_noticed_counts_later(
         assert not guard.lost
 
 
-@pytest.mark.trio
 async def test_a_suspension_during_the_handshake_counts(autojump_clock: MockClock, suspend: Suspend) -> None:
     """The server may have accepted the session before it, and have waited for a sign of life since."""
     async with open_scripted() as server, client_of(server) as zk:
@@ -100,7 +95,6 @@ async def test_a_suspension_during_the_handshake_counts(autojump_clock: MockCloc
             assert not guard.lost
 
 
-@pytest.mark.trio
 async def test_a_suspension_before_the_handshake_does_not_count(
     autojump_clock: MockClock, suspend: Suspend
 ) -> None:

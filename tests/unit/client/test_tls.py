@@ -36,7 +36,6 @@ async def plain() -> AsyncIterator[str]:
         yield server.connect_string
 
 
-@pytest.mark.trio
 async def test_reads_writes_and_watches(plain: str, authority: Authority) -> None:
     client = TlsSettings.from_files(ca=authority.file, cert=authority.issue(common_name="ann"))
     context = create_server_context(authority.server_settings())
@@ -66,7 +65,6 @@ async def reason_of_no_connection(
     return reason.removesuffix(after)
 
 
-@pytest.mark.trio
 async def test_why_there_is_no_connection(
     plain: str, authority: Authority, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -109,7 +107,6 @@ class Ends(coord.Observer):
         self.reasons.append(why)
 
 
-@pytest.mark.trio
 async def test_why_a_connection_has_ended(plain: str, authority: Authority) -> None:
     """An empty reason would mean that the client was closed."""
     damaged, seen = trio.Event(), Ends()

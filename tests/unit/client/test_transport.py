@@ -51,7 +51,6 @@ async def everything(far: trio.abc.Stream, count: int) -> bytes:
     return bytes(data)
 
 
-@pytest.mark.trio
 @both
 async def test_bytes_are_sent_and_received(opened: Opened) -> None:
     async with opened() as (transport, far):
@@ -66,7 +65,6 @@ async def test_bytes_are_sent_and_received(opened: Opened) -> None:
         assert await transport.receive() == b""
 
 
-@pytest.mark.trio
 async def test_small_sends_do_not_wait() -> None:
     async with plain() as (transport, far):
         assert transport.sends_immediately
@@ -75,7 +73,6 @@ async def test_small_sends_do_not_wait() -> None:
         assert await far.receive_some() == b"now"
 
 
-@pytest.mark.trio
 async def test_unsent_bytes_stay_in_order() -> None:
     pieces = [bytes([number]) * 1_000_000 for number in range(20)]
     async with plain() as (transport, far), trio.open_nursery() as nursery:
@@ -89,7 +86,6 @@ async def test_unsent_bytes_stay_in_order() -> None:
     assert not transport.has_unsent
 
 
-@pytest.mark.trio
 async def test_a_broken_connection_raises_where_the_caller_waits() -> None:
     async with plain() as (transport, far):
         assert isinstance(far, trio.SocketStream)
@@ -103,7 +99,6 @@ async def test_a_broken_connection_raises_where_the_caller_waits() -> None:
             await transport.drained()
 
 
-@pytest.mark.trio
 @both
 async def test_receiving_can_be_cancelled(opened: Opened) -> None:
     async with opened() as (transport, far):
@@ -114,7 +109,6 @@ async def test_receiving_can_be_cancelled(opened: Opened) -> None:
         assert await transport.receive() == b"later"
 
 
-@pytest.mark.trio
 async def test_closing_ends_the_waiting() -> None:
     async with plain() as (transport, _), trio.open_nursery() as nursery:
 
@@ -127,21 +121,18 @@ async def test_closing_ends_the_waiting() -> None:
         await transport.close()
 
 
-@pytest.mark.trio
 @both
 async def test_other_threads_cannot_send_unless_this_is_allowed(opened: Opened) -> None:
     async with opened() as (transport, _):
         assert not transport.send_from_thread(b"no", int)
 
 
-@pytest.mark.trio
 async def test_only_a_plain_connection_can_be_shared() -> None:
     async with in_memory() as (transport, _):
         assert not transport.allow_direct_io()
         assert not transport.send_from_thread(b"no", int)
 
 
-@pytest.mark.trio
 async def test_other_threads_do_not_send_into_the_middle_of_a_message() -> None:
     piece = b"<" + bytes(5_000_000) + b">"
     async with plain() as (transport, far):
@@ -157,7 +148,6 @@ async def test_other_threads_do_not_send_into_the_middle_of_a_message() -> None:
         assert await everything(far, 4) == b"last"
 
 
-@pytest.mark.trio
 async def test_messages_of_two_threads_are_not_interleaved() -> None:
     messages, small = 200, b"[small]"
     large = b"<" + b"." * 100_000 + b">"

@@ -17,7 +17,6 @@ def armed(zk: coord.Client) -> list[str]:
     return [path for _, path in zk._connector.watches.registered()]
 
 
-@pytest.mark.trio
 async def test_a_loop_that_is_left_early_leaves_no_watch(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         async for _ in zk.watch_data("/a"):
@@ -34,7 +33,6 @@ async def test_a_loop_that_is_left_early_leaves_no_watch(autojump_clock: MockClo
         assert Op.SET_WATCHES not in server.ops()
 
 
-@pytest.mark.trio
 async def test_an_unreferenced_watch_is_removed(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         kept = zk.watch()
@@ -47,7 +45,6 @@ async def test_an_unreferenced_watch_is_removed(autojump_clock: MockClock) -> No
         assert armed(zk) == []
 
 
-@pytest.mark.trio
 async def test_a_watch_may_be_dropped_in_any_thread_and_after_its_client(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         async with client_of(server) as zk:
@@ -63,7 +60,6 @@ async def test_a_watch_may_be_dropped_in_any_thread_and_after_its_client(autojum
         await wait_all_tasks_blocked()
 
 
-@pytest.mark.trio
 async def test_waiting_for_events_needs_an_entered_watch(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with trio.fail_after(1), pytest.raises(RuntimeError, match="async with"):

@@ -109,7 +109,6 @@ def test_a_disabled_digest_provider_cannot_be_enforced(tmp_path: Path) -> None:
     assert both.enforced_schemes == {"sasl"}
 
 
-@pytest.mark.trio
 async def test_a_digest_acl_is_invalid_if_the_provider_is_disabled(nursery: trio.Nursery) -> None:
     config = Config(client_port=0, client_port_address="127.0.0.1", digest_enabled=False)
     server = await nursery.start(Server(config).run)

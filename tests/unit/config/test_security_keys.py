@@ -933,7 +933,6 @@ def test_java_options_have_what_a_variable_asks_for(home: Home) -> None:
 # -- unauthenticated clients ---------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     "lines",
     [

@@ -32,7 +32,6 @@ async def received(sock: socket.socket) -> bytes:
     return sock.recv(100)
 
 
-@pytest.mark.trio
 @pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has only IPv4")
 @pytest.mark.parametrize("address", ["0.0.0.0", "::"])
 async def test_without_an_address_both_families_are_served(address: str) -> None:
@@ -44,7 +43,6 @@ async def test_without_an_address_both_families_are_served(address: str) -> None
                 assert await received(sock) == b"imok"
 
 
-@pytest.mark.trio
 async def test_an_ipv4_client_has_its_ipv4_address() -> None:
     async with serving() as server:
         connections = server.replica.clients.connections
@@ -53,7 +51,6 @@ async def test_an_ipv4_client_has_its_ipv4_address() -> None:
             assert [connection.name for connection in connections] == [f"127.0.0.1:{sock.getsockname()[1]}"]
 
 
-@pytest.mark.trio
 async def test_max_cnxns_counts_all_hosts() -> None:
     async with serving(client_port_address="127.0.0.1", max_cnxns=2) as server:
         with ExitStack() as stack:

@@ -24,8 +24,6 @@ from recipes import BrokerInfo, BrokerRegistry, Lock, Once, Run, Timetable, Topi
 from tests.support.waiting import until
 from tests.unit.console.conftest import browser
 
-pytestmark = pytest.mark.trio
-
 
 def encoded(data: bytes) -> str:
     return base64.b64encode(data).decode()

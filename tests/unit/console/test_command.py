@@ -56,7 +56,6 @@ async def test_it_prints_where_it_serves(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_missing_extra_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "coord.web.http_server", raising=False)
     monkeypatch.setitem(sys.modules, "hypercorn", None)

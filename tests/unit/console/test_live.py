@@ -20,8 +20,6 @@ from coord.console.live import PAUSE_SECONDS, Notify, watch_stat, watch_stat_wit
 from coord.console.members import INTERVAL_SECONDS, MemberMonitor
 from coord.testing import EmbeddedServer
 
-pytestmark = pytest.mark.trio
-
 News = trio.MemoryReceiveChannel[dict[str, Any]]
 
 

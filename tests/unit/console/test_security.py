@@ -7,8 +7,6 @@ import pytest
 
 from tests.unit.console.conftest import ADDRESS
 
-pytestmark = pytest.mark.trio
-
 
 @pytest.mark.parametrize(
     ("method", "headers", "status", "kind"),

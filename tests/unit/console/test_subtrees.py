@@ -10,8 +10,6 @@ import pytest
 
 import coord
 
-pytestmark = pytest.mark.trio
-
 
 async def work(page: httpx2.AsyncClient, method: str, path: str, **options: Any) -> dict[str, Any]:
     """Run a long write, and return the last line of its response."""

@@ -93,7 +93,6 @@ async def opened(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_commands_metrics_and_probes(caplog: pytest.LogCaptureFixture) -> None:
     view = FakeView(watched_paths={"/a": [7]})
     async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), view) as port:
@@ -118,7 +117,6 @@ async def test_commands_metrics_and_probes(caplog: pytest.LogCaptureFixture) -> 
         assert (await port.get("/nothing")).status == 404
 
 
-@pytest.mark.trio
 async def test_without_a_server_the_port_says_so(caplog: pytest.LogCaptureFixture) -> None:
     async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), None) as port:
         assert (await port.get("/live")).status == 200
@@ -127,7 +125,6 @@ async def test_without_a_server_the_port_says_so(caplog: pytest.LogCaptureFixtur
         assert "not currently serving" in (await port.get("/commands/stat")).text
 
 
-@pytest.mark.trio
 async def test_a_fault_is_logged_and_the_port_stays_open(caplog: pytest.LogCaptureFixture) -> None:
     view = FakeView()
     del view.stats
@@ -148,7 +145,6 @@ class SickDisk(FakeView):
         return super().__getattribute__(name)
 
 
-@pytest.mark.trio
 async def test_a_hanging_disk_blocks_no_other_request(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -160,7 +156,6 @@ async def test_a_hanging_disk_blocks_no_other_request(
         SickDisk.recovers.set()
 
 
-@pytest.mark.trio
 async def test_the_port_speaks_https_with_certificates(
     caplog: pytest.LogCaptureFixture, tmp_path: Path
 ) -> None:
@@ -175,7 +170,6 @@ async def test_the_port_speaks_https_with_certificates(
         assert reply == b"ok\n"
 
 
-@pytest.mark.trio
 async def test_cross_origin_requests_are_refused(caplog: pytest.LogCaptureFixture) -> None:
     async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), FakeView()) as port:
         assert (await port.get("/metrics", Host="evil.example:8080")).status == 403
@@ -236,7 +230,6 @@ def test_a_port_for_all_machines_is_closed_to_browsers_under_foreign_names(host:
     assert not why_refused({"host": host, **PROMETHEUS}, only_local=False)
 
 
-@pytest.mark.trio
 async def test_browsers_under_foreign_names_read_nothing() -> None:
     names = ["zk1.example.org"]
     apps = admin_app(ADMIN, FakeView, only_local=False, names=names), metrics_app(FakeView, names)
@@ -250,7 +243,6 @@ async def test_browsers_under_foreign_names_read_nothing() -> None:
             assert (await program.get(path, headers=own)).status_code == 200
 
 
-@pytest.mark.trio
 async def test_the_console_is_opened_for_its_first_visitor(caplog: pytest.LogCaptureFixture) -> None:
     config = Config(client_port=free_port(), client_port_address=HOST, admin_enable_server=True, admin=ADMIN)
     async with trio.open_nursery() as nursery:
@@ -264,7 +256,6 @@ async def test_the_console_is_opened_for_its_first_visitor(caplog: pytest.LogCap
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
 async def test_the_console_rejects_remote_visitors(caplog: pytest.LogCaptureFixture) -> None:
     """The server would treat a remote visitor's requests as local ones."""
@@ -286,7 +277,6 @@ async def test_the_console_rejects_remote_visitors(caplog: pytest.LogCaptureFixt
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_snapshot_is_for_those_who_may_read_everything(caplog: pytest.LogCaptureFixture) -> None:
     digest = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="
     config = Config(client_port=0, client_port_address=HOST, super_digest=digest, admin_enable_server=True)
@@ -307,7 +297,6 @@ async def test_a_snapshot_is_for_those_who_may_read_everything(caplog: pytest.Lo
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_connection_can_fetch_several_snapshots(caplog: pytest.LogCaptureFixture) -> None:
     def fetch(address: str) -> None:
         with closing(HTTPConnection(address, timeout=WAIT_SECONDS)) as visitor:
@@ -329,7 +318,6 @@ async def test_a_connection_can_fetch_several_snapshots(caplog: pytest.LogCaptur
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_the_next_snapshot_can_start_after_the_last_chunk(nursery: trio.Nursery) -> None:
     """A client may ask for it at once."""
     server = await nursery.start(server_with_hooks(Config(client_port=0, client_port_address=HOST)).run)
@@ -353,7 +341,6 @@ async def test_the_next_snapshot_can_start_after_the_last_chunk(nursery: trio.Nu
     assert (in_progress[0], in_progress[-1]) == (True, False)
 
 
-@pytest.mark.trio
 async def test_a_proxied_request_has_no_ip_identity(caplog: pytest.LogCaptureFixture) -> None:
     config = Config(client_port=0, client_port_address=HOST, admin_enable_server=True)
     async with trio.open_nursery() as nursery:
@@ -367,7 +354,6 @@ async def test_a_proxied_request_has_no_ip_identity(caplog: pytest.LogCaptureFix
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_enforced_authentication_applies_to_snapshots(caplog: pytest.LogCaptureFixture) -> None:
     digest = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="
     for schemes, statuses in (("digest", [401, 200, 200]), ("sasl", [401, 401, 200])):
@@ -387,7 +373,6 @@ async def test_enforced_authentication_applies_to_snapshots(caplog: pytest.LogCa
         caplog.clear()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("settings", "place", "has_certificate", "may"),
     [
@@ -410,7 +395,6 @@ async def test_a_snapshot_is_for_those_who_could_connect(
     assert await reaches_client_port(config, scope, has_certificate=has_certificate) == may
 
 
-@pytest.mark.trio
 async def test_required_client_certificates_apply_to_snapshots(
     caplog: pytest.LogCaptureFixture, tmp_path: Path
 ) -> None:
@@ -430,7 +414,6 @@ async def test_required_client_certificates_apply_to_snapshots(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("same_authority", "status"), [(True, 200), (False, 401)])
 async def test_a_certificate_authenticates_a_snapshot_request(
     caplog: pytest.LogCaptureFixture, tmp_path: Path, same_authority: bool, status: int
@@ -467,7 +450,6 @@ async def test_a_certificate_authenticates_a_snapshot_request(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_prometheus_has_a_port_of_its_own(caplog: pytest.LogCaptureFixture) -> None:
     config = Config(metrics=MetricsSettings(address="127.0.0.1", port=0))
     async with opened(caplog, config, FakeView()) as port:
@@ -475,7 +457,6 @@ async def test_prometheus_has_a_port_of_its_own(caplog: pytest.LogCaptureFixture
         assert (await port.get("/commands/stat")).status == 404
 
 
-@pytest.mark.trio
 async def test_a_port_that_is_taken_is_opened_when_it_is_free(
     caplog: pytest.LogCaptureFixture, autojump_clock: Any
 ) -> None:
@@ -488,7 +469,6 @@ async def test_a_port_that_is_taken_is_opened_when_it_is_free(
             await until(lambda: "listening for HTTP" in caplog.text, interval=1)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("missing", "user"),
     [
@@ -507,7 +487,6 @@ async def test_without_the_extra_there_is_a_warning(
     ]
 
 
-@pytest.mark.trio
 async def test_without_certificates_there_is_no_https(caplog: pytest.LogCaptureFixture) -> None:
     admin = AdminSettings(port=0, problem="zoo.cfg:3: ssl.quorum.clientAuth: expected need, want, none")
     await run_admin_ports(Config(admin_enable_server=True, admin=admin), FakeView)

@@ -190,7 +190,6 @@ def test_a_clock_that_is_put_back_delays_the_archive_by_an_hour_at_most() -> Non
     assert ends.due()
 
 
-@pytest.mark.trio
 async def test_a_file_that_is_deleted_while_the_free_space_is_measured(tmp_path: Path) -> None:
     files = Disk(tmp_path)
     files.write(1)[0].unlink()
@@ -199,7 +198,6 @@ async def test_a_file_that_is_deleted_while_the_free_space_is_measured(tmp_path:
     assert await waiting.purgeable_zxid(3) == 0
 
 
-@pytest.mark.trio
 async def test_a_server_keeps_running_without_its_archive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -52,7 +52,6 @@ def restored(data: bytes) -> Machine:
     return machine
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("may_fork", [True, False])
 async def test_a_backup_is_the_state_at_one_zxid(may_fork: bool) -> None:
     async with a_server(may_fork=may_fork) as server, client(server) as zk:
@@ -68,7 +67,6 @@ async def test_a_backup_is_the_state_at_one_zxid(may_fork: bool) -> None:
         assert (live.secret != b"", machine.secret) == (True, b"")
 
 
-@pytest.mark.trio
 async def test_a_backup_starts_between_consecutive_large_entries() -> None:
     async with a_server(may_fork=False) as server, client(server) as zk:
         server.replica.machine.tree.step = 1
@@ -88,7 +86,6 @@ async def test_a_backup_starts_between_consecutive_large_entries() -> None:
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_only_one_backup_runs_at_a_time(autojump_clock: object) -> None:
     async with a_server(may_fork=False) as server:
         async with backups_of(server).open():
@@ -107,7 +104,6 @@ async def pull(zk: coord.Client) -> bytes:
     return found
 
 
-@pytest.mark.trio
 async def test_a_client_downloads_a_backup(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(online_backup, "CHUNK_BYTES", 1000)
     async with a_server() as server, client(server) as zk:
@@ -116,7 +112,6 @@ async def test_a_client_downloads_a_backup(monkeypatch: pytest.MonkeyPatch) -> N
         assert "/99" in restored(await pull(zk)).tree.nodes
 
 
-@pytest.mark.trio
 async def test_a_backup_requires_read_access_to_everything() -> None:
     private, readable = [coord.ACL(31, ANN)], [coord.ACL(31, ANN), coord.ACL(1, coord.Id("world", "anyone"))]
     async with a_server(may_fork=False) as server, client(server) as zk:
@@ -130,7 +125,6 @@ async def test_a_backup_requires_read_access_to_everything() -> None:
         assert await pull(zk)
 
 
-@pytest.mark.trio
 async def test_permissions_are_checked_again_after_waiting() -> None:
     async def refused() -> None:
         with pytest.raises(coord.NoAuth):
@@ -147,7 +141,6 @@ async def test_permissions_are_checked_again_after_waiting() -> None:
         await zk.create("/a", acl=[coord.ACL(31, ANN)])
 
 
-@pytest.mark.trio
 async def test_a_disconnect_aborts_the_backup(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(online_backup, "CHUNK_BYTES", 1000)
     monkeypatch.setattr(online_backup, "READ_AHEAD_BYTES", 1000)

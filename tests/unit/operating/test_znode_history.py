@@ -14,8 +14,6 @@ from coord.testing import embedded_server
 from coord.wire.digest_ids import digest_id
 from coord.wire.log_entry import Identities
 
-pytestmark = pytest.mark.trio
-
 ANN: Identities = (Id("digest", digest_id("ann", "secret")),)
 
 

@@ -35,8 +35,6 @@ from recipes import (
 from tests.support.waiting import time_limit
 from tests.unit.recipes.contenders import until_empty
 
-pytestmark = pytest.mark.trio
-
 PATH = "/held"
 
 ACQUIRE = {

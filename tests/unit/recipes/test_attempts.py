@@ -18,8 +18,6 @@ from recipes import CURATOR, KAZOO, DoubleBarrier, Lock, MultiLock, Once, Queue,
 from tests.support.proxy import open_proxy
 from tests.unit.recipes.contenders import until_empty, until_waiting
 
-pytestmark = pytest.mark.trio
-
 PATH = "/busy"
 QUEUE = {KAZOO: f"{PATH}-__lock__", CURATOR: f"{PATH}/locks"}
 layouts = pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)

@@ -18,7 +18,6 @@ async def failing() -> None:
     raise ValueError("the task")
 
 
-@pytest.mark.trio
 async def test_the_task_ends_with_the_block() -> None:
     ended = False
 
@@ -34,7 +33,6 @@ async def test_the_task_ends_with_the_block() -> None:
     assert ended
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     "failure", [KeyError("mine"), ExceptionGroup("mine", [KeyError("inner")]), KeyboardInterrupt()]
 )
@@ -45,14 +43,12 @@ async def test_exceptions_of_the_block(failure: BaseException) -> None:
     assert caught.value is failure
 
 
-@pytest.mark.trio
 async def test_an_exception_of_the_task_cancels_the_block() -> None:
     with pytest.raises(ValueError, match="the task"):
         async with background_task(failing):
             await trio.sleep_forever()
 
 
-@pytest.mark.trio
 async def test_if_both_raise_the_blocks_exception_takes_precedence() -> None:
     failure = KeyError("mine")
     with pytest.raises(KeyError) as caught:
@@ -64,7 +60,6 @@ async def test_if_both_raise_the_blocks_exception_takes_precedence() -> None:
     assert caught.value is failure
 
 
-@pytest.mark.trio
 async def test_a_cancellation_from_outside_passes() -> None:
     with trio.CancelScope() as scope:
         async with background_task(nothing):
@@ -73,7 +68,6 @@ async def test_a_cancellation_from_outside_passes() -> None:
     assert scope.cancelled_caught
 
 
-@pytest.mark.trio
 async def test_a_group_with_a_cancellation_passes_through_its_scope() -> None:
     async def fail_when_cancelled() -> None:
         try:
@@ -91,7 +85,6 @@ async def test_a_group_with_a_cancellation_passes_through_its_scope() -> None:
     assert caught.value.split(KeyError)[1] is None
 
 
-@pytest.mark.trio
 async def test_a_failing_task_raises_its_own_error_while_the_block_is_cancelled_from_outside() -> None:
     async def fail_when_cancelled() -> None:
         try:
@@ -106,7 +99,6 @@ async def test_a_failing_task_raises_its_own_error_while_the_block_is_cancelled_
             await trio.sleep_forever()
 
 
-@pytest.mark.trio
 async def test_an_exception_of_the_task_keeps_its_cause() -> None:
     cause = KeyError("why")
 

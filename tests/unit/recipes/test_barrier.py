@@ -42,7 +42,6 @@ class Waiter:
         return not self.passed.is_set()
 
 
-@pytest.mark.trio
 async def test_opening_lets_all_waiting_tasks_through(hosts: str, zk: Client) -> None:
     barrier = Barrier(zk, PATH)
     await barrier.wait()  # open from the start
@@ -59,7 +58,6 @@ async def test_opening_lets_all_waiting_tasks_through(hosts: str, zk: Client) ->
     await barrier.wait()
 
 
-@pytest.mark.trio
 async def test_pitfall_37_other_events_let_nobody_through(zk: Client) -> None:
     await Barrier(zk, PATH).close()
     async with trio.open_nursery() as nursery:
@@ -70,7 +68,6 @@ async def test_pitfall_37_other_events_let_nobody_through(zk: Client) -> None:
         await Barrier(zk, PATH).open()
 
 
-@pytest.mark.trio
 async def test_pitfall_40_waiting_continues_across_connections_and_sessions(hosts: str, zk: Client) -> None:
     await Barrier(zk, PATH).close()
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
@@ -88,7 +85,6 @@ async def test_pitfall_40_waiting_continues_across_connections_and_sessions(host
             await waiter.passed.wait()
 
 
-@pytest.mark.trio
 async def test_pitfall_48_an_opening_counts_even_if_the_barrier_is_closed_again(
     hosts: str, zk: Client
 ) -> None:
@@ -105,7 +101,6 @@ async def test_pitfall_48_an_opening_counts_even_if_the_barrier_is_closed_again(
             await waiter.passed.wait()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("expired", [False, True])
 @pytest.mark.parametrize("reclosed", [False, True])
 async def test_lost_replies(hosts: str, zk: Client, expired: bool, reclosed: bool) -> None:
@@ -126,7 +121,6 @@ async def test_lost_replies(hosts: str, zk: Client, expired: bool, reclosed: boo
             assert await Barrier(zk, PATH).closed() == (op is Op.CREATE or reclosed)
 
 
-@pytest.mark.trio
 async def test_closing_a_closed_barrier_needs_no_permission_to_create(zk: Client) -> None:
     await Barrier(zk, PATH).close()
     await zk.set_acl("/gates", READ_ACL)
@@ -135,7 +129,6 @@ async def test_closing_a_closed_barrier_needs_no_permission_to_create(zk: Client
         await Barrier(zk, "/gates/two").close()
 
 
-@pytest.mark.trio
 async def test_the_acl_is_not_for_parents(zk: Client) -> None:
     barrier = Barrier(zk, "/some/where/gate", acl=READ_ACL)
     await barrier.close()
@@ -146,14 +139,12 @@ async def test_the_acl_is_not_for_parents(zk: Client) -> None:
     await barrier.open()
 
 
-@pytest.mark.trio
 async def test_znodes_below_are_not_deleted(zk: Client) -> None:
     await zk.create(PATH + "/child", make_parents=True)
     with pytest.raises(NotEmpty):
         await Barrier(zk, PATH).open()
 
 
-@pytest.mark.trio
 async def test_cancelled_anywhere(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         barrier = Barrier(zk, PATH)
@@ -172,7 +163,6 @@ async def test_cancelled_anywhere(autojump_clock: MockClock) -> None:
         assert await cancel_everywhere(attempt, usable) > 10
 
 
-@pytest.mark.trio
 async def test_a_long_wait_is_logged(autojump_clock: MockClock, caplog: pytest.LogCaptureFixture) -> None:
     async with open_world(0) as world:
         barrier = Barrier(world.zk, "/gate")
@@ -182,7 +172,6 @@ async def test_a_long_wait_is_logged(autojump_clock: MockClock, caplog: pytest.L
     assert caplog.text.count("still waiting for the barrier /gate to be opened") == 1
 
 
-@pytest.mark.trio
 async def test_an_invalid_path_creates_no_parents(zk: Client) -> None:
     with pytest.raises(coord.BadArguments):
         await Barrier(zk, "/parent/..").close()

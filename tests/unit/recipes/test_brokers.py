@@ -42,7 +42,6 @@ async def next_view(views: AsyncIterator[BrokerView]) -> BrokerView:
         return await anext(views)
 
 
-@pytest.mark.trio
 async def test_a_registration_has_kafkas_format(zk: Client) -> None:
     registry = BrokerRegistry(zk, chroot="/kafka")
     async with registry.register(info(7)) as me:
@@ -59,7 +58,6 @@ async def test_a_registration_has_kafkas_format(zk: Client) -> None:
     assert await registry.brokers() == {}
 
 
-@pytest.mark.trio
 async def test_generated_ids_are_above_the_reserved_ones(zk: Client) -> None:
     registry = BrokerRegistry(zk)
     async with registry.register(info(None, 9001)) as one, registry.register(info(None, 9002)) as two:
@@ -67,7 +65,6 @@ async def test_generated_ids_are_above_the_reserved_ones(zk: Client) -> None:
         assert set(await registry.brokers()) == {1001, 1002}
 
 
-@pytest.mark.trio
 async def test_registrations_that_kafka_would_refuse_have_no_effect(zk: Client) -> None:
     plain = [("PLAINTEXT", "db1", 9092)]
     refused = [
@@ -99,7 +96,6 @@ async def test_registrations_that_kafka_would_refuse_have_no_effect(zk: Client) 
         assert (await BrokerRegistry(zk).brokers())[0].info == valid
 
 
-@pytest.mark.trio
 async def test_views_show_changed_endpoints(zk: Client) -> None:
     registry = BrokerRegistry(zk)
     async with registry.register(info(1)), registry.register(info(2)), registry.watch() as views:
@@ -111,7 +107,6 @@ async def test_views_show_changed_endpoints(zk: Client) -> None:
             assert (view.changed, view.added, view.bounced) == (JUST_2, NONE, NONE)
 
 
-@pytest.mark.trio
 async def test_two_brokers_cannot_have_the_same_endpoint(zk: Client) -> None:
     registry = BrokerRegistry(zk)
     async with registry.register(info(1, 9000)):
@@ -120,7 +115,6 @@ async def test_two_brokers_cannot_have_the_same_endpoint(zk: Client) -> None:
                 pytest.fail("registered")
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("same_client", [False, True])
 async def test_the_id_of_another_live_broker_is_refused(hosts: str, zk: Client, same_client: bool) -> None:
     async with (
@@ -137,7 +131,6 @@ async def test_the_id_of_another_live_broker_is_refused(hosts: str, zk: Client, 
         assert (await BrokerRegistry(zk).brokers())[1].epoch == theirs.epoch == theirs.epochs.value
 
 
-@pytest.mark.trio
 async def test_a_registration_that_an_earlier_process_has_left_in_our_session_is_replaced(zk: Client) -> None:
     with new_attempt_id() as mark:
         pass
@@ -149,7 +142,6 @@ async def test_a_registration_that_an_earlier_process_has_left_in_our_session_is
             assert me.epoch > old
 
 
-@pytest.mark.trio
 async def test_kafka_6584_the_id_of_a_dead_broker_is_waited_for(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, trio.open_nursery() as nursery:
         registered = trio.Event()
@@ -168,7 +160,6 @@ async def test_kafka_6584_the_id_of_a_dead_broker_is_waited_for(hosts: str, zk: 
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_after_an_interruption_it_reads_again_before_it_gives_up(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
@@ -191,7 +182,6 @@ async def test_after_an_interruption_it_reads_again_before_it_gives_up(
             await registered.wait()
 
 
-@pytest.mark.trio
 async def test_after_a_lost_reply_the_registration_is_recognised(hosts: str) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
         await zk.ensure_path("/brokers/ids")
@@ -202,7 +192,6 @@ async def test_after_a_lost_reply_the_registration_is_recognised(hosts: str) -> 
             assert (stat.czxid, stat.ephemeral_owner) == (me.epoch, zk.session.id)
 
 
-@pytest.mark.trio
 async def test_kafka_14845_after_a_lost_reply_and_session_it_registers_again(hosts: str, zk: Client) -> None:
     """Nothing shows whether the registration was created, or by which session. That must not be fatal."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as broker:
@@ -224,7 +213,6 @@ async def be_registered(zk: Client, broker: Client) -> None:
         assert (stat.czxid, stat.ephemeral_owner) == (me.epoch, broker.session.id)
 
 
-@pytest.mark.trio
 async def test_kafka_7165_a_registration_of_our_earlier_session_is_replaced(hosts: str, zk: Client) -> None:
     """A server that lags behind may still show the registration of our expired session. It is about to be
     deleted, so it must not count as the new one."""
@@ -241,7 +229,6 @@ async def test_kafka_7165_a_registration_of_our_earlier_session_is_replaced(host
         assert (stat.czxid, stat.ephemeral_owner) == (second, zk.session.id)
 
 
-@pytest.mark.trio
 async def test_pitfall_5_a_registration_of_another_session_is_not_ours(hosts: str, zk: Client) -> None:
     """After the lost reply, another session is registered under our id."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as broker:
@@ -263,7 +250,6 @@ async def be_refused(broker: Client) -> None:
             pytest.fail("registered")
 
 
-@pytest.mark.trio
 async def test_a_lost_reply_to_the_delete_leaves_nothing(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as broker:
         async with BrokerRegistry(broker).register(info(1)):
@@ -273,7 +259,6 @@ async def test_a_lost_reply_to_the_delete_leaves_nothing(hosts: str, zk: Client)
         assert await BrokerRegistry(zk).brokers() == {}
 
 
-@pytest.mark.trio
 async def test_cancelled_at_any_step_it_leaves_no_registration(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
@@ -295,7 +280,6 @@ async def test_cancelled_at_any_step_it_leaves_no_registration(
             assert await cancel_everywhere(attempt, nothing_stays) > 30
 
 
-@pytest.mark.trio
 async def test_pitfall_46_it_registers_again_after_the_session_has_expired(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as broker, BrokerRegistry(broker).register(info(1)) as me:
         first = me.epoch
@@ -311,7 +295,6 @@ async def test_pitfall_46_it_registers_again_after_the_session_has_expired(hosts
     assert await BrokerRegistry(zk).brokers() == {}
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("failure", [ValueError("mine"), ExceptionGroup("mine", [ValueError("inner")])])
 async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failure: Exception) -> None:
     registry = BrokerRegistry(zk)
@@ -327,7 +310,6 @@ async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failur
     assert await registry.brokers() == {}
 
 
-@pytest.mark.trio
 async def test_if_another_session_takes_the_id_the_block_ends(hosts: str, zk: Client) -> None:
     """The session expires, and another client registers first: the block raises that error bare."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as broker:
@@ -341,7 +323,6 @@ async def test_if_another_session_takes_the_id_the_block_ends(hosts: str, zk: Cl
                     await trio.sleep_forever()
 
 
-@pytest.mark.trio
 async def test_views_show_added_removed_and_bounced_brokers(hosts: str, zk: Client) -> None:
     registry = BrokerRegistry(zk)
     async with registry.watch() as views:
@@ -363,7 +344,6 @@ async def test_views_show_added_removed_and_bounced_brokers(hosts: str, zk: Clie
         assert (view.ids, view.removed) == (NONE, JUST_2)
 
 
-@pytest.mark.trio
 async def test_a_restart_between_two_reads_is_noticed_by_the_epoch(zk: Client) -> None:
     registry = BrokerRegistry(zk)
     async with registry.watch() as views:
@@ -374,7 +354,6 @@ async def test_a_restart_between_two_reads_is_noticed_by_the_epoch(zk: Client) -
             assert (view.added, view.removed, view.bounced) == (NONE, NONE, frozenset({1}))
 
 
-@pytest.mark.trio
 async def test_an_unreadable_registration_still_counts_as_a_broker(zk: Client) -> None:
     registry = BrokerRegistry(zk)
     await zk.create("/brokers/ids/5", b"garbage", ephemeral=True, make_parents=True)
@@ -386,7 +365,6 @@ async def test_an_unreadable_registration_still_counts_as_a_broker(zk: Client) -
         pass
 
 
-@pytest.mark.trio
 async def test_views_continue_in_the_next_session(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as watcher, BrokerRegistry(watcher).watch() as views:
         assert await next_view(views) == BrokerView({})

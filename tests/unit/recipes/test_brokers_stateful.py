@@ -251,7 +251,6 @@ async def test_the_cluster_recovers_from_sessions_that_end_early(world: World, s
     await play(world, steps)
 
 
-@pytest.mark.trio
 async def test_the_observer_sees_the_steps(autojump_clock: trio.testing.MockClock) -> None:
     async with open_world(MEMBERS) as world:
         # The observer may combine two steps into one. There are so many that it sees some of them singly.

@@ -96,7 +96,6 @@ async def until_agreed(cache: CachedTree, zk: Client) -> None:
 # -- the copy -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_it_has_the_whole_tree_when_entered_and_follows_changes(zk: Client) -> None:
     await zk.create("/s/a/x", b"1", make_parents=True)
     await zk.create("/s/b", b"2")
@@ -119,7 +118,6 @@ async def test_it_has_the_whole_tree_when_entered_and_follows_changes(zk: Client
         assert cache.children("/s") == ["b", "c"]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("depth", "paths"), [(0, ["/s"]), (1, ["/s", "/s/a"]), (2, ["/s", "/s/a", "/s/a/b"])]
 )
@@ -136,7 +134,6 @@ async def test_the_depth_limits_the_copy(zk: Client, depth: int, paths: list[str
                 assert list(copy) == paths
 
 
-@pytest.mark.trio
 async def test_a_cache_of_the_root(zk: Client) -> None:
     await zk.create("/a/b", make_parents=True)
     async with Cache(zk, "/") as cache:
@@ -147,7 +144,6 @@ async def test_a_cache_of_the_root(zk: Client) -> None:
         assert cache["/c"].data == b""
 
 
-@pytest.mark.trio
 async def test_pitfall_47_a_missing_znode_is_an_empty_cache(zk: Client) -> None:
     """The root can be created and deleted at any time (CURATOR-183)."""
     async with Cache(zk, "/s/t") as cache:
@@ -164,7 +160,6 @@ async def test_pitfall_47_a_missing_znode_is_an_empty_cache(zk: Client) -> None:
         assert replay(events, nodes) == ["+/s/t=", "+/s/t/a=", "-/s/t/a", "-/s/t", "+/s/t=again"]
 
 
-@pytest.mark.trio
 async def test_many_znodes_need_few_requests_and_a_burst_of_changes_one_read(hosts: str, zk: Client) -> None:
     await zk.create("/s")
     for begin in range(0, 1000, 200):
@@ -185,7 +180,6 @@ async def test_many_znodes_need_few_requests_and_a_burst_of_changes_one_read(hos
             assert len(proxy.requests) - before < 50
 
 
-@pytest.mark.trio
 async def test_after_a_reconnect_unchanged_znodes_stay_the_same(hosts: str, zk: Client) -> None:
     for number in range(20):
         for name in "ab":
@@ -207,7 +201,6 @@ async def test_after_a_reconnect_unchanged_znodes_stay_the_same(hosts: str, zk: 
             assert len(proxy.requests) - first < first
 
 
-@pytest.mark.trio
 async def test_answers_that_are_too_long_for_one_reply_are_requested_singly(
     zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -219,7 +212,6 @@ async def test_answers_that_are_too_long_for_one_reply_are_requested_singly(
         assert cache["/s/c"].data == b"x" * 100
 
 
-@pytest.mark.trio
 async def test_znodes_that_may_not_be_read(zk: Client) -> None:
     await zk.create("/s/open", make_parents=True)
     await zk.create("/s/closed", acl=NOBODY)
@@ -245,7 +237,6 @@ def test_bad_arguments() -> None:
         Cache(None, "/s", depth=-1)  # type: ignore[arg-type]  # refused before the client is used
 
 
-@pytest.mark.trio
 async def test_an_invalid_path(zk: Client) -> None:
     with pytest.raises(coord.BadArguments):
         async with Cache(zk, "s"):
@@ -255,7 +246,6 @@ async def test_an_invalid_path(zk: Client) -> None:
 # -- events ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_events_lead_from_one_snapshot_to_the_next_one(zk: Client) -> None:
     await zk.create("/s/a/x", b"1", make_parents=True)
     async with Cache(zk, "/s") as cache:
@@ -277,7 +267,6 @@ async def test_events_lead_from_one_snapshot_to_the_next_one(zk: Client) -> None
         assert nodes == cache.snapshot() == events.snapshot
 
 
-@pytest.mark.trio
 async def test_pitfall_47_a_znode_that_was_created_again_is_a_new_one(hosts: str, zk: Client) -> None:
     """Even with the same data and version (CURATOR-391), and also for its children; connected or not."""
     await zk.create("/s/a/x", b"1", make_parents=True)
@@ -307,7 +296,6 @@ async def test_pitfall_47_a_znode_that_was_created_again_is_a_new_one(hosts: str
             assert nodes == cache.snapshot()
 
 
-@pytest.mark.trio
 async def test_a_reader_with_unread_changes_is_told_of_a_reconnect(hosts: str, zk: Client) -> None:
     """Behind those changes, and once however often it happens before the reader looks."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as reader:
@@ -323,7 +311,6 @@ async def test_a_reader_with_unread_changes_is_told_of_a_reconnect(hosts: str, z
             assert replay(events, nodes) == ["+/s=1", "resynced"]
 
 
-@pytest.mark.trio
 async def test_a_slow_reader_gets_the_difference(zk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("coord.recipes.caches.cache.EVENTS_MAX", 3)
     await zk.create("/s/old", make_parents=True)
@@ -349,7 +336,6 @@ async def test_a_slow_reader_gets_the_difference(zk: Client, monkeypatch: pytest
         assert nodes == cache.snapshot() == events.snapshot
 
 
-@pytest.mark.trio
 async def test_a_reader_waits_and_ends_together_with_the_cache(zk: Client) -> None:
     heard: list[str] = []
     something = trio.Event()
@@ -378,7 +364,6 @@ async def test_a_reader_waits_and_ends_together_with_the_cache(zk: Client) -> No
         await events.receive()
 
 
-@pytest.mark.trio
 async def test_several_tasks_share_a_reader(zk: Client) -> None:
     got: list[str] = []
     async with trio.open_nursery() as nursery:
@@ -400,7 +385,6 @@ async def test_several_tasks_share_a_reader(zk: Client) -> None:
     assert got == ["/s"]
 
 
-@pytest.mark.trio
 async def test_the_end_of_the_cache_ends_until(zk: Client) -> None:
     async def wait() -> None:
         with pytest.raises(trio.ClosedResourceError):
@@ -422,7 +406,6 @@ async def absence(proxy: Proxy, hosts: str, reader: Client, *, session_too: bool
         await end_session(hosts, reader)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session_too", [False, True], ids=["connection", "session"])
 async def test_pitfall_48_changes_during_an_interruption_are_seen(
     hosts: str, zk: Client, session_too: bool
@@ -451,7 +434,6 @@ async def test_pitfall_48_changes_during_an_interruption_are_seen(
             assert replay(events, nodes) == ["/s/stays=4"]
 
 
-@pytest.mark.trio
 async def test_it_is_stale_until_everything_was_read_again(hosts: str, zk: Client) -> None:
     await zk.create("/s/a", b"1", make_parents=True)
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as reader:
@@ -464,7 +446,6 @@ async def test_it_is_stale_until_everything_was_read_again(hosts: str, zk: Clien
             assert cache["/s/a"].data == b"2"
 
 
-@pytest.mark.trio
 async def test_more_events_than_the_client_keeps(zk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client drops them without losing its connection. The cache finds the changes all the same."""
     monkeypatch.setattr("coord.client.watching.EVENTS_MAX", 5)
@@ -480,7 +461,6 @@ async def test_more_events_than_the_client_keeps(zk: Client, monkeypatch: pytest
         assert nodes == cache.snapshot()
 
 
-@pytest.mark.trio
 async def test_it_is_stale_until_all_is_read_although_part_of_it_changes(
     zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -502,7 +482,6 @@ async def test_it_is_stale_until_all_is_read_although_part_of_it_changes(
         assert cache["/s/a/lost"].data == b"new"
 
 
-@pytest.mark.trio
 async def test_a_read_whose_reply_is_lost_is_repeated(hosts: str, zk: Client) -> None:
     await zk.create("/s/a", b"1", make_parents=True)
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as reader:
@@ -527,7 +506,6 @@ async def test_a_read_whose_reply_is_lost_is_repeated(hosts: str, zk: Client) ->
 # -- leaving --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("failure", [ValueError("mine"), ExceptionGroup("mine", [ValueError("inner")])])
 async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failure: Exception) -> None:
     with pytest.raises(type(failure)) as caught:
@@ -541,7 +519,6 @@ async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failur
     assert scope.cancelled_caught
 
 
-@pytest.mark.trio
 async def test_a_closed_client_ends_the_block(hosts: str) -> None:
     async with trio.open_nursery() as nursery:
         ready, leave = trio.Event(), trio.Event()
@@ -559,7 +536,6 @@ async def test_a_closed_client_ends_the_block(hosts: str) -> None:
                 await trio.sleep_forever()
 
 
-@pytest.mark.trio
 async def test_an_object_can_be_used_by_several_tasks(zk: Client) -> None:
     await zk.create("/s")
     description = Cache(zk, "/s")
@@ -577,7 +553,6 @@ async def test_an_object_can_be_used_by_several_tasks(zk: Client) -> None:
     assert two.stale
 
 
-@pytest.mark.trio
 async def test_pitfall_51_cancelled_at_any_step_it_leaves_no_watch(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
         await zk.create("/s/a", make_parents=True)

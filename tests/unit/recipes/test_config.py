@@ -38,7 +38,6 @@ async def until_error(config: LiveConfig[int]) -> Exception:
     return config.error
 
 
-@pytest.mark.trio
 async def test_the_value_follows_the_znode(zk: Client) -> None:
     await zk.create(PATH, b'{"on": false}', make_parents=True)
     config: LiveConfig[dict[str, bool]]
@@ -50,7 +49,6 @@ async def test_the_value_follows_the_znode(zk: Client) -> None:
         assert config.stat == stat
 
 
-@pytest.mark.trio
 async def test_the_methods_that_wait(zk: Client) -> None:
     await zk.create(PATH, b"1", make_parents=True)
     async with watch_config(zk, PATH, int) as config, trio.open_nursery() as nursery:
@@ -83,7 +81,6 @@ async def test_the_methods_that_wait(zk: Client) -> None:
     assert (seen, changes) == ([1, 2, 3], [(2, 1)])
 
 
-@pytest.mark.trio
 async def test_an_invalid_value_is_shown_as_an_error_and_not_used(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -106,7 +103,6 @@ async def test_an_invalid_value_is_shown_as_an_error_and_not_used(
         await until(lambda: config.error is None)
 
 
-@pytest.mark.trio
 async def test_an_exception_of_a_condition_goes_to_its_caller(zk: Client) -> None:
     """It does not affect the value, or other waiting tasks."""
     await zk.create(PATH, b'{"a": 1}', make_parents=True)
@@ -132,7 +128,6 @@ async def test_an_exception_of_a_condition_goes_to_its_caller(zk: Client) -> Non
     assert (config.value, config.error) == ({"a": 2}, None)
 
 
-@pytest.mark.trio
 async def test_nan_is_yielded_once(zk: Client) -> None:
     await zk.create(PATH, b"NaN", make_parents=True)
     seen: list[float] = []
@@ -143,7 +138,6 @@ async def test_nan_is_yielded_once(zk: Client) -> None:
                 assert len(seen) == 1
 
 
-@pytest.mark.trio
 async def test_starting_with_an_invalid_value(zk: Client) -> None:
     await zk.create(PATH, b"{", make_parents=True)
     with pytest.raises(json.JSONDecodeError):
@@ -155,7 +149,6 @@ async def test_starting_with_an_invalid_value(zk: Client) -> None:
         assert isinstance(config.error, json.JSONDecodeError)
 
 
-@pytest.mark.trio
 async def test_entering_waits_for_a_missing_znode(zk: Client) -> None:
     entered = trio.Event()
 
@@ -177,7 +170,6 @@ async def test_entering_waits_for_a_missing_znode(zk: Client) -> None:
             assert config.error is None
 
 
-@pytest.mark.trio
 async def test_the_default_is_used_for_a_missing_znode(zk: Client) -> None:
     async with watch_config(zk, PATH, int, default=None) as config:
         assert (config.value, config.stat, config.error) == (None, None, None)
@@ -188,7 +180,6 @@ async def test_the_default_is_used_for_a_missing_znode(zk: Client) -> None:
         assert (config.stat, config.error) == (None, None)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session_too", [False, True], ids=["connection", "session"])
 async def test_pitfall_48_changes_during_an_interruption_are_seen(
     hosts: str, zk: Client, session_too: bool
@@ -209,7 +200,6 @@ async def test_pitfall_48_changes_during_an_interruption_are_seen(
             assert await config.wait_value(equal_to(3)) == 3
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("failure", [ValueError("mine"), ExceptionGroup("mine", [ValueError("inner")])])
 async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failure: Exception) -> None:
     with pytest.raises(type(failure)) as caught:
@@ -227,7 +217,6 @@ async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failur
     assert scope.cancelled_caught
 
 
-@pytest.mark.trio
 async def test_errors_of_reading_end_the_block(zk: Client) -> None:
     closed = [coord.ACL(coord.Perms.ALL, coord.Id("digest", "nobody:nothing"))]
     await zk.create("/closed", acl=closed)
@@ -239,7 +228,6 @@ async def test_errors_of_reading_end_the_block(zk: Client) -> None:
             pytest.fail("entered")
 
 
-@pytest.mark.trio
 async def test_cancelled_at_any_step_it_leaves_no_watch(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
         await zk.create("/c", b"0")

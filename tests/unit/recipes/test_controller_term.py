@@ -26,7 +26,6 @@ from tests.unit.recipes.faults import cancel_everywhere, open_world
 from tests.unit.recipes.kafka_cluster import end_session
 
 
-@pytest.mark.trio
 async def test_the_znodes_have_kafkas_format(zk: Client) -> None:
     async def control(term: Term) -> str:
         data, stat = await zk.get("/kafka/controller")
@@ -45,7 +44,6 @@ async def test_the_znodes_have_kafkas_format(zk: Client) -> None:
     assert (await zk.get("/kafka/controller_epoch"))[0] == b"1"
 
 
-@pytest.mark.trio
 async def test_one_controller_at_a_time_each_in_the_next_epoch(hosts: str) -> None:
     epochs: list[int] = []
     inside = 0
@@ -70,7 +68,6 @@ async def test_one_controller_at_a_time_each_in_the_next_epoch(hosts: str) -> No
     assert epochs == [1, 2, 3, 4, 5]
 
 
-@pytest.mark.trio
 async def test_after_a_lost_reply_the_election_is_recognised_as_won(hosts: str) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
 
@@ -85,7 +82,6 @@ async def test_after_a_lost_reply_the_election_is_recognised_as_won(hosts: str) 
         assert await BrokerRegistry(zk).run_controller(1, control) == 1
 
 
-@pytest.mark.trio
 async def test_a_lost_reply_to_a_resignation_does_not_affect_the_next_controller(
     hosts: str, zk: Client
 ) -> None:
@@ -112,7 +108,6 @@ async def test_a_lost_reply_to_a_resignation_does_not_affect_the_next_controller
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_former_controller_cannot_write(hosts: str, zk: Client) -> None:
     await zk.create("/state", b"")
     async with coord.connect(hosts, timeout=30) as slow:
@@ -145,7 +140,6 @@ async def test_a_former_controller_cannot_write(hosts: str, zk: Client) -> None:
     assert (await zk.get("/state"))[0] == b"new"
 
 
-@pytest.mark.trio
 async def test_moving_the_controller_by_deleting_its_znode(hosts: str, zk: Client) -> None:
     """Operators do this to elect a new one. The old controller has to notice, although its session is
     alive."""
@@ -162,7 +156,6 @@ async def test_moving_the_controller_by_deleting_its_znode(hosts: str, zk: Clien
     assert terms == [1, 2]
 
 
-@pytest.mark.trio
 async def test_an_exception_of_the_controller_is_raised_bare_and_ends_its_term(zk: Client) -> None:
     failure = ValueError("mine")
 
@@ -175,7 +168,6 @@ async def test_an_exception_of_the_controller_is_raised_bare_and_ends_its_term(z
     assert await zk.exists("/controller") is None
 
 
-@pytest.mark.trio
 async def test_after_a_lost_reply_and_session_the_next_broker_is_elected(hosts: str) -> None:
     """The election was won in a session that has ended: there is no controller, and the epoch is used up."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
@@ -195,7 +187,6 @@ async def test_after_a_lost_reply_and_session_the_next_broker_is_elected(hosts: 
         assert epochs == [2]
 
 
-@pytest.mark.trio
 async def test_an_election_that_is_applied_late_is_ours(zk: Client) -> None:
     """Its reply seemed lost, but the request was only slow. If it was not recognised as ours, nobody could be
     elected."""
@@ -216,7 +207,6 @@ async def elect(zk: Client, mark: bytes) -> None:
         election.set("/controller_epoch", b"7", version=0)
 
 
-@pytest.mark.trio
 async def test_two_tasks_of_one_client_are_controller_one_at_a_time(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
@@ -240,7 +230,6 @@ async def test_two_tasks_of_one_client_are_controller_one_at_a_time(
         assert await world.zk.exists("/controller") is None
 
 
-@pytest.mark.trio
 async def test_an_abandoned_znode_of_a_resumed_session_is_deleted(zk: Client) -> None:
     """This process has resumed the session, so nobody else would ever delete it."""
     with new_attempt_id() as mark:
@@ -254,7 +243,6 @@ async def test_an_abandoned_znode_of_a_resumed_session_is_deleted(zk: Client) ->
         assert await BrokerRegistry(zk).run_controller(1, control) == 8
 
 
-@pytest.mark.trio
 async def test_pitfall_5_a_controller_znode_without_its_epoch_is_not_ours(zk: Client) -> None:
     """Somebody has written our id there, but the epoch is that of another election."""
     await zk.create("/controller", encode_controller(1, timestamp_ms=0), ephemeral=True)
@@ -267,7 +255,6 @@ async def test_pitfall_5_a_controller_znode_without_its_epoch_is_not_ours(zk: Cl
         await BrokerRegistry(zk).run_controller(1, control)
 
 
-@pytest.mark.trio
 async def test_cancelled_at_any_step_nobody_stays_controller(autojump_clock: trio.testing.MockClock) -> None:
     epochs: list[int] = []
 
@@ -292,7 +279,6 @@ async def test_cancelled_at_any_step_nobody_stays_controller(autojump_clock: tri
     assert epochs == sorted(set(epochs))
 
 
-@pytest.mark.trio
 async def test_a_cancelled_candidate_does_not_stay_controller(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as candidate:
         elected = False

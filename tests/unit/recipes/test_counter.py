@@ -20,7 +20,6 @@ from tests.unit.recipes.faults import cancel_everywhere, open_world
 PATH = "/stats/hits"
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("codec", [TEXT, INT32, INT64], ids=repr)
 async def test_adding_setting_comparing(zk: Client, codec: Codec) -> None:
     counter = Counter(zk, PATH, 5, codec=codec)
@@ -35,7 +34,6 @@ async def test_adding_setting_comparing(zk: Client, codec: Codec) -> None:
     assert await counter.value(linearizable=True) == 82
 
 
-@pytest.mark.trio
 async def test_the_bytes_are_those_of_kazoo_and_curator(zk: Client) -> None:
     for number, (codec, data) in enumerate(
         [(TEXT, b"-2"), (INT32, b"\xff\xff\xff\xfe"), (INT64, b"\xff\xff\xff\xff\xff\xff\xff\xfe")]
@@ -58,7 +56,6 @@ def test_encoded_numbers_are_decoded(value: int) -> None:
     assert TEXT.decode(TEXT.encode(value / 7), float) == value / 7
 
 
-@pytest.mark.trio
 async def test_numbers_that_do_not_fit_are_not_written(zk: Client) -> None:
     for codec, bits in ((INT32, 32), (INT64, 64)):
         counter = Counter(zk, f"/n{bits}", 2 ** (bits - 1) - 1, codec=codec)
@@ -71,7 +68,6 @@ async def test_numbers_that_do_not_fit_are_not_written(zk: Client) -> None:
     assert await Counter(zk, "/text", 2**64).add(1) == 2**64 + 1
 
 
-@pytest.mark.trio
 async def test_wrong_types_are_refused(zk: Client) -> None:
     with pytest.raises(TypeError, match="default must be an integer for INT32"):
         Counter(zk, PATH, 0.5, codec=INT32)
@@ -101,7 +97,6 @@ class _Verbose:
         return kind(data)
 
 
-@pytest.mark.trio
 async def test_many_changes_at_once(hosts: str) -> None:
     async def add(zk: Client) -> None:
         results.extend([await Counter(zk, PATH).add(1) for _ in range(5)])
@@ -113,7 +108,6 @@ async def test_many_changes_at_once(hosts: str) -> None:
     assert sorted(results) == list(range(1, 41))  # each change has its own result
 
 
-@pytest.mark.trio
 async def test_watching(zk: Client) -> None:
     """Pitfall 45: the state is read again, so it is not the one from before a lost connection."""
     counter = Counter(zk, PATH, 7)
@@ -135,7 +129,6 @@ async def test_watching(zk: Client) -> None:
 # -- pitfalls -----------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session_too", [False, True])
 async def test_pitfall_44_after_a_lost_reply_nothing_is_added_twice(
     hosts: str, zk: Client, session_too: bool
@@ -161,7 +154,6 @@ async def _end_session(hosts: str, client: Client, proxy: Proxy) -> None:
     proxy.reopen()
 
 
-@pytest.mark.trio
 async def test_pitfall_44_a_lost_request_is_repeated(hosts: str, zk: Client) -> None:
     await Counter(zk, PATH).add(1)
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
@@ -184,7 +176,6 @@ async def test_pitfall_44_a_lost_request_is_repeated(hosts: str, zk: Client) -> 
     assert await Counter(zk, PATH).value() == 11
 
 
-@pytest.mark.trio
 async def test_pitfall_44_in_a_new_session_the_outcome_is_unknown(hosts: str, zk: Client) -> None:
     """The number is unchanged, but the read is not ordered after a request of the session before."""
     await Counter(zk, PATH).add(1)
@@ -197,7 +188,6 @@ async def test_pitfall_44_in_a_new_session_the_outcome_is_unknown(hosts: str, zk
                 await Counter(client, PATH).add(10)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session_too", [False, True])
 async def test_a_lost_reply_to_the_create_does_not_matter(hosts: str, zk: Client, session_too: bool) -> None:
     await zk.create("/stats")
@@ -210,7 +200,6 @@ async def test_a_lost_reply_to_the_create_does_not_matter(hosts: str, zk: Client
         assert proxy.lost.is_set()
 
 
-@pytest.mark.trio
 async def test_pitfall_45_versions_wrap() -> None:
     """After 2147483647 comes -2147483648, and later -1, which in a request means "any"."""
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
@@ -228,7 +217,6 @@ async def test_pitfall_45_versions_wrap() -> None:
         assert await counter.value() == 45
 
 
-@pytest.mark.trio
 async def test_cancelled_at_any_step_it_is_added_once_or_not_at_all(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         counter, looking = Counter(world.members[0].zk, PATH), Counter(world.zk, PATH)
@@ -252,7 +240,6 @@ async def test_cancelled_at_any_step_it_is_added_once_or_not_at_all(autojump_clo
         assert await cancel_everywhere(attempt, check) > 10
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("theirs", "ours"), [(INT32, TEXT), (TEXT, INT32), (INT64, INT32)], ids=repr)
 async def test_a_number_in_another_codec_is_a_layout_conflict(zk: Client, theirs: Codec, ours: Codec) -> None:
     await Counter(zk, PATH, codec=theirs).add(5)

@@ -41,7 +41,6 @@ HELD: dict[str, Held] = {
 }
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("held", HELD.values(), ids=HELD)
 async def test_a_holder_is_stopped(
     hosts: str, zk: Client, held: Held, caplog: pytest.LogCaptureFixture
@@ -59,7 +58,6 @@ async def test_a_holder_is_stopped(
     assert f"{grant.session_id:x}" in told.getMessage()
 
 
-@pytest.mark.trio
 async def test_deleting_one_of_several_permits_stops_the_holder(zk: Client, hosts: str) -> None:
     async with coord.connect(hosts, timeout=30) as other:
         for number in range(3):
@@ -72,7 +70,6 @@ async def test_deleting_one_of_several_permits_stops_the_holder(zk: Client, host
             assert await Semaphore(zk, "/semaphore", 3).holders() == ()
 
 
-@pytest.mark.trio
 async def test_changing_the_znode_does_not_stop_the_holder(zk: Client, hosts: str) -> None:
     """Each change uses up the watch at the server."""
     async with coord.connect(hosts, timeout=30) as other:
@@ -94,7 +91,6 @@ async def _waiting_for_permit(zk: Client) -> list[str]:
     return [contender.path for contender in await Semaphore(zk, "/semaphore", 1).contenders()]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("held", "waiting"),
     [(HELD["lock"], _waiting_for_lock), (HELD["permit"], _waiting_for_permit)],

@@ -26,7 +26,6 @@ async def until_instances(changes: ServiceChanges, holds: Callable[[Instances], 
     raise AssertionError("no such state")
 
 
-@pytest.mark.trio
 async def test_an_instance_is_registered_during_its_block(zk: Client) -> None:
     services = Discovery(zk, "/services")
     assert (await services.names(), await services.instances("web")) == ([], ())
@@ -38,7 +37,6 @@ async def test_an_instance_is_registered_during_its_block(zk: Client) -> None:
     assert await services.instances("web") == ()
 
 
-@pytest.mark.trio
 async def test_changes_of_its_state_are_seen(zk: Client) -> None:
     services = Discovery(zk, "/services")
     async with services.watch("web") as changes:
@@ -52,7 +50,6 @@ async def test_changes_of_its_state_are_seen(zk: Client) -> None:
         assert await changes.receive() == ()
 
 
-@pytest.mark.trio
 async def test_name_and_id_cannot_be_changed(zk: Client) -> None:
     async with Discovery(zk, "/services").register(WEB) as me:
         with pytest.raises(BadArguments, match="id and name cannot be changed"):
@@ -62,14 +59,12 @@ async def test_name_and_id_cannot_be_changed(zk: Client) -> None:
         assert me.instance == WEB
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("name", ["", "a/b"])
 async def test_a_name_with_a_slash_is_refused(zk: Client, name: str) -> None:
     with pytest.raises(BadArguments, match="without a slash"):
         await Discovery(zk, "/services").instances(name)
 
 
-@pytest.mark.trio
 async def test_it_is_registered_again_with_its_latest_state(autojump_clock: MockClock) -> None:
     """After its znode was deleted, and in a new session."""
     async with open_world(1) as world:
@@ -88,7 +83,6 @@ async def test_it_is_registered_again_with_its_latest_state(autojump_clock: Mock
             assert not seen.enabled
 
 
-@pytest.mark.trio
 async def test_invalid_instances_are_left_out(zk: Client, caplog: pytest.LogCaptureFixture) -> None:
     services = Discovery(zk, "/services")
     await zk.create("/services/web/scratch", b"10.0.0.9:80", make_parents=True)
@@ -105,7 +99,6 @@ async def test_invalid_instances_are_left_out(zk: Client, caplog: pytest.LogCapt
         assert [instance.id for instance in await services.instances("web")] == ["scratch", "seven"]
 
 
-@pytest.mark.trio
 async def test_an_id_belongs_to_one_live_instance(autojump_clock: MockClock) -> None:
     async with open_world(2) as world:
         one, two = (Discovery(member.zk, "/services") for member in world.members)
@@ -116,7 +109,6 @@ async def test_an_id_belongs_to_one_live_instance(autojump_clock: MockClock) -> 
             assert await two.instances("web") == (WEB,)
 
 
-@pytest.mark.trio
 async def test_with_an_acl_others_cannot_change_the_service(hosts: str) -> None:
     async with coord.connect(hosts, auth=[("digest", "me:secret")]) as zk, coord.connect(hosts) as other:
         acl = [coord.ACL(coord.Perms.ALL, coord.Id("auth", ""))]
@@ -127,7 +119,6 @@ async def test_with_an_acl_others_cannot_change_the_service(hosts: str) -> None:
                 await other.create("/services/web/eight")
 
 
-@pytest.mark.trio
 async def test_updates_of_different_fields_add_up(zk: Client) -> None:
     services = Discovery(zk, "/services")
     async with services.register(WEB) as me:

@@ -84,7 +84,6 @@ async def clients(hosts: str, count: int) -> AsyncIterator[list[Client]]:
 # -- starting and finishing together ------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_they_start_together_and_finish_together(hosts: str, zk: Client) -> None:
     async with clients(hosts, 3) as zks, trio.open_nursery() as nursery:
         first = [Member(client, nursery, 3) for client in zks[:2]]
@@ -107,7 +106,6 @@ async def test_they_start_together_and_finish_together(hosts: str, zk: Client) -
         assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_many_rounds_on_one_path(hosts: str, zk: Client) -> None:
     """When a member is in its n-th block, all have entered n times; when it has left it, all have finished
     it."""
@@ -132,7 +130,6 @@ async def test_many_rounds_on_one_path(hosts: str, zk: Client) -> None:
     assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_ready_is_not_created_for_too_few_members(hosts: str, zk: Client) -> None:
     """One member leaves at the moment when the other has counted it."""
     early = 0
@@ -164,7 +161,6 @@ async def test_ready_is_not_created_for_too_few_members(hosts: str, zk: Client) 
                     present.discard(event.path)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("path", [PATH, "/"])
 async def test_znodes_without_a_session_are_not_members(zk: Client, path: str) -> None:
     """They are neither counted nor waited for. At the root there always are some."""
@@ -191,7 +187,6 @@ async def test_znodes_without_a_session_are_not_members(zk: Client, path: str) -
     assert inside == 2
 
 
-@pytest.mark.trio
 async def test_more_members_than_needed_may_enter(zk: Client) -> None:
     async with trio.open_nursery() as nursery:
         members = [Member(zk, nursery) for _ in range(2)]
@@ -213,7 +208,6 @@ async def test_more_members_than_needed_may_enter(zk: Client) -> None:
 # -- pitfalls -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("members", [0, 1])
 async def test_pitfall_35_a_leftover_ready_is_neither_a_member_nor_trusted(
     hosts: str, zk: Client, members: int
@@ -232,7 +226,6 @@ async def test_pitfall_35_a_leftover_ready_is_neither_a_member_nor_trusted(
     assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_only_the_leftover_that_was_read_is_deleted(zk: Client) -> None:
     """Another member has deleted it, and a new round has begun: a different `ready` with the same name and
     version."""
@@ -255,7 +248,6 @@ async def test_only_the_leftover_that_was_read_is_deleted(zk: Client) -> None:
             member.finish.set()
 
 
-@pytest.mark.trio
 async def test_pitfall_36_an_existing_ready_lets_members_in(hosts: str, zk: Client) -> None:
     """Errors while entering are raised, not swallowed."""
     await zk.create(f"{PATH}/old", ephemeral=True, make_parents=True)
@@ -273,7 +265,6 @@ async def test_pitfall_36_an_existing_ready_lets_members_in(hosts: str, zk: Clie
             pytest.fail("entered")
 
 
-@pytest.mark.trio
 async def test_pitfall_37_only_ready_lets_members_in(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
         async with trio.open_nursery() as nursery:
@@ -299,7 +290,6 @@ async def test_pitfall_37_only_ready_lets_members_in(hosts: str, zk: Client) -> 
             second.finish.set()
 
 
-@pytest.mark.trio
 async def test_pitfall_38_a_fast_member_waits_for_a_slow_one(hosts: str, zk: Client) -> None:
     """The slow one is disconnected while `ready` is created, and while the fast one leaves."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
@@ -320,7 +310,6 @@ async def test_pitfall_38_a_fast_member_waits_for_a_slow_one(hosts: str, zk: Cli
         assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_pitfall_38_a_member_that_has_seen_ready_has_entered(zk: Client) -> None:
     """`ready` is gone before anybody can read it: kazoo's members delete it when they leave."""
     async with trio.open_nursery() as nursery:
@@ -340,7 +329,6 @@ async def test_pitfall_38_a_member_that_has_seen_ready_has_entered(zk: Client) -
         await member.through.wait()  # and does not wait for the newcomer
 
 
-@pytest.mark.trio
 async def test_pitfall_38_a_newcomer_does_not_keep_a_leaving_member(zk: Client) -> None:
     async with trio.open_nursery() as nursery:
         one, two = (Member(zk, nursery) for _ in range(2))
@@ -357,7 +345,6 @@ async def test_pitfall_38_a_newcomer_does_not_keep_a_leaving_member(zk: Client) 
         late.finish.set()
 
 
-@pytest.mark.trio
 async def test_pitfall_38_the_next_round_does_not_keep_a_leaving_member(hosts: str, zk: Client) -> None:
     """A slow member has left, but learns that its round is over only after the next one has begun."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
@@ -382,7 +369,6 @@ async def test_pitfall_38_the_next_round_does_not_keep_a_leaving_member(hosts: s
                 member.finish.set()
 
 
-@pytest.mark.trio
 async def test_a_leaving_member_reads_from_the_leader(hosts: str, zk: Client) -> None:
     """The connected server may lag behind, and not show a new member yet."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
@@ -393,7 +379,6 @@ async def test_a_leaving_member_reads_from_the_leader(hosts: str, zk: Client) ->
         assert asked[: asked.index(Op.MULTI_READ)] == [Op.SYNC]
 
 
-@pytest.mark.trio
 async def test_pitfall_15_the_path_may_be_deleted(zk: Client) -> None:
     for _ in range(2):
         async with DoubleBarrier(zk, PATH, 1):
@@ -401,7 +386,6 @@ async def test_pitfall_15_the_path_may_be_deleted(zk: Client) -> None:
         await zk.delete(PATH)
 
 
-@pytest.mark.trio
 async def test_timeout_none_means_no_limit(autojump_clock: MockClock) -> None:
     """The wait is longer than any session timeout."""
     async with open_world(0) as world:
@@ -418,7 +402,6 @@ async def test_timeout_none_means_no_limit(autojump_clock: MockClock) -> None:
                 pass
 
 
-@pytest.mark.trio
 async def test_pitfall_39_a_member_that_gives_up_is_not_counted(zk: Client) -> None:
     with pytest.raises(trio.TooSlowError):
         async with DoubleBarrier(zk, PATH, 2).enter(timeout=0.05):
@@ -436,7 +419,6 @@ async def test_pitfall_39_a_member_that_gives_up_is_not_counted(zk: Client) -> N
         member.scope.cancel()
 
 
-@pytest.mark.trio
 async def test_pitfall_39_waiting_to_leave_can_be_cancelled(zk: Client) -> None:
     async with trio.open_nursery() as nursery:
         one, two = (Member(zk, nursery) for _ in range(2))
@@ -452,7 +434,6 @@ async def test_pitfall_39_waiting_to_leave_can_be_cancelled(zk: Client) -> None:
 # -- blocks that end early ------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_member_that_loses_its_session_counts_as_having_left(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, trio.open_nursery() as nursery:
         one, two = Member(zk, nursery), Member(other, nursery)
@@ -469,7 +450,6 @@ async def test_a_member_that_loses_its_session_counts_as_having_left(hosts: str,
         assert await zk.children(PATH) == []  # its `ready` was deleted, although the last member has crashed
 
 
-@pytest.mark.trio
 async def test_a_member_that_has_left_keeps_waiting_in_the_next_session(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, trio.open_nursery() as nursery:
         one, two = Member(zk, nursery), Member(other, nursery)
@@ -492,7 +472,6 @@ async def test_a_member_that_has_left_keeps_waiting_in_the_next_session(hosts: s
         assert two.error is None  # it had left before its session ended
 
 
-@pytest.mark.trio
 async def test_the_block_is_stopped_before_the_others_can_continue(autojump_clock: MockClock) -> None:
     async with open_world(2) as world, trio.open_nursery() as nursery:
         zks = [member.zk for member in world.members]
@@ -511,7 +490,6 @@ async def test_the_block_is_stopped_before_the_others_can_continue(autojump_cloc
         assert trio.current_time() - begin == pytest.approx(TIMEOUT, abs=1.1)  # the server may be a tick late
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("failure", [ValueError("mine"), ExceptionGroup("mine", [ValueError("inner")])])
 async def test_an_exception_in_the_block_leaves_at_once_and_unchanged(zk: Client, failure: Exception) -> None:
     async with trio.open_nursery() as nursery:
@@ -526,14 +504,12 @@ async def test_an_exception_in_the_block_leaves_at_once_and_unchanged(zk: Client
     assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_data_that_are_too_large_are_refused(zk: Client) -> None:
     with time_limit("the oversized request is refused", 5), pytest.raises(RequestTooLarge):
         async with DoubleBarrier(zk, PATH, 1, bytes(1_100_000)):
             pytest.fail("entered")
 
 
-@pytest.mark.trio
 async def test_wrong_use_raises_an_error(zk: Client) -> None:
     with pytest.raises(ValueError, match="count must be at least 1, got 0"):
         DoubleBarrier(zk, PATH, 0)
@@ -547,7 +523,6 @@ async def test_wrong_use_raises_an_error(zk: Client) -> None:
         pass
 
 
-@pytest.mark.trio
 async def test_the_count_can_be_any_integer_type(zk: Client) -> None:
     class One:  # like numpy's integers, it is not an `int`
         def __index__(self) -> int:
@@ -562,7 +537,6 @@ async def test_the_count_can_be_any_integer_type(zk: Client) -> None:
 # -- missed rounds and restarts ---------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("round_is_over", [False, True])
 async def test_a_member_that_has_missed_its_round_raises(
     autojump_clock: MockClock, round_is_over: bool
@@ -583,7 +557,6 @@ async def test_a_member_that_has_missed_its_round_raises(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_members_that_lose_their_znodes_before_any_round_come_back(autojump_clock: MockClock) -> None:
     async with open_world(2) as world, trio.open_nursery() as nursery:
         members = [Member(process.zk, nursery, 3, finish=True) for process in world.members]
@@ -603,7 +576,6 @@ async def test_members_that_lose_their_znodes_before_any_round_come_back(autojum
         assert [(str(member), member.error) for member in members] == [("through", None)] * 3
 
 
-@pytest.mark.trio
 async def test_a_restarted_member_with_a_name_is_counted_once(autojump_clock: MockClock) -> None:
     async with open_world(2) as world, trio.open_nursery() as nursery:
         killed, restarted = world.members
@@ -625,7 +597,6 @@ async def test_a_restarted_member_with_a_name_is_counted_once(autojump_clock: Mo
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_members_that_arrive_together_under_one_name_count_once(autojump_clock: MockClock) -> None:
     async with open_world(0) as world, trio.open_nursery() as nursery:
         await world.zk.ensure_path(PATH)
@@ -635,7 +606,6 @@ async def test_members_that_arrive_together_under_one_name_count_once(autojump_c
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_restarted_member_inherits_its_position_in_the_round(autojump_clock: MockClock) -> None:
     async with open_world(2) as world, trio.open_nursery() as nursery:
         killed, restarted = world.members
@@ -652,7 +622,6 @@ async def test_a_restarted_member_inherits_its_position_in_the_round(autojump_cl
         assert await world.zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_long_waits_are_logged(autojump_clock: MockClock, caplog: pytest.LogCaptureFixture) -> None:
     async with open_world(0) as world, trio.open_nursery() as nursery:
         Member(world.zk, nursery, finish=True)
@@ -667,7 +636,6 @@ async def test_long_waits_are_logged(autojump_clock: MockClock, caplog: pytest.L
 # -- lost replies -----------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("expired", [False, True])
 @pytest.mark.parametrize("op", [Op.CREATE2, Op.MULTI])
 async def test_a_reply_lost_on_entering(hosts: str, zk: Client, op: Op, expired: bool) -> None:
@@ -694,7 +662,6 @@ async def test_a_reply_lost_on_entering(hosts: str, zk: Client, op: Op, expired:
         assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("expired", [False, True])
 async def test_a_reply_lost_on_joining_late(hosts: str, zk: Client, expired: bool) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
@@ -714,7 +681,6 @@ async def test_a_reply_lost_on_joining_late(hosts: str, zk: Client, expired: boo
         assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("expired", [False, True])
 async def test_a_reply_lost_on_deleting_a_leftover(hosts: str, zk: Client, expired: bool) -> None:
     await zk.create(READY, make_parents=True)
@@ -733,7 +699,6 @@ async def test_a_reply_lost_on_deleting_a_leftover(hosts: str, zk: Client, expir
         assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("expired", [False, True])
 @pytest.mark.parametrize(("op", "last"), [(Op.DELETE, False), (Op.MULTI, True), (Op.DELETE, True)])
 async def test_a_reply_lost_on_leaving(hosts: str, zk: Client, op: Op, last: bool, expired: bool) -> None:
@@ -767,7 +732,6 @@ async def test_a_reply_lost_on_leaving(hosts: str, zk: Client, op: Op, last: boo
 # -- cancelled at any step --------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("late", [False, True])
 async def test_cancelled_at_any_step_it_leaves_no_member(autojump_clock: MockClock, late: bool) -> None:
     """In a new round (with two tasks), or joining a running one."""

@@ -15,7 +15,6 @@ from tests.unit.recipes.contenders import end_session, until_waiting
 PATH = "/service/leader"
 
 
-@pytest.mark.trio
 async def test_one_leads_at_a_time(hosts: str) -> None:
     leading = 0
     terms: list[int] = []
@@ -40,7 +39,6 @@ async def test_one_leads_at_a_time(hosts: str) -> None:
     assert terms == sorted(terms)
 
 
-@pytest.mark.trio
 async def test_a_leader_can_have_deadlines_of_its_own(zk: Client) -> None:
     """They end neither the term nor the campaign, and `run` raises the leader's error as it is."""
 
@@ -62,7 +60,6 @@ async def test_a_leader_can_have_deadlines_of_its_own(zk: Client) -> None:
     assert errors == [caught.value]
 
 
-@pytest.mark.trio
 async def test_pitfall_34_a_leader_that_loses_its_term_campaigns_again(hosts: str) -> None:
     stopped = 0
     async with coord.connect(hosts, timeout=30) as zk:
@@ -83,7 +80,6 @@ async def test_pitfall_34_a_leader_that_loses_its_term_campaigns_again(hosts: st
     assert token > 0
 
 
-@pytest.mark.trio
 async def test_a_call_that_fails_because_the_session_ended_is_a_loss_too(hosts: str) -> None:
     terms = 0
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
@@ -104,7 +100,6 @@ async def test_a_call_that_fails_because_the_session_ended_is_a_loss_too(hosts: 
         assert await Election(zk, PATH).run(serve, pause=0.0) == "second"
 
 
-@pytest.mark.trio
 async def test_exceptions_of_the_leader_are_raised(zk: Client) -> None:
     failure = KeyError("mine")
 
@@ -123,7 +118,6 @@ async def test_exceptions_of_the_leader_are_raised(zk: Client) -> None:
         await Election(zk, PATH).run(expire)
 
 
-@pytest.mark.trio
 async def test_a_lost_term_is_marked_as_lost(hosts: str) -> None:
     async with coord.connect(hosts, timeout=30) as zk:
         async with Election(zk, PATH, layout=CURATOR_LATCH).lead() as term:
@@ -134,7 +128,6 @@ async def test_a_lost_term_is_marked_as_lost(hosts: str) -> None:
                 await trio.sleep_forever()
 
 
-@pytest.mark.trio
 async def test_observers_see_the_leader(hosts: str, zk: Client) -> None:
     async with (
         coord.connect(hosts, timeout=30) as one,
@@ -172,7 +165,6 @@ async def test_observers_see_the_leader(hosts: str, zk: Client) -> None:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_observing_continues_after_the_observer_has_lost_its_session(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as observer, Election(observer, PATH).observe() as leaders:
         assert await anext(leaders) is None
@@ -191,7 +183,6 @@ async def test_observing_continues_after_the_observer_has_lost_its_session(hosts
                 await seen.wait()
 
 
-@pytest.mark.trio
 async def test_the_loss_of_another_leadership_is_an_ordinary_exception(zk: Client) -> None:
     async def lead(term: Grant) -> None:
         async with Election(zk, "/service/other").lead() as other:
@@ -203,7 +194,6 @@ async def test_the_loss_of_another_leadership_is_an_ordinary_exception(zk: Clien
     assert caught.value.path.startswith("/service/other")
 
 
-@pytest.mark.trio
 async def test_a_refused_write_ends_the_term(zk: Client) -> None:
     terms = 0
 
@@ -220,7 +210,6 @@ async def test_a_refused_write_ends_the_term(zk: Client) -> None:
     assert terms == 2
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("another", [False, True])
 async def test_several_tasks_may_report_the_loss(hosts: str, another: bool) -> None:
     """The result is the same as with one task: another term, unless a task reports something else."""
@@ -257,7 +246,6 @@ async def test_several_tasks_may_report_the_loss(hosts: str, another: bool) -> N
         assert caught.value.subgroup(KeyError) is not None
 
 
-@pytest.mark.trio
 async def test_a_leader_that_ignores_a_request_can_still_be_found(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, Election(zk, PATH, b"host7:8080").lead() as term:
         election = Election(other, PATH)
@@ -277,7 +265,6 @@ async def test_a_leader_that_ignores_a_request_can_still_be_found(hosts: str, zk
             assert second.data == b"host7:9090"
 
 
-@pytest.mark.trio
 async def test_a_campaign_takes_the_options_of_a_lock(hosts: str, zk: Client) -> None:
     election = Election(zk, PATH, b"host7")
     async with coord.connect(hosts, timeout=30) as other, election.lead(data=b"host7, again"):
@@ -307,7 +294,6 @@ FAILURES: dict[str, tuple[Exception, bool]] = {
 }
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize(("failure", "ends_its_term_only"), FAILURES.values(), ids=FAILURES)
 async def test_with_again_it_continues_after_connection_failures(
@@ -331,7 +317,6 @@ async def test_with_again_it_continues_after_connection_failures(
         assert caught.value is failure
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("again", [False, True])
 async def test_with_again_it_continues_after_losing_all_grants_of_the_session(
     hosts: str, again: bool

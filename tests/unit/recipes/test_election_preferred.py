@@ -46,7 +46,6 @@ class Candidates:
         await until_waiting(self.zk, PATH, next(self._places))
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_a_preferred_candidate_leads_next(zk: Client, layout: Layout) -> None:
     candidates = Candidates(zk, layout)
@@ -63,7 +62,6 @@ async def test_a_preferred_candidate_leads_next(zk: Client, layout: Layout) -> N
     assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_preferred_candidates_lead_in_the_order_of_their_arrival(zk: Client) -> None:
     candidates = Candidates(zk)
     async with trio.open_nursery() as tasks:
@@ -74,7 +72,6 @@ async def test_preferred_candidates_lead_in_the_order_of_their_arrival(zk: Clien
     assert candidates.led == ["east 1", "east 2", "east 3", "west"]
 
 
-@pytest.mark.trio
 async def test_a_preferred_candidate_takes_over_when_the_leader_is_asked_to_step_down(zk: Client) -> None:
     candidates = Candidates(zk)
     election = Election(zk, PATH, b"west")
@@ -90,7 +87,6 @@ async def test_a_preferred_candidate_takes_over_when_the_leader_is_asked_to_step
     assert candidates.led == ["east"]
 
 
-@pytest.mark.trio
 async def test_a_crashed_preferred_candidate_is_waited_for_only_until_its_session_ends(
     autojump_clock: MockClock,
 ) -> None:
@@ -110,7 +106,6 @@ async def test_a_crashed_preferred_candidate_is_waited_for_only_until_its_sessio
             candidates.stop["second"].set()
 
 
-@pytest.mark.trio
 async def test_both_kinds_lead_one_at_a_time(hosts: str) -> None:
     leading, terms = 0, 0
 
@@ -131,7 +126,6 @@ async def test_both_kinds_lead_one_at_a_time(hosts: str) -> None:
     assert terms == 24
 
 
-@pytest.mark.trio
 async def test_a_preferred_znode_that_is_never_deleted_passes_only_once(zk: Client) -> None:
     await zk.create(f"{PATH}/preferred-x__lock__0000005000", make_parents=True)
     with time_limit("the candidate leads", 10):

@@ -23,7 +23,6 @@ from tests.unit.recipes.faults import (
 PATH = "/lock"
 
 
-@pytest.mark.trio
 async def test_every_checkpoint_is_cancelled_once(autojump_clock: MockClock) -> None:
     reached: list[int] = []
 
@@ -40,7 +39,6 @@ async def test_every_checkpoint_is_cancelled_once(autojump_clock: MockClock) -> 
     assert {len(run.split()) for run in runs} == set(range(6))
 
 
-@pytest.mark.trio
 async def test_deadlines_are_met_exactly(autojump_clock: MockClock) -> None:
     """The block is stopped a sixth of the timeout before the session can expire; then the next contender
     holds."""
@@ -66,7 +64,6 @@ async def _hold(zk: coord.Client, held: trio.Event) -> None:
         await trio.sleep_forever()
 
 
-@pytest.mark.trio
 async def test_a_cancelled_acquire_leaves_nothing(autojump_clock: MockClock) -> None:
     async with (
         embedded_server() as server,

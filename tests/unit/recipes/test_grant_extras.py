@@ -41,7 +41,6 @@ class Outside:
 # -- waiting for the loss ------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_task_outside_the_block_learns_of_the_loss_at_the_same_moment(
     autojump_clock: MockClock,
 ) -> None:
@@ -72,7 +71,6 @@ async def test_a_task_outside_the_block_learns_of_the_loss_at_the_same_moment(
         assert early.at == late.at == cancelled_at
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("policy", list(Loss))
 async def test_every_way_to_lose_a_grant_is_reported(autojump_clock: MockClock, policy: Loss) -> None:
     async with open_world(1) as world, trio.open_nursery() as nursery:
@@ -92,7 +90,6 @@ async def test_every_way_to_lose_a_grant_is_reported(autojump_clock: MockClock, 
         assert await grant.wait_lost()  # and at once when it is called afterwards
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("policy", "seconds"),
     [(Loss.IMMEDIATE, 0), (Loss.DEADLINE, TIMEOUT * 5 / 6), (Loss.EXPIRED, 2 * TIMEOUT)],
@@ -119,7 +116,6 @@ async def test_each_policy_stops_the_block_at_its_own_deadline(
         assert begin + seconds <= trio.current_time() + 1e-6 < begin + seconds + PAUSE_SECONDS_MAX + 0.1
 
 
-@pytest.mark.trio
 async def test_a_block_that_ends_normally_is_no_loss(autojump_clock: MockClock) -> None:
     async with open_world(1) as world, trio.open_nursery() as nursery:
         (member,) = world.members
@@ -144,7 +140,6 @@ async def test_a_block_that_ends_normally_is_no_loss(autojump_clock: MockClock) 
                 assert gone.outcome is True
 
 
-@pytest.mark.trio
 async def test_a_check_that_finds_the_znode_gone_ends_the_block(autojump_clock: MockClock) -> None:
     """By `verify` or a refused write, inside the block or outside: all tasks get the same result."""
     async with open_world(1) as world, trio.open_nursery() as nursery:
@@ -173,7 +168,6 @@ async def test_a_check_that_finds_the_znode_gone_ends_the_block(autojump_clock: 
         assert await world.zk.exists("/late") is None
 
 
-@pytest.mark.trio
 async def test_verify_during_the_end_of_the_session_reports_a_loss(hosts: str) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
         with pytest.raises(LockLost, match="session"):
@@ -186,7 +180,6 @@ async def test_verify_during_the_end_of_the_session_reports_a_loss(hosts: str) -
                     await grant.verify()
 
 
-@pytest.mark.trio
 async def test_after_its_block_a_grant_is_invalid_but_not_lost(zk: Client) -> None:
     async with Lock(zk, PATH) as grant:
         grant.ensure()
@@ -201,7 +194,6 @@ async def test_after_its_block_a_grant_is_invalid_but_not_lost(zk: Client) -> No
     assert not await grant.wait_lost()
 
 
-@pytest.mark.trio
 async def test_another_clients_znode_of_the_same_name_proves_nothing(hosts: str, zk: Client) -> None:
     """Some grants have znodes with names that other clients use, too."""
     async with coord.connect(hosts, timeout=30) as slow:
@@ -225,7 +217,6 @@ async def test_another_clients_znode_of_the_same_name_proves_nothing(hosts: str,
             await hold(stat)
 
 
-@pytest.mark.trio
 async def test_releasing_a_name_reads_from_the_leader(hosts: str) -> None:
     """The connected server may not know yet of a create whose reply was lost."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
@@ -234,7 +225,6 @@ async def test_releasing_a_name_reads_from_the_leader(hosts: str) -> None:
         assert [Op(op) for op in proxy.requests[-3:]] == [Op.SYNC, Op.EXISTS, Op.DELETE]
 
 
-@pytest.mark.trio
 async def test_move_on_ends_the_block_without_an_error(zk: Client) -> None:
     async def verify(grant: Grant) -> None:
         await grant.verify()
@@ -255,7 +245,6 @@ async def test_move_on_ends_the_block_without_an_error(zk: Client) -> None:
             await other.verify()
 
 
-@pytest.mark.trio
 async def test_a_transaction_can_be_committed_inside_its_block(zk: Client) -> None:
     async with Lock(zk, PATH) as grant:
         async with grant.transaction() as transaction:
@@ -264,7 +253,6 @@ async def test_a_transaction_can_be_committed_inside_its_block(zk: Client) -> No
         assert transaction.results == ["/made"]
 
 
-@pytest.mark.trio
 async def test_closing_the_client_ends_the_block_of_a_holder(hosts: str, zk: Client) -> None:
     held, close = trio.Event(), trio.Event()
 
@@ -289,7 +277,6 @@ async def test_closing_the_client_ends_the_block_of_a_holder(hosts: str, zk: Cli
 # -- requests to release -------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_holder_can_comply_with_a_request_to_release(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, trio.open_nursery() as nursery:
         assert await Lock(zk, PATH).request_release() == 0  # there is no holder
@@ -315,7 +302,6 @@ async def _pass_through(zk: Client) -> None:
         pass
 
 
-@pytest.mark.trio
 async def test_a_request_of_curators_revoker_is_seen_even_if_it_came_before(zk: Client) -> None:
     async with Lock(zk, PATH) as grant:
         await zk.set(grant.path, b"__REVOKE__")
@@ -323,7 +309,6 @@ async def test_a_request_of_curators_revoker_is_seen_even_if_it_came_before(zk: 
             await grant.wait_revoked()
 
 
-@pytest.mark.trio
 async def test_only_the_present_holder_is_asked(hosts: str, zk: Client) -> None:
     """The connected server may not know yet that the last holder has released the lock."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
@@ -332,7 +317,6 @@ async def test_only_the_present_holder_is_asked(hosts: str, zk: Client) -> None:
             assert proxy.requests[0] == Op.SYNC
 
 
-@pytest.mark.trio
 async def test_all_readers_are_asked(zk: Client) -> None:
     rw, other = ReadWriteLock(zk, PATH), ReadWriteLock(zk, PATH)
     async with rw.read as one, other.read as two:
@@ -347,7 +331,6 @@ async def test_all_readers_are_asked(zk: Client) -> None:
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_leader_is_asked_to_step_down(zk: Client) -> None:
     async def lead(term: Grant) -> str:
         assert await Election(zk, PATH).request_release() == 1
@@ -358,7 +341,6 @@ async def test_a_leader_is_asked_to_step_down(zk: Client) -> None:
         assert await Election(zk, PATH).run(lead) == "stepped down"
 
 
-@pytest.mark.trio
 async def test_waiting_for_a_request_ends_with_the_grant(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as client, trio.open_nursery() as nursery:
 
@@ -375,7 +357,6 @@ async def test_waiting_for_a_request_ends_with_the_grant(hosts: str, zk: Client)
                 await trio.sleep_forever()
 
 
-@pytest.mark.trio
 async def test_the_requests_that_a_grant_costs(hosts: str) -> None:
     """Features that are not used cost nothing. One request, which the block does not wait for, sets the watch
     for a deletion."""
@@ -390,7 +371,6 @@ async def test_the_requests_that_a_grant_costs(hosts: str) -> None:
         ]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session", [False, True], ids=["session kept", "session lost"])
 async def test_a_request_whose_reply_was_lost(autojump_clock: MockClock, session: bool) -> None:
     async with open_world(2) as world:
@@ -423,7 +403,6 @@ async def _ask(zk: Client, asked: list[int]) -> None:
 # -- watching the holders ------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_holders_of_a_lock(hosts: str, zk: Client) -> None:
     async with (
         coord.connect(hosts, timeout=30) as looking,
@@ -443,7 +422,6 @@ async def test_holders_of_a_lock(hosts: str, zk: Client) -> None:
             pass
 
 
-@pytest.mark.trio
 async def test_holders_of_a_read_write_lock(zk: Client) -> None:
     rw, other = ReadWriteLock(zk, PATH), ReadWriteLock(zk, PATH)
     async with rw.read.watch_holders() as states:
@@ -461,7 +439,6 @@ async def test_holders_of_a_read_write_lock(zk: Client) -> None:
         assert await anext(states) == ()
 
 
-@pytest.mark.trio
 async def test_watching_a_sole_holder_costs_one_watch(hosts: str, zk: Client) -> None:
     """Contenders that join behind the holder wake nobody."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as looking:

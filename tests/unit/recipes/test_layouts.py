@@ -76,7 +76,6 @@ async def nothing_of_ours_stays(zk: Client) -> AsyncIterator[None]:
     assert set(await zk.children(PATH)) <= before
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("mine", "theirs"), INCOMPATIBLE)
 async def test_incompatible_contenders_are_refused_in_any_order(zk: Client, mine: str, theirs: str) -> None:
     await zk.create(f"{PATH}/_c_{U}{theirs}", ephemeral=True, sequential=True, make_parents=True)
@@ -86,7 +85,6 @@ async def test_incompatible_contenders_are_refused_in_any_order(zk: Client, mine
                 pytest.fail("granted")
 
 
-@pytest.mark.trio
 async def test_an_attempt_that_does_not_wait_is_refused_too(zk: Client) -> None:
     async with mutex(zk):
         with pytest.raises(LayoutConflict):
@@ -94,7 +92,6 @@ async def test_an_attempt_that_does_not_wait_is_refused_too(zk: Client) -> None:
                 pytest.fail("granted")
 
 
-@pytest.mark.trio
 async def test_compatible_contenders_share_a_queue(zk: Client) -> None:
     async with ReadWriteLock(zk, PATH).read, ReadWriteLock(zk, PATH).read:
         with pytest.raises(trio.WouldBlock):
@@ -111,7 +108,6 @@ async def test_compatible_contenders_share_a_queue(zk: Client) -> None:
                 pytest.fail("granted twice")
 
 
-@pytest.mark.trio
 async def test_an_incompatible_contender_that_joins_later(zk: Client) -> None:
     """It is noticed when our turn comes, before anything is granted."""
     first = await zk.create(f"{PATH}/_c_{U}-lock-", ephemeral=True, sequential=True, make_parents=True)
@@ -136,7 +132,6 @@ async def test_an_incompatible_contender_that_joins_later(zk: Client) -> None:
     assert [f"{PATH}/{name}" for name in await zk.children(PATH)] == [incompatible]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("other", [kazoo_lock, curator_write], ids=["kazoo", "read/write"])
 async def test_two_that_join_at_once_never_both_hold(zk: Client, other: Entry) -> None:
     """The one that has created its znode later sees the other's, so at least one of them is refused."""
@@ -162,7 +157,6 @@ async def test_two_that_join_at_once_never_both_hold(zk: Client, other: Entry) -
         await until_empty(zk, PATH)
 
 
-@pytest.mark.trio
 async def test_unknown_names_are_waited_for_or_refused_if_strict(zk: Client) -> None:
     unknown = await zk.create(f"{PATH}/n_", ephemeral=True, sequential=True, make_parents=True)
     held = trio.Event()
@@ -188,7 +182,6 @@ async def test_unknown_names_are_waited_for_or_refused_if_strict(zk: Client) -> 
         await held.wait()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     "name", ["3000000001", "2026122123", "door-lock-0000000007", "0123456789abcdef0123450000000001"]
 )
@@ -202,7 +195,6 @@ async def test_numbered_children_of_the_program_are_no_contenders(zk: Client, na
                 assert [holder.mine for holder in await states.receive()] == [True]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("wait", [True, False])
 @pytest.mark.parametrize(("mine", "theirs"), [(KAZOO, CURATOR), (CURATOR, KAZOO)], ids=["kazoo", "curator"])
 async def test_a_semaphore_refuses_holders_of_the_other_layout(
@@ -221,7 +213,6 @@ async def test_a_semaphore_refuses_holders_of_the_other_layout(
             pass  # the other layout's empty parents do not count
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("head_start", range(6))
 async def test_semaphores_of_both_layouts_that_start_together_never_both_hold(
     zk: Client, head_start: int
@@ -243,7 +234,6 @@ async def test_semaphores_of_both_layouts_that_start_together_never_both_hold(
         nursery.start_soon(hold, CURATOR, 2)
 
 
-@pytest.mark.trio
 async def test_a_lease_refuses_a_curator_lock_at_its_path(zk: Client) -> None:
     await zk.create(f"{PATH}/_c_{U}-lock-", ephemeral=True, sequential=True, make_parents=True)
     async with nothing_of_ours_stays(zk):
@@ -251,7 +241,6 @@ async def test_a_lease_refuses_a_curator_lock_at_its_path(zk: Client) -> None:
             await Lease(zk, PATH, 60).take()
 
 
-@pytest.mark.trio
 async def test_the_queue_of_a_semaphore_is_checked_too(zk: Client) -> None:
     await zk.create(f"{PATH}-__lock__/_c_{U}-lock-", ephemeral=True, sequential=True, make_parents=True)
     with pytest.raises(LayoutConflict):
@@ -259,7 +248,6 @@ async def test_the_queue_of_a_semaphore_is_checked_too(zk: Client) -> None:
             pytest.fail("granted")
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR, CURATOR_LATCH], ids=lambda layout: layout.name)
 async def test_pitfall_21_children_without_a_number_never_count(zk: Client, layout: Layout) -> None:
     for name in ("lease_holder", "ready", f"{U}__party__", "config"):
@@ -268,7 +256,6 @@ async def test_pitfall_21_children_without_a_number_never_count(zk: Client, layo
         pass
 
 
-@pytest.mark.trio
 async def test_contenders_of_any_layout_are_listed(zk: Client) -> None:
     """Listing them raises no error."""
     await zk.create(f"{PATH}/_c_{U}-lock-", b"theirs", ephemeral=True, sequential=True, make_parents=True)

@@ -45,7 +45,6 @@ def clock() -> Clock:
     return Clock()
 
 
-@pytest.mark.trio
 async def test_one_holder_until_its_end(zk: Client, clock: Clock) -> None:
     one, two = (Lease(zk, PATH, 60, name, clock=clock) for name in ("one", "two"))
     assert await one.current() is None
@@ -68,7 +67,6 @@ async def test_one_holder_until_its_end(zk: Client, clock: Clock) -> None:
     assert await one.take() is not None
 
 
-@pytest.mark.trio
 async def test_it_outlives_its_session(hosts: str, zk: Client, clock: Clock) -> None:
     async with coord.connect(hosts) as client:
         end = await Lease(client, PATH, 60, "one", clock=clock).take()
@@ -77,7 +75,6 @@ async def test_it_outlives_its_session(hosts: str, zk: Client, clock: Clock) -> 
     assert await zk.children(PATH) == ["lease_holder"]
 
 
-@pytest.mark.trio
 async def test_the_znode_has_kazoos_format(zk: Client, clock: Clock) -> None:
     await Lease(zk, PATH, 60, clock=clock).take()
     data, stat = await zk.get(RECORD)
@@ -103,7 +100,6 @@ def test_data_that_are_not_a_lease_raise_an_error(data: bytes) -> None:
     assert decode_lease(encode_lease(held)) == held
 
 
-@pytest.mark.trio
 async def test_invalid_arguments_are_refused(zk: Client) -> None:
     for seconds in (0.5, -1, float("nan"), float("inf")):
         with pytest.raises(ValueError, match="1 to"):
@@ -117,7 +113,6 @@ async def test_invalid_arguments_are_refused(zk: Client) -> None:
         await Lease(zk, PATH, 60, "x" * 2_000_000).take()
 
 
-@pytest.mark.trio
 async def test_only_one_of_many_clients_gets_it(hosts: str) -> None:
     ends: list[datetime | None] = []
 
@@ -130,7 +125,6 @@ async def test_only_one_of_many_clients_gets_it(hosts: str) -> None:
     assert len([end for end in ends if end is not None]) == 1
 
 
-@pytest.mark.trio
 async def test_several_leases(zk: Client, clock: Clock) -> None:
     one, two, three = (MultiLease(zk, 2, PATH, 60, name, clock=clock) for name in ("one", "two", "three"))
     first = await one.take()
@@ -147,7 +141,6 @@ async def test_several_leases(zk: Client, clock: Clock) -> None:
     assert [held.holder for held in await one.holders()] == ["three", "two"]
 
 
-@pytest.mark.trio
 async def test_the_holder_is_read_from_the_leader(hosts: str, clock: Clock) -> None:
     """The connected server may lag behind, and a holder would take a second lease."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
@@ -158,7 +151,6 @@ async def test_the_holder_is_read_from_the_leader(hosts: str, clock: Clock) -> N
 # -- lost replies -------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session_too", [False, True])
 async def test_after_a_lost_reply_the_request_is_repeated(
     hosts: str, zk: Client, clock: Clock, session_too: bool
@@ -193,7 +185,6 @@ async def _end_session(hosts: str, client: Client, proxy: Proxy) -> None:
     proxy.reopen()
 
 
-@pytest.mark.trio
 async def test_cancelled_at_any_step_it_leaves_no_lock(autojump_clock: MockClock, clock: Clock) -> None:
     async with open_world(1) as world:
         zk = world.members[0].zk

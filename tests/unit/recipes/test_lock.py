@@ -46,7 +46,6 @@ PATH = "/locks/one"
 # -- exclusive, in order ------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_one_at_a_time_with_many_contenders(hosts: str) -> None:
     inside, most, entered, tokens = 0, 0, 0, []
 
@@ -68,7 +67,6 @@ async def test_one_at_a_time_with_many_contenders(hosts: str) -> None:
     assert tokens == sorted(set(tokens))  # the tokens always increase
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
 async def test_first_come_first_served(zk: Client, layout: Layout) -> None:
     order: list[int] = []
@@ -85,7 +83,6 @@ async def test_first_come_first_served(zk: Client, layout: Layout) -> None:
     assert order == list(range(8))
 
 
-@pytest.mark.trio
 async def test_pitfall_9_one_release_wakes_one(hosts: str, zk: Client, zookeeper: str | None) -> None:
     """Fifty contenders wait, each for the one before it. When the holder leaves, a single one is woken."""
     holding = trio.Event()
@@ -114,7 +111,6 @@ async def test_pitfall_9_one_release_wakes_one(hosts: str, zk: Client, zookeeper
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_pitfall_16_the_timeout_is_for_the_whole_acquisition(zk: Client) -> None:
     async with Lock(zk, PATH):
         with pytest.raises(trio.TooSlowError):
@@ -130,7 +126,6 @@ HOLDER = f"held by session 0x[0-9a-f]+ with the data b'host7'{OWNER}$"
 HELD = f"{PATH} was not granted within 5 s: {HOLDER}"
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("recipe", "message"),
     [
@@ -155,7 +150,6 @@ async def test_a_timeout_says_what_was_not_granted_and_who_holds_it(
                 pytest.fail("held twice")
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("parallel", [False, True])
 async def test_a_timeout_says_who_is_running_a_turn(zk: Client, parallel: bool) -> None:
     async def run_turn(task_status: trio.TaskStatus) -> None:
@@ -171,7 +165,6 @@ async def test_a_timeout_says_who_is_running_a_turn(zk: Client, parallel: bool) 
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_timeout_without_a_server_says_so() -> None:
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
         await server.kill()
@@ -181,7 +174,6 @@ async def test_a_timeout_without_a_server_says_so() -> None:
                 pytest.fail("there is no server")
 
 
-@pytest.mark.trio
 async def test_pitfall_3_an_attempt_that_does_not_wait_leaves_nothing(zk: Client) -> None:
     async with Lock(zk, PATH).acquire(wait=False):
         for _ in range(10):
@@ -193,7 +185,6 @@ async def test_pitfall_3_an_attempt_that_does_not_wait_leaves_nothing(zk: Client
         pass
 
 
-@pytest.mark.trio
 async def test_pitfall_3_an_attempt_that_does_not_wait_reads_from_the_leader(hosts: str, zk: Client) -> None:
     """A server that lags behind may still show a former holder. The attempt costs a single read."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
@@ -205,7 +196,6 @@ async def test_pitfall_3_an_attempt_that_does_not_wait_reads_from_the_leader(hos
         assert proxy.requests == [Op.SYNC, Op.GET_CHILDREN2]
 
 
-@pytest.mark.trio
 async def test_locked_says_whether_acquire_would_wait(zk: Client) -> None:
     lock, both = Lock(zk, PATH), ReadWriteLock(zk, PATH)
 
@@ -220,7 +210,6 @@ async def test_locked_says_whether_acquire_would_wait(zk: Client) -> None:
     assert await answers() == [False, False, False]
 
 
-@pytest.mark.trio
 async def test_the_constructor_sets_a_default_timeout(hosts: str, zk: Client) -> None:
     async def enter(block) -> None:
         async with block:
@@ -243,7 +232,6 @@ async def test_the_constructor_sets_a_default_timeout(hosts: str, zk: Client) ->
             assert waiting.cancelled_caught
 
 
-@pytest.mark.trio
 async def test_two_attempts_that_do_not_wait(zk: Client) -> None:
     """Both may see an empty line. At most one has the lock at a time, and nothing is left behind."""
     holders: list[int] = []
@@ -264,7 +252,6 @@ async def test_two_attempts_that_do_not_wait(zk: Client) -> None:
     await until_empty(zk, PATH)
 
 
-@pytest.mark.trio
 async def test_a_task_cannot_wait_for_itself(zk: Client) -> None:
     lock = Lock(zk, PATH)
     async with lock:
@@ -275,7 +262,6 @@ async def test_a_task_cannot_wait_for_itself(zk: Client) -> None:
         pass
 
 
-@pytest.mark.trio
 async def test_a_task_that_waits_for_itself_through_another_object_is_warned(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -293,7 +279,6 @@ async def test_a_task_that_waits_for_itself_through_another_object_is_warned(
     ]
 
 
-@pytest.mark.trio
 async def test_a_self_deadlock_through_another_object_is_detected(zk: Client) -> None:
     async with Lock(zk, PATH):
         for again in (Lock(zk, PATH), Election(zk, PATH).lead(), ReadWriteLock(zk, PATH).read):
@@ -306,7 +291,6 @@ async def test_a_self_deadlock_through_another_object_is_detected(zk: Client) ->
         assert limit.cancelled_caught
 
 
-@pytest.mark.trio
 async def test_a_reentrant_lock_that_was_lost_is_not_entered_again(zk: Client) -> None:
     with pytest.raises(LockLost):
         async with Lock(zk, PATH, reentrant=True) as outer:
@@ -321,7 +305,6 @@ async def test_a_reentrant_lock_that_was_lost_is_not_entered_again(zk: Client) -
                         pass  # of the one that is held
 
 
-@pytest.mark.trio
 async def test_a_reentrant_lock_is_released_by_its_outermost_block(hosts: str, zk: Client) -> None:
     async with Lock(zk, PATH, reentrant=True) as outer:
         async with Lock(zk, PATH, reentrant=True) as inner:
@@ -339,7 +322,6 @@ async def try_in_vain(lock: Lock) -> None:
             pytest.fail("it is held")
 
 
-@pytest.mark.trio
 async def test_contenders_are_listed_in_order(zk: Client) -> None:
     async with trio.open_nursery() as nursery:
 
@@ -363,7 +345,6 @@ async def test_contenders_are_listed_in_order(zk: Client) -> None:
     assert await Lock(zk, "/nowhere").contenders() == []
 
 
-@pytest.mark.trio
 async def test_pitfall_21_other_children_are_ignored(zk: Client) -> None:
     await zk.create(f"{PATH}/lease_holder", make_parents=True)
     async with Lock(zk, PATH):
@@ -378,7 +359,6 @@ async def test_pitfall_21_other_children_are_ignored(zk: Client) -> None:
             pass
 
 
-@pytest.mark.trio
 async def test_pitfall_14_contenders_with_equal_numbers_are_sorted_by_age(zk: Client) -> None:
     """Curator's downgraded readers have such numbers, and so does a sequence after its overflow."""
     await zk.create(PATH, make_parents=True)
@@ -400,7 +380,6 @@ async def test_pitfall_14_contenders_with_equal_numbers_are_sorted_by_age(zk: Cl
         await held.wait()
 
 
-@pytest.mark.trio
 async def test_pitfall_15_the_parent_may_be_deleted(zk: Client) -> None:
     async with Lock(zk, PATH):
         pass
@@ -412,7 +391,6 @@ async def test_pitfall_15_the_parent_may_be_deleted(zk: Client) -> None:
 # -- tokens and fences --------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_pitfall_15_tokens_increase_even_after_the_parent_was_created_again(zk: Client) -> None:
     tokens = []
     for _ in range(3):
@@ -425,7 +403,6 @@ async def test_pitfall_15_tokens_increase_even_after_the_parent_was_created_agai
     assert tokens == sorted(set(tokens))
 
 
-@pytest.mark.trio
 async def test_a_write_of_a_lost_grant_is_refused(zk: Client) -> None:
     await zk.create("/last", b"")
     with pytest.raises(LockLost):
@@ -439,7 +416,6 @@ async def test_a_write_of_a_lost_grant_is_refused(zk: Client) -> None:
     assert (await zk.get("/last"))[0] == b"one"
 
 
-@pytest.mark.trio
 async def test_other_errors_of_a_fenced_transaction_are_raised_unchanged(zk: Client) -> None:
     async with Lock(zk, PATH) as grant:
         with pytest.raises(NoNode) as caught:
@@ -460,7 +436,6 @@ async def test_other_errors_of_a_fenced_transaction_are_raised_unchanged(zk: Cli
         assert await tx.commit() == [None, "/made", None]
 
 
-@pytest.mark.trio
 async def test_verify_asks_the_server(zk: Client) -> None:
     with pytest.raises(LockLost):
         async with Lock(zk, PATH) as grant:
@@ -474,7 +449,6 @@ async def test_verify_asks_the_server(zk: Client) -> None:
 # -- losing it ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_pitfall_1_the_block_is_cancelled_when_the_session_ends(hosts: str) -> None:
     cancelled = False
     async with coord.connect(hosts, timeout=30) as zk:
@@ -495,7 +469,6 @@ async def test_pitfall_1_the_block_is_cancelled_when_the_session_ends(hosts: str
             assert not grant.lost
 
 
-@pytest.mark.trio
 async def test_the_block_is_cancelled_before_the_session_can_have_expired(hosts: str) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(hosts, timeout=30) as other:
         async with coord.connect(proxy.hosts, timeout=2.0) as zk, trio.open_nursery() as nursery:
@@ -517,7 +490,6 @@ async def test_the_block_is_cancelled_before_the_session_can_have_expired(hosts:
     assert order == ["the body was stopped", "the other holds it"]
 
 
-@pytest.mark.trio
 async def test_a_loss_without_a_checkpoint_is_noticed_at_the_end(
     hosts: str, zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -532,7 +504,6 @@ async def test_a_loss_without_a_checkpoint_is_noticed_at_the_end(
     await until_empty(zk, PATH)
 
 
-@pytest.mark.trio
 async def test_move_on_ends_the_block_without_an_error(hosts: str) -> None:
     async with coord.connect(hosts, timeout=30) as zk:
         async with Lock(zk, PATH).acquire(on_loss="move_on") as grant:
@@ -541,7 +512,6 @@ async def test_move_on_ends_the_block_without_an_error(hosts: str) -> None:
         assert grant.lost
 
 
-@pytest.mark.trio
 async def test_a_loss_that_a_child_task_notices_is_raised_bare(zk: Client) -> None:
     async def work(grant: Grant) -> None:
         with trio.CancelScope(shield=True):  # as if the loss was noticed before the cancellation
@@ -559,7 +529,6 @@ async def test_a_loss_that_a_child_task_notices_is_raised_bare(zk: Client) -> No
     await hold(on_loss="move_on")
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("hangs", [False, True])
 async def test_the_longest_time_of_holding(hosts: str, zk: Client, hangs: bool) -> None:
     tokens = []
@@ -582,7 +551,6 @@ async def test_the_longest_time_of_holding(hosts: str, zk: Client, hangs: bool) 
     assert zk.session.generation == 1
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("recipe", [Lock, partial(Semaphore, limit=1)], ids=["lock", "semaphore"])
 @pytest.mark.parametrize("tick_time", [10.0])
 async def test_an_endless_wait_names_the_holder(
@@ -609,7 +577,6 @@ async def test_an_endless_wait_names_the_holder(
     assert "host7" in warning
 
 
-@pytest.mark.trio
 async def test_pitfall_8_a_short_interruption_has_no_effect(hosts: str) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
         async with trio.open_nursery() as nursery:
@@ -636,7 +603,6 @@ async def test_pitfall_8_a_short_interruption_has_no_effect(hosts: str) -> None:
             await got_it.wait()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("failure", [ValueError("mine"), ExceptionGroup("mine", [ValueError("inner")])])
 async def test_an_exception_of_the_block_is_raised_unchanged(zk: Client, failure: Exception) -> None:
     with pytest.raises(type(failure)) as caught:
@@ -647,7 +613,6 @@ async def test_an_exception_of_the_block_is_raised_unchanged(zk: Client, failure
     await until_empty(zk, PATH)
 
 
-@pytest.mark.trio
 async def test_an_exception_of_the_block_takes_precedence_over_the_loss(hosts: str) -> None:
     failure = ValueError("mine")
     async with coord.connect(hosts, timeout=30) as zk:
@@ -662,7 +627,6 @@ async def test_an_exception_of_the_block_takes_precedence_over_the_loss(hosts: s
     assert "lost" in failure.__notes__[0]
 
 
-@pytest.mark.trio
 async def test_a_cancellation_from_outside_passes_unchanged(zk: Client) -> None:
     with trio.move_on_after(math.inf) as scope:
         async with Lock(zk, PATH):
@@ -675,7 +639,6 @@ async def test_a_cancellation_from_outside_passes_unchanged(zk: Client) -> None:
 # -- lost replies -------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
 async def test_after_a_lost_reply_the_znode_is_found(hosts: str, layout: Layout) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
@@ -689,7 +652,6 @@ async def test_after_a_lost_reply_the_znode_is_found(hosts: str, layout: Layout)
         assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_pitfall_5_a_znode_of_a_lost_session_is_not_ours(hosts: str) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
         await zk.ensure_path(PATH)
@@ -713,7 +675,6 @@ async def test_pitfall_5_a_znode_of_a_lost_session_is_not_ours(hosts: str) -> No
         await until_empty(zk, PATH)
 
 
-@pytest.mark.trio
 async def test_after_a_lost_session_a_contender_rejoins_at_the_end(hosts: str, zk: Client) -> None:
     order: list[str] = []
 
@@ -762,7 +723,6 @@ async def cancel_at(zk: Client, checkpoint: int) -> bool:
     return reached >= checkpoint
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("contended", [False, True])
 async def test_pitfall_4_cancelled_at_any_step_it_leaves_no_znode(
     hosts: str, zk: Client, contended: bool
@@ -797,7 +757,6 @@ async def release_when_joined(zk: Client, release: trio.Event) -> None:
     release.set()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("named", [True, False], ids=["with its name", "without the reply that names it"])
 async def test_s38_a_contender_that_gives_up_while_suspended_leaves_no_znode(
     hosts: str, zk: Client, named: bool
@@ -831,7 +790,6 @@ async def test_s38_a_contender_that_gives_up_while_suspended_leaves_no_znode(
             pass
 
 
-@pytest.mark.trio
 async def test_pitfall_18_leaving_does_not_wait_for_a_connection(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
         async with Lock(client, PATH):
@@ -845,7 +803,6 @@ async def test_pitfall_18_leaving_does_not_wait_for_a_connection(hosts: str, zk:
         await until_empty(zk, PATH)
 
 
-@pytest.mark.trio
 async def test_the_next_contender_enters_although_the_reply_to_the_delete_is_lost(
     hosts: str, zk: Client
 ) -> None:
@@ -857,7 +814,6 @@ async def test_the_next_contender_enters_although_the_reply_to_the_delete_is_los
             pass
 
 
-@pytest.mark.trio
 async def test_pitfall_10_the_watch_on_the_predecessor_is_not_left_behind(hosts: str, zk: Client) -> None:
     """A contender that has left gets no more events."""
     async with coord.connect(hosts, timeout=30) as waiter, Lock(zk, PATH) as grant:
@@ -879,7 +835,6 @@ def test_the_repr_of_a_grant() -> None:
 # -- paths --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_at_the_root_of_a_chroot_that_does_not_exist_yet(hosts: str) -> None:
     async with coord.connect(f"{hosts}/not/yet") as zk:
         async with Lock(zk, "/").watch_holders() as holders:
@@ -889,7 +844,6 @@ async def test_at_the_root_of_a_chroot_that_does_not_exist_yet(hosts: str) -> No
         assert await zk.children("/") == []
 
 
-@pytest.mark.trio
 async def test_invalid_paths(zk: Client) -> None:
     for path in ("locks", ""):  # the empty string is not the root
         with pytest.raises(ValueError, match="it must start with '/'"):
@@ -899,7 +853,6 @@ async def test_invalid_paths(zk: Client) -> None:
             pytest.fail("held")
 
 
-@pytest.mark.trio
 async def test_below_an_ephemeral_znode(zk: Client) -> None:
     await zk.create("/eph", ephemeral=True)
     for path in ("/eph", "/eph/lock"):

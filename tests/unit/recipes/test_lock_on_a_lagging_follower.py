@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import deque
 from contextlib import AsyncExitStack
 
-import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
@@ -76,7 +75,6 @@ async def deliver(network, delayed):
         await network.pending.wait()
 
 
-@pytest.mark.trio
 async def test_a_waiter_does_not_trust_a_follower_that_missed_the_deletion_of_its_znode():
     ensemble, delayed, holders = Ensemble(), set(), []
     network = Network(3, ensemble)

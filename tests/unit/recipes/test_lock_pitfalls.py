@@ -55,7 +55,6 @@ class Holding:
             await self.leave.wait()
 
 
-@pytest.mark.trio
 async def test_pitfall_2_a_lock_object_keeps_no_trace_of_a_lost_grant(hosts: str) -> None:
     async with coord.connect(hosts, timeout=30) as zk:
         lock = Lock(zk, PATH)
@@ -70,7 +69,6 @@ async def test_pitfall_2_a_lock_object_keeps_no_trace_of_a_lost_grant(hosts: str
             assert [*tokens, grant.token] == sorted({*tokens, grant.token})
 
 
-@pytest.mark.trio
 async def test_pitfall_6_being_first_with_a_znode_that_is_not_ours_is_not_enough(
     hosts: str, zk: Client
 ) -> None:
@@ -94,7 +92,6 @@ async def test_pitfall_6_being_first_with_a_znode_that_is_not_ours_is_not_enough
     await until_empty(zk, PATH)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
 async def test_pitfall_7_names_do_not_grow(hosts: str, zk: Client, layout: Layout) -> None:
     guid = {KAZOO: "[0-9a-f]{32}__lock__", CURATOR: "_c_[0-9a-f-]{36}-lock-"}[layout]
@@ -114,7 +111,6 @@ async def test_pitfall_7_names_do_not_grow(hosts: str, zk: Client, layout: Layou
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_pitfall_31_a_predecessor_that_leaves_before_it_is_watched(hosts: str, zk: Client) -> None:
     """The nearest predecessor leaves between the list and the watch. The one before it still leads."""
     first, second = Holding(zk), Holding(zk)
@@ -140,7 +136,6 @@ async def test_pitfall_31_a_predecessor_that_leaves_before_it_is_watched(hosts: 
         second.leave.set()
 
 
-@pytest.mark.trio
 async def test_pitfall_30_after_everything_was_lost_there_is_a_leader_again(hosts: str, zk: Client) -> None:
     """The path is deleted with all contenders, and all connections break."""
     led: list[int] = []
@@ -176,7 +171,6 @@ async def test_pitfall_30_after_everything_was_lost_there_is_a_leader_again(host
     assert len(led) == 3  # the first term was lost; then each of them has had one
 
 
-@pytest.mark.trio
 async def test_pitfall_32_the_end_of_a_session_ends_only_its_own_term(hosts: str) -> None:
     terms: list[Grant] = []
     async with coord.connect(hosts, timeout=30) as zk:
@@ -204,7 +198,6 @@ async def test_pitfall_32_the_end_of_a_session_ends_only_its_own_term(hosts: str
         await trio.lowlevel.checkpoint()  # a term that has ended cancels nothing
 
 
-@pytest.mark.trio
 async def test_pitfall_32_a_cancelled_leader_still_steps_down(zk: Client) -> None:
     with trio.CancelScope() as scope:
         async with Election(zk, PATH).lead():
@@ -212,7 +205,6 @@ async def test_pitfall_32_a_cancelled_leader_still_steps_down(zk: Client) -> Non
     assert await zk.children(PATH) == []  # immediately
 
 
-@pytest.mark.trio
 async def test_pitfall_33_a_znode_of_an_earlier_process_is_waited_for(hosts: str, zk: Client) -> None:
     """Its znode, with the same data, is first in line, but does not make anybody the leader, not even for a
     moment."""

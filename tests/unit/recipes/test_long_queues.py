@@ -17,8 +17,6 @@ from tests.support.proxy import open_proxy
 from tests.support.waiting import until
 from tests.unit.recipes.contenders import until_waiting
 
-pytestmark = pytest.mark.trio
-
 PATH = "/queue"
 WAITERS = 12
 RECIPES = {

@@ -31,7 +31,6 @@ async def queue_item(zk):
         pass
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("wait", "seconds", "level"),
     [

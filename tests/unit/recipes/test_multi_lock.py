@@ -20,7 +20,6 @@ async def free(zk: Client, *paths: str) -> list[bool]:
     return [not await Lock(zk, path).contenders() for path in paths]
 
 
-@pytest.mark.trio
 async def test_all_locks_in_any_order(hosts: str, zk: Client) -> None:
     """Taken in the given order, they would deadlock here."""
     inside = 0
@@ -43,7 +42,6 @@ async def test_all_locks_in_any_order(hosts: str, zk: Client) -> None:
     assert await free(zk, A, B) == [True, True]
 
 
-@pytest.mark.trio
 async def test_if_one_is_not_free_none_is_held(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, Lock(other, B):
         for waits, error in (({"wait": False}, trio.WouldBlock), ({"timeout": 5}, trio.TooSlowError)):
@@ -53,7 +51,6 @@ async def test_if_one_is_not_free_none_is_held(hosts: str, zk: Client) -> None:
             assert await free(zk, A, B, C) == [True, False, True]
 
 
-@pytest.mark.trio
 async def test_losing_one_ends_the_block(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other:
         with pytest.raises(LockLost, match=B):
@@ -73,7 +70,6 @@ def zk_nowhere() -> Client:
     return coord.connect("nowhere.invalid")  # never entered, so it looks for no server
 
 
-@pytest.mark.trio
 async def test_one_path_in_two_ensembles(hosts: str, zk: Client) -> None:
     async with (
         embedded_server(tick_time=1.0) as west,

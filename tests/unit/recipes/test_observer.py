@@ -20,7 +20,6 @@ def told(seen: Recorder) -> list[str]:
     return [f"{event[0]} {event[1]} {event[2]}" for event in seen.of(*RECIPES)]
 
 
-@pytest.mark.trio
 async def test_a_grant_is_reported_with_its_waiting_and_holding_time(hosts: str, zk: coord.Client) -> None:
     seen = Recorder()
     async with coord.connect(hosts, observer=seen, timeout=30) as other:
@@ -40,7 +39,6 @@ async def test_a_grant_is_reported_with_its_waiting_and_holding_time(hosts: str,
     assert released[3] == pytest.approx(3, abs=0.5)
 
 
-@pytest.mark.trio
 async def test_a_failed_acquisition_is_reported_with_its_reason(hosts: str, zk: coord.Client) -> None:
     seen = Recorder()
     async with coord.connect(hosts, observer=seen, timeout=30) as other, Lock(zk, "/lock"):
@@ -55,7 +53,6 @@ async def test_a_failed_acquisition_is_reported_with_its_reason(hosts: str, zk: 
     assert seen.of("granted") == []
 
 
-@pytest.mark.trio
 async def test_a_loss_is_reported_with_its_reason(hosts: str, zk: coord.Client) -> None:
     seen = Recorder()
     async with coord.connect(hosts, observer=seen, timeout=30) as other:
@@ -68,7 +65,6 @@ async def test_a_loss_is_reported_with_its_reason(hosts: str, zk: coord.Client) 
     assert "it was deleted" in loss[4]
 
 
-@pytest.mark.trio
 async def test_each_recipe_is_reported_by_its_name(hosts: str) -> None:
     seen = Recorder()
     async with coord.connect(hosts, observer=seen, timeout=30) as zk:
@@ -89,7 +85,6 @@ async def test_each_recipe_is_reported_by_its_name(hosts: str) -> None:
     assert len(seen.of("released")) == len(granted)
 
 
-@pytest.mark.trio
 async def test_a_recipe_made_of_others_is_reported_once(hosts: str) -> None:
     seen = Recorder()
     async with coord.connect(hosts, observer=seen, timeout=30) as zk, Once(zk, "/job").turn("today"):
@@ -97,7 +92,6 @@ async def test_a_recipe_made_of_others_is_reported_once(hosts: str) -> None:
     assert told(seen) == ["wait_began Once /job", "granted Once /job", "released Once /job"]
 
 
-@pytest.mark.trio
 async def test_a_reentrant_lock_is_reported_once(hosts: str) -> None:
     seen = Recorder()
     async with coord.connect(hosts, observer=seen, timeout=30) as zk:
@@ -111,7 +105,6 @@ async def test_a_reentrant_lock_is_reported_once(hosts: str) -> None:
     ]
 
 
-@pytest.mark.trio
 async def test_short_holds_are_reported_without_errors(hosts: str) -> None:
     seen = Recorder()
     async with coord.connect(hosts, observer=seen, timeout=30) as zk:
@@ -121,7 +114,6 @@ async def test_short_holds_are_reported_without_errors(hosts: str) -> None:
     assert {event[4] for event in seen.of("request_ended")} == {""}
 
 
-@pytest.mark.trio
 async def test_a_decorated_function_is_reported_like_a_block(hosts: str) -> None:
     seen = Recorder()
     async with coord.connect(hosts, observer=seen, timeout=30) as zk:
@@ -139,7 +131,6 @@ class Broken(coord.Observer):
         raise ValueError("boom")
 
 
-@pytest.mark.trio
 async def test_an_observer_that_raises_does_not_affect_grants(hosts: str) -> None:
     async with coord.connect(hosts, observer=Broken(), timeout=30) as zk:
         for _ in range(2):

@@ -29,7 +29,6 @@ def tick_time() -> float:
     return 5.0
 
 
-@pytest.mark.trio
 async def test_one_of_several_workers_does_it_each_day(hosts: str) -> None:
     did: list[tuple[int, str]] = []
 
@@ -47,7 +46,6 @@ async def test_one_of_several_workers_does_it_each_day(hosts: str) -> None:
     assert sorted(day for _, day in did) == ["monday", "tuesday"]
 
 
-@pytest.mark.trio
 async def test_a_late_worker_does_nothing(zk: Client) -> None:
     for within, times in ((3600, 1), (0, 4)):
         job = Once(zk, f"{PATH}/{within}", within=within)
@@ -58,7 +56,6 @@ async def test_a_late_worker_does_nothing(zk: Client) -> None:
         assert turns == [True] * times + [False] * (4 - times)
 
 
-@pytest.mark.trio
 async def test_after_a_failure_or_crash_the_next_worker_does_it(hosts: str, zk: Client) -> None:
     job = Once(zk, PATH)
     with pytest.raises(ZeroDivisionError):
@@ -76,7 +73,6 @@ async def test_after_a_failure_or_crash_the_next_worker_does_it(hosts: str, zk: 
         assert grant is None
 
 
-@pytest.mark.trio
 async def test_a_worker_that_does_not_wait_relies_only_on_one_with_the_same_turn(
     hosts: str, zk: Client
 ) -> None:
@@ -97,7 +93,6 @@ async def test_a_worker_that_does_not_wait_relies_only_on_one_with_the_same_turn
                 assert grant
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("parallel", [False, True])
 async def test_a_worker_that_does_not_wait_does_the_turn_if_the_others_have_just_left(
     hosts: str, zk: Client, *, parallel: bool
@@ -119,7 +114,6 @@ async def test_a_worker_that_does_not_wait_does_the_turn_if_the_others_have_just
         assert done.is_set()
 
 
-@pytest.mark.trio
 async def test_the_block_of_a_worker_without_work_delays_nobody(hosts: str, zk: Client) -> None:
     async with Once(zk, PATH).turn("monday"):
         pass
@@ -129,7 +123,6 @@ async def test_the_block_of_a_worker_without_work_delays_nobody(hosts: str, zk: 
             assert theirs
 
 
-@pytest.mark.trio
 async def test_running_a_function(zk: Client) -> None:
     async def report(grant: Grant) -> int:
         return grant.token
@@ -138,7 +131,6 @@ async def test_running_a_function(zk: Client) -> None:
     assert await Once(zk, PATH).run(report, "monday") is None
 
 
-@pytest.mark.trio
 async def test_after_a_lost_reply_the_record_is_read(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
         async with Once(client, PATH).turn("monday") as grant:
@@ -149,7 +141,6 @@ async def test_after_a_lost_reply_the_record_is_read(hosts: str, zk: Client) -> 
         assert grant is None
 
 
-@pytest.mark.trio
 async def test_a_turn_ends_well_with_exit_status_0_only(zk: Client) -> None:
     ends = (SystemExit(), SystemExit(0), SystemExit(1), SystemExit("boom"), KeyboardInterrupt(), OSError())
     for number, end in enumerate(ends):
@@ -164,7 +155,6 @@ async def test_a_turn_ends_well_with_exit_status_0_only(zk: Client) -> None:
     assert done == [True, True, False, False, False, False]
 
 
-@pytest.mark.trio
 async def test_a_cancellation_counts_only_before_the_end(zk: Client) -> None:
     done = 0
 
@@ -188,7 +178,6 @@ async def test_a_cancellation_counts_only_before_the_end(zk: Client) -> None:
     assert await cancel_everywhere(attempt, nothing_stays) > 10
 
 
-@pytest.mark.trio
 async def test_no_turn_is_forgotten_before_its_time(zk: Client) -> None:
     names = [*range(SUMMARY_NAMES_MAX + 20), "a/b", "a%2Fb", "", "x" * 100_000, "ü", "\ud83d", ".."]
     for is_new in (True, False):
@@ -197,7 +186,6 @@ async def test_no_turn_is_forgotten_before_its_time(zk: Client) -> None:
                 assert (grant is not None) == is_new
 
 
-@pytest.mark.trio
 async def test_many_records_make_no_turn_larger(hosts: str, zk: Client) -> None:
     """It costs no more requests, and lists nothing but the buckets."""
 
@@ -217,7 +205,6 @@ async def test_many_records_make_no_turn_larger(hosts: str, zk: Client) -> None:
         assert len(await zk.children(f"{PATH}/turns")) <= 2
 
 
-@pytest.mark.trio
 async def test_old_records_are_deleted_a_few_at_a_time(zk: Client) -> None:
     old, later = f"{PATH}/turns/2020-01-01T00Z", f"{PATH}/turns/history"
     for place in range(SHARDS_PER_CLEANUP + 1):
@@ -238,7 +225,6 @@ async def test_old_records_are_deleted_a_few_at_a_time(zk: Client) -> None:
 # -- parallel turns, and workers of the first release ---------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_different_turns_are_done_at_once_if_the_job_allows_it(hosts: str, zk: Client) -> None:
     async with (
         coord.connect(hosts, timeout=30) as other,
@@ -252,7 +238,6 @@ async def test_different_turns_are_done_at_once_if_the_job_allows_it(hosts: str,
             assert grant is None
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("neighbour", ["serial", "released"])
 async def test_a_serial_worker_excludes_all_others(hosts: str, neighbour: str) -> None:
     inside: list[str] = []
@@ -285,7 +270,6 @@ async def test_a_serial_worker_excludes_all_others(hosts: str, neighbour: str) -
     assert sorted(did) == ["a", "b", "c", "d", "e"]
 
 
-@pytest.mark.trio
 async def test_neither_release_repeats_what_the_other_has_done(zk: Client) -> None:
     """Also when the list of the first one is full of later turns."""
     names = [f"R{number}" for number in range(SUMMARY_NAMES_MAX)]
@@ -306,7 +290,6 @@ async def test_neither_release_repeats_what_the_other_has_done(zk: Client) -> No
             assert grant is None
 
 
-@pytest.mark.trio
 async def test_both_releases_tell_turns_without_a_name_apart(zk: Client) -> None:
     async with released_turn(zk, PATH, "", 3600) as is_due:
         assert is_due
@@ -324,7 +307,6 @@ async def test_both_releases_tell_turns_without_a_name_apart(zk: Client) -> None
             assert not is_due
 
 
-@pytest.mark.trio
 @pytest.mark.skipif(chosen_flavour() is not Flavour.COORD, reason="needs a server whose clock can be set")
 async def test_a_program_that_runs_on_needs_no_clock_of_a_server() -> None:
     """Ann does the job each hour. Bob, who begins later, asks each hour, too."""
@@ -343,7 +325,6 @@ async def test_a_program_that_runs_on_needs_no_clock_of_a_server() -> None:
     assert did == [(hour, "ann") for hour in range(3)]
 
 
-@pytest.mark.trio
 async def test_nobody_waits_for_himself(zk: Client) -> None:
     for parallel in (False, True):
         job = Once(zk, f"{PATH}/{parallel}", parallel=parallel)
@@ -356,7 +337,6 @@ async def test_nobody_waits_for_himself(zk: Client) -> None:
 # -- errors ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_errors_have_a_message(zk: Client) -> None:
     with pytest.raises(ValueError, match="'jobs': it must start with '/'"):
         Once(zk, "jobs")

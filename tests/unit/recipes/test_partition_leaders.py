@@ -24,7 +24,6 @@ T = TypeVar("T")
 ORDERS = [TopicPartition("orders", number) for number in range(3)]
 
 
-@pytest.mark.trio
 async def test_partitions_lose_their_leaders_and_get_them_back(zk: Client) -> None:
     topics = Topics(zk, chroot="/kafka")
 
@@ -60,7 +59,6 @@ async def test_partitions_lose_their_leaders_and_get_them_back(zk: Client) -> No
     assert stat.version == 2  # created, shrunk, grown back
 
 
-@pytest.mark.trio
 async def test_a_state_of_a_later_controller_is_not_overwritten(zk: Client) -> None:
     topics = Topics(zk)
     terms = 0
@@ -82,7 +80,6 @@ async def test_a_state_of_a_later_controller_is_not_overwritten(zk: Client) -> N
     assert state == PartitionState(2, 9, 7, (2,))
 
 
-@pytest.mark.trio
 async def test_after_a_lost_reply_the_state_is_decided_again(hosts: str) -> None:
     """The reply to the write is lost. The state is read again, and is already right."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
@@ -122,7 +119,6 @@ async def proxied(hosts: str) -> AsyncIterator[tuple[Proxy, Client]]:
         yield proxy, client
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("partitions", [1, 3])
 async def test_a_leaders_concurrent_change_is_not_overwritten(
     hosts: str, zk: Client, partitions: int
@@ -142,7 +138,6 @@ async def test_a_leaders_concurrent_change_is_not_overwritten(
         await BrokerRegistry(client).run_controller(1, control)
 
 
-@pytest.mark.trio
 async def test_partitions_added_while_a_move_ends_are_kept(hosts: str, zk: Client) -> None:
     async def control(term: Term) -> None:
         topics = Topics(client)
@@ -165,7 +160,6 @@ async def test_partitions_added_while_a_move_ends_are_kept(hosts: str, zk: Clien
         await BrokerRegistry(client).run_controller(1, control)
 
 
-@pytest.mark.trio
 async def test_a_topic_that_is_being_deleted_gets_no_new_znodes(hosts: str, zk: Client) -> None:
     async def control(term: Term) -> None:
         await Topics(zk).create("orders", {0: [1], 1: [1]})
@@ -177,7 +171,6 @@ async def test_a_topic_that_is_being_deleted_gets_no_new_znodes(hosts: str, zk: 
     assert await zk.children("/brokers/topics") == []
 
 
-@pytest.mark.trio
 async def test_settle_notices_a_restart(zk: Client) -> None:
     topics = Topics(zk)
 

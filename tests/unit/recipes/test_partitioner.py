@@ -140,7 +140,6 @@ def test_bad_arguments(arguments: dict[str, object]) -> None:
 # -- sharing --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_members_divide_the_items_and_only_those_that_move_are_released(hosts: str, zk: Client) -> None:
     floor = Floor()
     async with coord.connect(hosts, timeout=30) as other, trio.open_nursery() as nursery:
@@ -165,7 +164,6 @@ async def test_members_divide_the_items_and_only_those_that_move_are_released(ho
     await nothing_stays(zk)
 
 
-@pytest.mark.trio
 async def test_more_members_than_items_and_equal_names(hosts: str) -> None:
     floor = Floor()
     async with coord.connect(hosts, timeout=30) as zk, trio.open_nursery() as nursery:
@@ -177,7 +175,6 @@ async def test_more_members_than_items_and_equal_names(hosts: str) -> None:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_lock_is_released_after_its_worker_has_ended(hosts: str, zk: Client) -> None:
     cleaning, clean = trio.Event(), trio.Event()
     floor = Floor()
@@ -205,7 +202,6 @@ async def test_a_lock_is_released_after_its_worker_has_ended(hosts: str, zk: Cli
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_member_that_is_deleted_again_while_it_joins(hosts: str, zk: Client) -> None:
     """It sees the same list as before, without itself."""
     floor = Floor()
@@ -234,7 +230,6 @@ async def test_a_member_that_is_deleted_again_while_it_joins(hosts: str, zk: Cli
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_member_that_leaves_during_the_settle_time_changes_nothing(autojump_clock: MockClock) -> None:
     floor = Floor()
     async with open_world(2) as world:
@@ -250,7 +245,6 @@ async def test_a_member_that_leaves_during_the_settle_time_changes_nothing(autoj
         assert len(floor.calls) == 5
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("kind", "share"), [(int, [0, 3, 6, 9]), (str, ["0", "11", "4", "7"])])
 async def test_integers_are_sorted_as_numbers_and_strings_as_text(
     autojump_clock: MockClock, kind: type, share: list[object]
@@ -268,7 +262,6 @@ async def test_integers_are_sorted_as_numbers_and_strings_as_text(
         assert sorted(owned) == share
 
 
-@pytest.mark.trio
 async def test_a_member_in_a_crash_loop_does_not_hold_up_the_others(
     autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -294,7 +287,6 @@ async def test_a_member_in_a_crash_loop_does_not_hold_up_the_others(
         assert caplog.text.count(f"the members of the partitioner {PATH} keep changing") == 2  # once each
 
 
-@pytest.mark.trio
 async def test_a_restarted_member_with_a_name_is_counted_once(autojump_clock: MockClock) -> None:
     floor = Floor()
     async with open_world(3) as world:
@@ -315,7 +307,6 @@ async def test_a_restarted_member_with_a_name_is_counted_once(autojump_clock: Mo
 # -- workers --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_an_exception_of_a_worker_is_raised_bare(zk: Client) -> None:
     failure = ValueError("mine")
     ended: list[str] = []
@@ -347,7 +338,6 @@ async def test_an_exception_of_a_worker_is_raised_bare(zk: Client) -> None:
     assert {type(error) for error in group.value.exceptions} == {KeyError, ValueError}
 
 
-@pytest.mark.trio
 async def test_a_cancellation_from_outside_passes(zk: Client) -> None:
     floor = Floor()
     with trio.CancelScope() as scope:
@@ -359,7 +349,6 @@ async def test_a_cancellation_from_outside_passes(zk: Client) -> None:
     await nothing_stays(zk)
 
 
-@pytest.mark.trio
 async def test_a_worker_that_returns_is_done_until_the_item_moves(hosts: str, zk: Client) -> None:
     floor, done = Floor(), []
 
@@ -382,7 +371,6 @@ async def test_a_worker_that_returns_is_done_until_the_item_moves(hosts: str, zk
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_only_the_loss_of_the_workers_own_lock_is_not_an_error(zk: Client) -> None:
     calls: list[int] = []
 
@@ -415,7 +403,6 @@ async def two_at_work(world: World, floor: Floor) -> None:
     await floor.until(one="ace", two="bd")
 
 
-@pytest.mark.trio
 async def test_workers_stop_before_another_member_can_start(autojump_clock: MockClock) -> None:
     floor = Floor()
     async with open_world(2) as world:
@@ -433,7 +420,6 @@ async def test_workers_stop_before_another_member_can_start(autojump_clock: Mock
         assert len(floor.calls) == calls + 3
 
 
-@pytest.mark.trio
 async def test_pitfall_52_a_short_interruption_has_no_effect(autojump_clock: MockClock) -> None:
     floor = Floor()
     async with open_world(2) as world:
@@ -452,7 +438,6 @@ async def test_pitfall_52_a_short_interruption_has_no_effect(autojump_clock: Moc
         assert (world.members[0].zk.session.id, len(floor.calls)) == (session, 8)
 
 
-@pytest.mark.trio
 async def test_pitfall_46_after_a_lost_session_it_joins_again(hosts: str, zk: Client) -> None:
     floor = Floor()
     async with coord.connect(hosts, timeout=30) as one, trio.open_nursery() as nursery:
@@ -473,7 +458,6 @@ async def test_pitfall_46_after_a_lost_session_it_joins_again(hosts: str, zk: Cl
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session_too", [False, True], ids=["reply", "reply and session"])
 async def test_pitfall_46_joining_when_the_reply_is_lost(hosts: str, zk: Client, session_too: bool) -> None:
     floor = Floor()
@@ -494,7 +478,6 @@ async def test_pitfall_46_joining_when_the_reply_is_lost(hosts: str, zk: Client,
         await nothing_stays(zk)
 
 
-@pytest.mark.trio
 async def test_leaving_does_not_wait_for_a_connection(hosts: str, zk: Client) -> None:
     floor = Floor()
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as one:
@@ -510,7 +493,6 @@ async def test_leaving_does_not_wait_for_a_connection(hosts: str, zk: Client) ->
         await nothing_stays(zk)
 
 
-@pytest.mark.trio
 async def test_closing_the_client_ends_run(hosts: str) -> None:
     async with coord.connect(hosts, timeout=30) as zk:
         pass
@@ -518,7 +500,6 @@ async def test_closing_the_client_ends_run(hosts: str) -> None:
         await partitioner(zk, "one").run(Floor().worker("one"))
 
 
-@pytest.mark.trio
 async def test_cancelled_at_any_step_it_leaves_nothing(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
 

@@ -52,7 +52,6 @@ def test_the_formula_is_fixed_and_the_shares_are_roughly_even():
     assert [len(share) for share in shares] == [100, 91, 112, 83, 96, 114, 81, 108, 112, 103]
 
 
-@pytest.mark.trio
 async def test_only_the_items_that_must_move_are_interrupted(autojump_clock):
     floor = Floor()
     async with open_world(3) as world:
@@ -79,7 +78,6 @@ async def test_only_the_items_that_must_move_are_interrupted(autojump_clock):
         assert floor.calls == [(owner_of("i", "xy"), "i")]
 
 
-@pytest.mark.trio
 async def test_unnamed_members_with_equal_identifiers_share_the_items(autojump_clock):
     floor, items = Floor(), [f"item{number}" for number in range(32)]
     async with open_world(2) as world:
@@ -91,7 +89,6 @@ async def test_unnamed_members_with_equal_identifiers_share_the_items(autojump_c
         assert Counter(floor.at.values()).keys() == {"x", "y"}
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("sticky", [False, True])
 async def test_set_items_before_settling_and_with_invalid_items(autojump_clock, sticky):
     floor = Floor()
@@ -110,7 +107,6 @@ async def test_set_items_before_settling_and_with_invalid_items(autojump_clock, 
         assert floor.calls == [("x", "b")]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("sticky", [False, True])
 async def test_a_newcomer_with_the_other_algorithm_is_rejected(autojump_clock, sticky):
     floor = Floor()
@@ -124,7 +120,6 @@ async def test_a_newcomer_with_the_other_algorithm_is_rejected(autojump_clock, s
         assert (floor.of("x"), len(floor.calls)) == (LETTERS, len(LETTERS))
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("sticky", [False, True])
 async def test_every_item_has_an_owner_in_a_mixed_group(autojump_clock, caplog, sticky):
     """The second member joins while the first one's session has expired."""

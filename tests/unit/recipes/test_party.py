@@ -69,7 +69,6 @@ def data_of(members: frozenset[Member]) -> list[bytes]:
 # -- joining ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_a_member_is_registered_during_its_block(zk: Client, layout: Layout) -> None:
     party = Party(zk, PATH, layout=layout)
@@ -83,14 +82,12 @@ async def test_a_member_is_registered_during_its_block(zk: Client, layout: Layou
     assert await party.members() == NONE
 
 
-@pytest.mark.trio
 async def test_two_members_may_have_the_same_data(zk: Client) -> None:
     party = Party(zk, PATH)
     async with party.join(b"twin"), party.join(b"twin"), party.join():
         assert data_of(await party.members()) == [b"", b"twin", b"twin"]
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_pitfall_46_it_is_registered_again_in_every_session(
     hosts: str, zk: Client, layout: Layout
@@ -120,7 +117,6 @@ async def test_pitfall_46_it_is_registered_again_in_every_session(
         await until_data(changes, [])
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_pitfall_46_a_znode_of_an_earlier_session_is_replaced(
     hosts: str, zk: Client, layout: Layout
@@ -148,7 +144,6 @@ async def test_pitfall_46_a_znode_of_an_earlier_session_is_replaced(
     assert await Party(zk, PATH, layout=layout).members() == NONE
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("outage", [0, 2 * TIMEOUT], ids=["session survives", "session expires"])
 async def test_present_shows_the_loss_while_the_block_continues(
     autojump_clock: MockClock, outage: float
@@ -169,7 +164,6 @@ async def test_present_shows_the_loss_while_the_block_continues(
             assert (me.czxid == first) == (outage == 0)
 
 
-@pytest.mark.trio
 async def test_a_znode_left_in_a_resumed_session_is_replaced(zk: Client) -> None:
     await zk.create(f"{PATH}/seven", b"earlier process", ephemeral=True, make_parents=True)
     party = Party(zk, PATH, layout=CURATOR)
@@ -177,7 +171,6 @@ async def test_a_znode_left_in_a_resumed_session_is_replaced(zk: Client) -> None
         assert data_of(await party.members()) == [b"new"]
 
 
-@pytest.mark.trio
 async def test_a_name_belongs_to_one_live_member(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=10) as one:
         async with coord.connect(server.connect_string, timeout=10) as two:
@@ -195,7 +188,6 @@ async def test_a_name_belongs_to_one_live_member(autojump_clock: MockClock) -> N
                 assert (member.data, member.czxid) == (b"first", me.czxid)
 
 
-@pytest.mark.trio
 async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(autojump_clock: MockClock) -> None:
     async with open_world(2) as world:
         one, two = (member.zk for member in world.members)
@@ -216,14 +208,12 @@ async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(autoju
                 nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_data_that_are_too_large_are_refused(zk: Client) -> None:
     with time_limit("the oversized request is refused", 5), pytest.raises(RequestTooLarge):
         async with Party(zk, PATH).join(bytes(1_100_000)):
             pytest.fail("joined")
 
 
-@pytest.mark.trio
 async def test_leaving_reads_from_the_leader(hosts: str, zk: Client) -> None:
     """The connected server may lag behind, and not know yet of a create whose reply was lost."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
@@ -233,7 +223,6 @@ async def test_leaving_reads_from_the_leader(hosts: str, zk: Client) -> None:
         assert asked[asked.index(Op.EXISTS) - 1] == Op.SYNC
 
 
-@pytest.mark.trio
 async def test_a_member_that_has_lost_its_name_waits_for_it(autojump_clock: MockClock) -> None:
     """It waits without a limit, and the block is not cancelled."""
     async with open_world(1) as world:
@@ -252,7 +241,6 @@ async def test_a_member_that_has_lost_its_name_waits_for_it(autojump_clock: Mock
         assert await party.members() == NONE
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_cancelling_without_a_connection_leaves_nothing(
     autojump_clock: MockClock, layout: Layout
@@ -274,7 +262,6 @@ async def test_cancelling_without_a_connection_leaves_nothing(
         assert member.zk.session.generation == 1
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("failure", [ValueError("mine"), ExceptionGroup("mine", [ValueError("inner")])])
 async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failure: Exception) -> None:
     party = Party(zk, PATH)
@@ -290,7 +277,6 @@ async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failur
     assert await party.members() == NONE
 
 
-@pytest.mark.trio
 @LAYOUTS
 @pytest.mark.parametrize("expired", [False, True])
 @pytest.mark.parametrize("op", [Op.CREATE2, Op.DELETE])
@@ -328,7 +314,6 @@ async def test_lost_replies(hosts: str, zk: Client, layout: Layout, op: Op, expi
         await other.janitor.idle()
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_leaving_does_not_wait_for_a_connection(autojump_clock: MockClock, layout: Layout) -> None:
     """Also while the member is being registered again, with an unknown result."""
@@ -357,7 +342,6 @@ async def test_leaving_does_not_wait_for_a_connection(autojump_clock: MockClock,
         assert member.zk.session.generation == 1
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_cancelled_at_any_step_it_leaves_nothing(autojump_clock: MockClock, layout: Layout) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
@@ -378,7 +362,6 @@ async def test_cancelled_at_any_step_it_leaves_nothing(autojump_clock: MockClock
 # -- watching the members ---------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_pitfall_47_views_show_members_that_joined_left_and_rejoined(
     zk: Client, layout: Layout
@@ -403,7 +386,6 @@ async def test_pitfall_47_views_show_members_that_joined_left_and_rejoined(
         await changes.receive()
 
 
-@pytest.mark.trio
 async def test_one_task_receives_at_a_time(zk: Client) -> None:
     async with Party(zk, PATH).watch() as changes, trio.open_nursery() as nursery:
         await changes.receive()
@@ -414,7 +396,6 @@ async def test_one_task_receives_at_a_time(zk: Client) -> None:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_closing_wakes_a_receiving_task(zk: Client) -> None:
     async def receive() -> None:
         with time_limit("the closed channel raises", 5), pytest.raises(trio.ClosedResourceError):
@@ -426,7 +407,6 @@ async def test_closing_wakes_a_receiving_task(zk: Client) -> None:
         await trio.testing.wait_all_tasks_blocked()
 
 
-@pytest.mark.trio
 async def test_members_are_listed_across_sessions(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, Party(zk, PATH).join(b"me"):
         async with coord.connect(hosts, session=other.session.handle):
@@ -434,14 +414,12 @@ async def test_members_are_listed_across_sessions(hosts: str, zk: Client) -> Non
         assert data_of(await Party(other, PATH).members()) == [b"me"]
 
 
-@pytest.mark.trio
 async def test_a_path_may_end_in_a_slash(zk: Client) -> None:
     party = Party(zk, PATH + "/")
     async with party.join(b"me"), party.watch() as changes:
         assert data_of((await changes.receive()).members) == data_of(await party.members()) == [b"me"]
 
 
-@pytest.mark.trio
 async def test_a_slow_reader_sees_the_present_members(zk: Client) -> None:
     party = Party(zk, PATH)
     async with party.watch() as changes:
@@ -455,7 +433,6 @@ async def test_a_slow_reader_sees_the_present_members(zk: Client) -> None:
             assert view.left == NONE
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_pitfall_53_other_znodes_are_not_listed(zk: Client, layout: Layout) -> None:
     """A leader's znode, a parent of others, and a name of the right form without a session."""
@@ -471,7 +448,6 @@ async def test_pitfall_53_other_znodes_are_not_listed(zk: Client, layout: Layout
             assert data_of(await party.members()) == [b"me"]
 
 
-@pytest.mark.trio
 async def test_changed_data_are_seen_and_the_member_stays_the_same(zk: Client) -> None:
     """Curator's members change their data in this way."""
     party = Party(zk, PATH, layout=CURATOR)
@@ -482,7 +458,6 @@ async def test_changed_data_are_seen_and_the_member_stays_the_same(zk: Client) -
         assert (data_of(view.members), view.joined, view.left) == ([b"new"], NONE, NONE)
 
 
-@pytest.mark.trio
 async def test_pitfall_49_the_path_may_be_deleted_and_created(zk: Client) -> None:
     party = Party(zk, PATH)
     async with party.watch() as changes:
@@ -494,7 +469,6 @@ async def test_pitfall_49_the_path_may_be_deleted_and_created(zk: Client) -> Non
             await zk.delete(PATH)
 
 
-@pytest.mark.trio
 async def test_watching_continues_across_connections_and_sessions(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
         async with Party(other, PATH).watch() as changes, Party(zk, PATH).join(b"1"):
@@ -525,7 +499,6 @@ def test_names_are_those_of_kazoo_and_curator() -> None:
     assert member_znode_name(KAZOO_SHALLOW, guid, b"abc", "abc") == "ba7816bf8f01cfea414140de5dae2223-abc"
 
 
-@pytest.mark.trio
 @LAYOUTS
 async def test_a_restarted_member_with_a_name_is_listed_once(
     autojump_clock: MockClock, layout: Layout
@@ -548,7 +521,6 @@ async def test_a_restarted_member_with_a_name_is_listed_once(
             ]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("theirs", "ours"),
     [(CURATOR, KAZOO), (KAZOO_SHALLOW, KAZOO), (KAZOO, KAZOO_SHALLOW), (KAZOO, CURATOR)],
@@ -572,7 +544,6 @@ async def test_members_with_another_layout_are_refused(
                         await next_view(changes)
 
 
-@pytest.mark.trio
 async def test_a_lock_and_a_members_own_znode_are_no_layout_conflict(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, Lock(other, PATH):
         assert await Party(zk, PATH).members() == NONE
@@ -582,7 +553,6 @@ async def test_a_lock_and_a_members_own_znode_are_no_layout_conflict(hosts: str,
                 assert data_of(await Party(zk, PATH).members()) == [b"follower", b"leader"]
 
 
-@pytest.mark.trio
 async def test_another_clients_znode_does_not_close_a_running_party(hosts: str, zk: Client) -> None:
     party = Party(zk, PATH)
     async with coord.connect(hosts, timeout=30) as coordinator, party.join(b"first"):
@@ -610,7 +580,6 @@ def test_names_and_data_that_do_not_fit_the_layout_are_refused(
         member_znode_name(layout, UUID(int=1).hex, data, name)
 
 
-@pytest.mark.trio
 async def test_a_layout_without_parties_is_refused(zk: Client) -> None:
     with pytest.raises(ValueError, match=r"or CURATOR, got curator-latch \(party /party\)"):
         Party(zk, "/party", layout=CURATOR_LATCH)
@@ -619,7 +588,6 @@ async def test_a_layout_without_parties_is_refused(zk: Client) -> None:
 # -- updates ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
 async def test_a_member_changes_its_data(hosts: str, zk: Client, layout: Layout) -> None:
     """It stays the same member, and registers with the latest data in later sessions."""
@@ -637,7 +605,6 @@ async def test_a_member_changes_its_data(hosts: str, zk: Client, layout: Layout)
             assert data_of(await Party(zk, PATH, layout=layout).members()) == [b"back"]
 
 
-@pytest.mark.trio
 async def test_cancelling_the_wait_does_not_cancel_the_update(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         (member,) = world.members
@@ -654,7 +621,6 @@ async def test_cancelling_the_wait_does_not_cancel_the_update(autojump_clock: Mo
             assert member.zk.session.generation == 1
 
 
-@pytest.mark.trio
 async def test_a_refused_update_is_dropped(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, Party(other, PATH).join(b"small") as me:
         with time_limit("the oversized request is refused", 10), pytest.raises(RequestTooLarge):
@@ -665,7 +631,6 @@ async def test_a_refused_update_is_dropped(hosts: str, zk: Client) -> None:
             await until_data(changes, [b"small"])
 
 
-@pytest.mark.trio
 async def test_an_update_writes_only_to_the_members_own_znode(autojump_clock: MockClock) -> None:
     """Another client has taken its name, so the update waits until the member has it back."""
     async with open_world(1) as world:
@@ -683,7 +648,6 @@ async def test_an_update_writes_only_to_the_members_own_znode(autojump_clock: Mo
             assert data_of(await party.members()) == [b"new"]
 
 
-@pytest.mark.trio
 async def test_no_updates_after_leaving(autojump_clock: MockClock) -> None:
     async with open_world(1) as world, trio.open_nursery() as nursery:
         (member,) = world.members
@@ -699,7 +663,6 @@ async def test_no_updates_after_leaving(autojump_clock: MockClock) -> None:
         await update(me)
 
 
-@pytest.mark.trio
 async def test_data_in_the_name_cannot_be_changed(zk: Client) -> None:
     async with Party(zk, PATH, layout=KAZOO_SHALLOW).join(b"host7") as me:
         with pytest.raises(BadArguments, match="the data cannot be updated"):
@@ -707,7 +670,6 @@ async def test_data_in_the_name_cannot_be_changed(zk: Client) -> None:
         assert me.data == b"host7"
 
 
-@pytest.mark.trio
 async def test_a_refused_update_does_not_affect_others(autojump_clock: MockClock) -> None:
     """Neither the next update, nor the next session, nor the block."""
     async with open_world(1) as world:
@@ -728,7 +690,6 @@ async def test_a_refused_update_does_not_affect_others(autojump_clock: MockClock
             assert data_of(await Party(world.zk, PATH).members()) == [b"new"]
 
 
-@pytest.mark.trio
 async def test_a_client_can_join_only_once_under_a_name(zk: Client) -> None:
     party = Party(zk, PATH, layout=CURATOR)
     async with party.join(b"one", name="seven"):
@@ -740,7 +701,6 @@ async def test_a_client_can_join_only_once_under_a_name(zk: Client) -> None:
         assert data_of(await party.members()) == [b"two"]
 
 
-@pytest.mark.trio
 async def test_a_client_can_join_again_only_after_it_has_left(hosts: str) -> None:
     """Else the new member would take the old one's znode for its own, and lose it at once."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
@@ -768,7 +728,6 @@ async def test_a_client_can_join_again_only_after_it_has_left(hosts: str) -> Non
             assert data_of(await party.members()) == [b"two"]
 
 
-@pytest.mark.trio
 async def test_a_member_that_may_not_be_read_does_not_hide_the_others(hosts: str, zk: Client) -> None:
     own = [coord.ACL(coord.Perms.ALL, coord.Id("auth", ""))]
     await zk.ensure_path(PATH)

@@ -7,8 +7,6 @@ import coord
 from recipes import ContenderQueue, EphemeralNode, Grant
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.trio
-
 
 async def test_updated_data_is_restored_after_a_deletion(autojump_clock, zk):
     async with EphemeralNode(zk, "/a/node", b"old").keep() as node:

@@ -28,7 +28,6 @@ def picks(provider, count):
     return "".join(instance.id for _ in range(count) if (instance := provider.pick()))
 
 
-@pytest.mark.trio
 async def test_round_robin_starts_anywhere_and_takes_turns(zk):
     await register(zk, "abc")
     async with ServiceProvider(zk, PATH, "web") as provider:
@@ -42,7 +41,6 @@ async def test_round_robin_starts_anywhere_and_takes_turns(zk):
     assert len(first) > 1
 
 
-@pytest.mark.trio
 async def test_random_picks_reach_every_instance_that_is_not_failing(zk):
     await register(zk, "abc")
     async with ServiceProvider(zk, PATH, "web", strategy="random") as provider:
@@ -52,7 +50,6 @@ async def test_random_picks_reach_every_instance_that_is_not_failing(zk):
     assert any(one == other for one, other in pairwise(picked))
 
 
-@pytest.mark.trio
 async def test_reports_expire_and_are_ignored_if_all_instances_fail(autojump_clock, zk):
     await register(zk, "ab")
     async with ServiceProvider(zk, PATH, "web", avoid_for=4) as provider:
@@ -65,7 +62,6 @@ async def test_reports_expire_and_are_ignored_if_all_instances_fail(autojump_clo
         assert picks(provider, 2) == "aa"
 
 
-@pytest.mark.trio
 async def test_the_last_view_outlasts_the_session(autojump_clock):
     async with open_world(1) as world:
         await register(world.zk, "a")
@@ -82,7 +78,6 @@ async def test_the_last_view_outlasts_the_session(autojump_clock):
             assert picks(provider, 2) == "bb"
 
 
-@pytest.mark.trio
 async def test_it_works_until_its_last_block_ends(autojump_clock, zk):
     provider = ServiceProvider(zk, PATH, "web")
     async with provider:
@@ -103,7 +98,6 @@ async def test_it_works_until_its_last_block_ends(autojump_clock, zk):
     assert await cancel_everywhere(attempt, is_closed) > 3
 
 
-@pytest.mark.trio
 async def test_a_refused_read_ends_the_block(autojump_clock, zk):
     await register(zk, "a")
 
@@ -117,7 +111,6 @@ async def test_a_refused_read_ends_the_block(autojump_clock, zk):
         await lose_access()
 
 
-@pytest.mark.trio
 async def test_invalid_use_is_rejected(zk):
     for options in ({"strategy": "sticky"}, {"avoid_for": -1}, {"avoid_for": float("nan")}):
         with pytest.raises(ValueError, match=f"{next(iter(options))} must be"):

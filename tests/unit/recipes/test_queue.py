@@ -58,7 +58,6 @@ async def take_all(queue: Queue) -> list[bytes]:
 # -- order, layouts -----------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_only_an_exit_with_status_0_consumes_the_item(zk: Client) -> None:
     queue = Queue(zk, PATH)
     for status, is_left in ((1, True), ("boom", True), (0, False)):
@@ -75,7 +74,6 @@ async def test_only_an_exit_with_status_0_consumes_the_item(zk: Client) -> None:
     assert await zk.exists("/made")
 
 
-@pytest.mark.trio
 @each_layout
 async def test_by_priority_then_by_arrival(zk: Client, layout: Layout) -> None:
     queue = a_queue(zk, layout)
@@ -88,7 +86,6 @@ async def test_by_priority_then_by_arrival(zk: Client, layout: Layout) -> None:
     assert await queue.size() == 0
 
 
-@pytest.mark.trio
 async def test_other_znodes_are_ignored(zk: Client) -> None:
     queue = Queue(zk, "/q", layout=CURATOR, lock_path="/q/locks")
     await queue.put(b"one")
@@ -97,7 +94,6 @@ async def test_other_znodes_are_ignored(zk: Client) -> None:
     assert await queue.size() == 0
 
 
-@pytest.mark.trio
 async def test_the_znodes_have_kazoos_format(zk: Client) -> None:
     queue = Queue(zk, PATH)
     assert await queue.put(b"data", 5) == "entry-005-0000000000"
@@ -117,7 +113,6 @@ async def test_the_znodes_have_kazoos_format(zk: Client) -> None:
     assert await zk.children(TAKEN) == []
 
 
-@pytest.mark.trio
 async def test_the_znodes_have_curators_format(zk: Client) -> None:
     queue = Queue(zk, PATH, layout=CURATOR, lock_path=LOCKS)
     assert await queue.put(b"plain") == "queue-0000000000"
@@ -144,7 +139,6 @@ async def test_the_znodes_have_curators_format(zk: Client) -> None:
     assert len(await zk.children(PATH)) == 2
 
 
-@pytest.mark.trio
 async def test_invalid_arguments_are_refused(zk: Client) -> None:
     with pytest.raises(ValueError, match="999"):
         await Queue(zk, PATH).put(b"", 1000)
@@ -161,7 +155,6 @@ async def test_invalid_arguments_are_refused(zk: Client) -> None:
         await Queue(zk, PATH).put(bytes(2_000_000), at_least_once=True)
 
 
-@pytest.mark.trio
 @each_layout
 async def test_iterables_are_consumed_once(zk: Client, layout: Layout) -> None:
     lock_path = LOCKS if layout == CURATOR else None
@@ -172,7 +165,6 @@ async def test_iterables_are_consumed_once(zk: Client, layout: Layout) -> None:
         await queue.put_all(b"abc")
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("theirs", "ours"), [(KAZOO, CURATOR), (CURATOR, KAZOO)], ids=["curator", "kazoo"])
 async def test_items_of_the_other_layout_are_refused(
     autojump_clock: MockClock, theirs: Layout, ours: Layout
@@ -195,7 +187,6 @@ async def test_items_of_the_other_layout_are_refused(
         assert await a_queue(zk, theirs).size() == 1
 
 
-@pytest.mark.trio
 @each_layout
 async def test_items_of_kazoos_queue_without_locks_are_refused(zk: Client, layout: Layout) -> None:
     await zk.create(f"{PATH}/entry-100-", b"one", sequential=True, make_parents=True)
@@ -203,7 +194,6 @@ async def test_items_of_kazoos_queue_without_locks_are_refused(zk: Client, layou
         await take_all(a_queue(zk, layout))
 
 
-@pytest.mark.trio
 async def test_a_producer_needs_no_permission_to_read(zk: Client) -> None:
     await zk.create(PATH, acl=[coord.ACL(coord.Perms.CREATE, coord.Id("world", "anyone"))])
     await zk.create(ENTRIES)
@@ -213,7 +203,6 @@ async def test_a_producer_needs_no_permission_to_read(zk: Client) -> None:
 # -- taking -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @each_layout
 async def test_an_item_is_consumed_or_put_back(zk: Client, layout: Layout) -> None:
     queue = a_queue(zk, layout)
@@ -236,7 +225,6 @@ async def test_an_item_is_consumed_or_put_back(zk: Client, layout: Layout) -> No
     assert await take_all(queue) == [b"two"]
 
 
-@pytest.mark.trio
 async def test_tokens_increase_each_time_an_item_is_taken(zk: Client) -> None:
     queue, tokens = Queue(zk, PATH), []
     await queue.put(b"")
@@ -248,7 +236,6 @@ async def test_tokens_increase_each_time_an_item_is_taken(zk: Client) -> None:
     assert tokens == sorted(set(tokens))
 
 
-@pytest.mark.trio
 async def test_waiting_ends_with_a_new_item_a_returned_one_or_the_timeout(zk: Client) -> None:
     queue = Queue(zk, PATH)
     with pytest.raises(trio.TooSlowError):
@@ -275,7 +262,6 @@ async def test_waiting_ends_with_a_new_item_a_returned_one_or_the_timeout(zk: Cl
     assert taken == [b"one", b"two"]
 
 
-@pytest.mark.trio
 async def test_timeout_none_means_no_limit(autojump_clock: MockClock) -> None:
     """The wait is longer than any session timeout."""
     async with open_world(0) as world:
@@ -292,7 +278,6 @@ async def test_timeout_none_means_no_limit(autojump_clock: MockClock) -> None:
                 assert item.data == b"late"
 
 
-@pytest.mark.trio
 async def test_many_consumers_take_each_item_once(hosts: str, zk: Client) -> None:
     """Two clients with eight tasks each start with an empty queue. Each item is taken by one task."""
     seen: list[bytes] = []
@@ -321,7 +306,6 @@ async def test_many_consumers_take_each_item_once(hosts: str, zk: Client) -> Non
     assert sorted(seen) == sorted(items)
 
 
-@pytest.mark.trio
 async def test_pitfall_42_an_item_put_at_the_front_is_taken_next(zk: Client) -> None:
     queue = Queue(zk, PATH)
     await queue.put_all([b"c", b"d"], 500)
@@ -334,7 +318,6 @@ async def test_pitfall_42_an_item_put_at_the_front_is_taken_next(zk: Client) -> 
         assert await take_all(queue) == [b"a", b"d"]
 
 
-@pytest.mark.trio
 async def test_pitfall_42_competing_consumers_choose_within_the_highest_priority(zk: Client) -> None:
     """All see the same first items as free, which others take before them. None takes an item of a lower
     priority."""
@@ -357,7 +340,6 @@ async def test_pitfall_42_competing_consumers_choose_within_the_highest_priority
     assert order == [b"high"] * 8
 
 
-@pytest.mark.trio
 async def test_pitfall_42_leftover_locks_do_no_harm(zk: Client) -> None:
     queue = Queue(zk, PATH)
     await queue.put(b"one")
@@ -366,7 +348,6 @@ async def test_pitfall_42_leftover_locks_do_no_harm(zk: Client) -> None:
     assert await zk.children(TAKEN) == ["entry-000-0000000099"]  # it is not ours to delete
 
 
-@pytest.mark.trio
 async def test_pitfall_42_no_watch_stays_behind(hosts: str, zk: Client) -> None:
     """In kazoo #175, there was a watch for each item that had ever been requested."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
@@ -386,7 +367,6 @@ async def test_pitfall_42_no_watch_stays_behind(hosts: str, zk: Client) -> None:
         assert len(proxy.requests) == before + 1
 
 
-@pytest.mark.trio
 async def test_pitfall_43_the_queue_itself_may_be_deleted(zk: Client) -> None:
     queue, got = Queue(zk, PATH), trio.Event()
 
@@ -415,7 +395,6 @@ async def test_pitfall_43_the_queue_itself_may_be_deleted(zk: Client) -> None:
 # -- consuming with writes ----------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @each_layout
 async def test_writes_are_part_of_the_consumption(zk: Client, layout: Layout) -> None:
     queue = a_queue(zk, layout)
@@ -451,7 +430,6 @@ async def test_writes_are_part_of_the_consumption(zk: Client, layout: Layout) ->
     assert await zk.children(LOCKS if layout == CURATOR else TAKEN) == []
 
 
-@pytest.mark.trio
 async def test_a_fenced_write_does_not_consume_the_item(zk: Client) -> None:
     queue = Queue(zk, PATH)
     await queue.put(b"one")
@@ -467,7 +445,6 @@ async def test_a_fenced_write_does_not_consume_the_item(zk: Client) -> None:
     assert await take_all(queue) == [b"one"]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("with_writes", [False, True])
 async def test_an_item_that_others_have_consumed_or_taken_is_lost(zk: Client, with_writes: bool) -> None:
     """kazoo's and Curator's consumers can do this, if they finish after their session has expired."""
@@ -499,7 +476,6 @@ async def test_an_item_that_others_have_consumed_or_taken_is_lost(zk: Client, wi
 # -- losing it ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_pitfall_43_the_block_is_stopped_when_the_session_ends(hosts: str, zk: Client) -> None:
     """In Curator #605, two consumers worked on one item after a session had died."""
     await Queue(zk, PATH).put(b"one")
@@ -514,7 +490,6 @@ async def test_pitfall_43_the_block_is_stopped_when_the_session_ends(hosts: str,
             assert (again.data, again.token > item.token) == (b"one", True)
 
 
-@pytest.mark.trio
 async def test_an_item_cannot_be_consumed_after_its_block(zk: Client) -> None:
     queue = Queue(zk, PATH)
     await queue.put(b"one")
@@ -528,7 +503,6 @@ async def test_an_item_cannot_be_consumed_after_its_block(zk: Client) -> None:
     assert await zk.exists("/late") is None
 
 
-@pytest.mark.trio
 async def test_a_write_for_an_item_that_another_consumer_has_is_refused(hosts: str, zk: Client) -> None:
     """The checked znode exists, but it is the other consumer's, with the same name."""
     await Queue(zk, PATH).put(b"one")
@@ -545,7 +519,6 @@ async def test_a_write_for_an_item_that_another_consumer_has_is_refused(hosts: s
     assert await zk.exists("/late") is None
 
 
-@pytest.mark.trio
 async def test_the_block_is_stopped_before_another_consumer_can_have_the_item(
     autojump_clock: MockClock,
 ) -> None:
@@ -573,7 +546,6 @@ async def test_the_block_is_stopped_before_another_consumer_can_have_the_item(
         assert order == ["the body was stopped", "the other has it"]
 
 
-@pytest.mark.trio
 async def test_pitfall_43_after_an_interruption_a_waiting_consumer_sees_new_items(
     hosts: str, zk: Client
 ) -> None:
@@ -599,7 +571,6 @@ async def test_pitfall_43_after_an_interruption_a_waiting_consumer_sees_new_item
                     await got.wait()
 
 
-@pytest.mark.trio
 async def test_leaving_does_not_wait_for_a_connection(hosts: str, zk: Client) -> None:
     await Queue(zk, PATH).put(b"one")
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
@@ -619,7 +590,6 @@ async def test_leaving_does_not_wait_for_a_connection(hosts: str, zk: Client) ->
 # -- lost replies -------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session_too", [False, True])
 async def test_pitfall_41_a_put_whose_reply_was_lost(hosts: str, zk: Client, session_too: bool) -> None:
     await zk.ensure_path(ENTRIES)
@@ -636,7 +606,6 @@ async def test_pitfall_41_a_put_whose_reply_was_lost(hosts: str, zk: Client, ses
         assert await take_all(Queue(zk, PATH)) == [b"twice", b"twice"]
 
 
-@pytest.mark.trio
 @each_layout
 @pytest.mark.parametrize("session_too", [False, True])
 async def test_a_take_whose_reply_was_lost(hosts: str, zk: Client, layout: Layout, session_too: bool) -> None:
@@ -665,7 +634,6 @@ async def test_a_take_whose_reply_was_lost(hosts: str, zk: Client, layout: Layou
     assert await zk.children(LOCKS if layout == CURATOR else TAKEN) == []
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("forged", [False, True])
 async def test_after_a_lost_reply_another_consumers_lock_is_not_ours(
     hosts: str, zk: Client, forged: bool
@@ -703,7 +671,6 @@ async def test_after_a_lost_reply_another_consumers_lock_is_not_ours(
     assert len(tokens) == 1
 
 
-@pytest.mark.trio
 async def test_a_block_that_is_shielded_from_the_loss_cannot_consume_the_item(hosts: str, zk: Client) -> None:
     await Queue(zk, PATH).put(b"one")
     async with coord.connect(hosts, timeout=30) as client:
@@ -722,7 +689,6 @@ async def test_a_block_that_is_shielded_from_the_loss_cannot_consume_the_item(ho
     assert other.consumed
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("with_writes", [False, True])
 async def test_pitfall_41_a_consumption_whose_reply_was_lost(
     hosts: str, zk: Client, with_writes: bool
@@ -766,7 +732,6 @@ async def _end_when_lost(hosts: str, client: Client, proxy: object) -> None:
     proxy.reopen()  # type: ignore[attr-defined]  # a Proxy, too
 
 
-@pytest.mark.trio
 async def test_a_consumption_that_has_not_arrived_is_repeated(hosts: str, zk: Client) -> None:
     queue = Queue(zk, PATH)
     await queue.put(b"one")
@@ -780,7 +745,6 @@ async def test_a_consumption_that_has_not_arrived_is_repeated(hosts: str, zk: Cl
     assert await zk.exists("/effect") is not None
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("with_writes", [False, True])
 async def test_after_a_lost_reply_and_an_early_delete_the_outcome_of_writes_is_unknown(
     hosts: str, zk: Client, with_writes: bool
@@ -812,7 +776,6 @@ async def test_after_a_lost_reply_and_an_early_delete_the_outcome_of_writes_is_u
                 raise raised
 
 
-@pytest.mark.trio
 async def test_putting_back_although_the_reply_is_lost(hosts: str, zk: Client) -> None:
     """The janitor repeats the delete. By then the znode is another consumer's, and stays."""
     await Queue(zk, PATH).put(b"one")
@@ -830,7 +793,6 @@ async def test_putting_back_although_the_reply_is_lost(hosts: str, zk: Client) -
 # -- cancelled at any step ----------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("with_writes", [False, True])
 async def test_cancelled_at_any_step_no_item_is_lost_or_doubled(
     autojump_clock: MockClock, with_writes: bool
@@ -869,7 +831,6 @@ async def test_cancelled_at_any_step_no_item_is_lost_or_doubled(
         assert await cancel_everywhere(attempt, check) > 20
 
 
-@pytest.mark.trio
 async def test_cancelled_while_it_waits_it_leaves_nothing(autojump_clock: MockClock) -> None:
     async with open_world(2) as world:
         zk = world.members[0].zk
@@ -902,7 +863,6 @@ async def test_cancelled_while_it_waits_it_leaves_nothing(autojump_clock: MockCl
         assert await cancel_everywhere(attempt, check) > 20
 
 
-@pytest.mark.trio
 async def test_cancelled_at_any_step_an_item_is_put_once_or_not_at_all(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         queue = Queue(world.members[0].zk, PATH)

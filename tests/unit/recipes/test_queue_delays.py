@@ -17,7 +17,7 @@ from tests.unit.recipes.faults import cancel_everywhere, open_world
 from tests.unit.recipes.test_queue import take_all
 from tests.unit.recipes.test_request_counts import PATH, a_queue, cost, each_layout, repeat, take_one
 
-pytestmark = [pytest.mark.trio, pytest.mark.usefixtures("autojump_clock")]
+pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
 @each_layout

@@ -41,7 +41,6 @@ async def fail(queue: Queue, *, wait: bool = True) -> int:
     return item.tries
 
 
-@pytest.mark.trio
 @each_layout
 async def test_a_failing_item_is_delayed_and_the_others_are_taken_first(
     autojump_clock: MockClock, layout: Layout
@@ -67,7 +66,6 @@ async def test_a_failing_item_is_delayed_and_the_others_are_taken_first(
         assert await queue.size() == 1
 
 
-@pytest.mark.trio
 async def test_other_libraries_consumers_see_unchanged_data(autojump_clock: MockClock) -> None:
     async with open_world(0) as world:
         zk = world.zk
@@ -79,7 +77,6 @@ async def test_other_libraries_consumers_see_unchanged_data(autojump_clock: Mock
         assert await zk.children(f"{PATH}/taken") == []
 
 
-@pytest.mark.trio
 async def test_without_waiting_a_delayed_item_is_taken(zk: Client) -> None:
     await a_queue(zk).put_all([b"one", b"two"])
     for number in range(4):
@@ -90,7 +87,6 @@ async def test_without_waiting_a_delayed_item_is_taken(zk: Client) -> None:
         assert item.data == b"good"
 
 
-@pytest.mark.trio
 async def test_another_consumer_delays_it_too(autojump_clock: MockClock) -> None:
     async with open_world(0) as world:
         zk = world.zk
@@ -105,7 +101,6 @@ async def test_another_consumer_delays_it_too(autojump_clock: MockClock) -> None
             pass
 
 
-@pytest.mark.trio
 async def test_a_crash_counts_like_a_failure(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         await a_queue(world.zk).put(b"kills")
@@ -127,7 +122,6 @@ async def test_a_crash_counts_like_a_failure(autojump_clock: MockClock) -> None:
         assert [node.data for node in (await a_queue(world.zk).aside()).values()] == [b"kills"]
 
 
-@pytest.mark.trio
 @each_layout
 async def test_items_are_set_aside_and_put_back(zk: Client, layout: Layout) -> None:
     queue = a_queue(zk, layout, tries=2)
@@ -161,7 +155,6 @@ async def test_items_are_set_aside_and_put_back(zk: Client, layout: Layout) -> N
     assert seen == [(b"three", 1), (b"one", 1), (b"two", 1), (b"four", 1)]
 
 
-@pytest.mark.trio
 async def test_a_handler_can_set_an_item_aside(zk: Client) -> None:
     queue = a_queue(zk)
     name = await queue.put(b"nonsense")
@@ -173,7 +166,6 @@ async def test_a_handler_can_set_an_item_aside(zk: Client) -> None:
     assert (kept.partition(".")[0], node.data) == (name, b"nonsense")
 
 
-@pytest.mark.trio
 async def test_an_item_that_is_held_is_not_set_aside(zk: Client) -> None:
     """A consumer tries that with a list from before the item was taken."""
     queue = a_queue(zk, tries=1)
@@ -185,7 +177,6 @@ async def test_an_item_that_is_held_is_not_set_aside(zk: Client) -> None:
     assert await queue.aside() == {}
 
 
-@pytest.mark.trio
 async def test_an_item_that_may_not_be_written_can_be_taken(zk: Client) -> None:
     await a_queue(zk).put(b"")
     async with a_queue(zk).take():
@@ -198,7 +189,6 @@ async def test_an_item_that_may_not_be_written_can_be_taken(zk: Client) -> None:
         assert item.data == b"one"
 
 
-@pytest.mark.trio
 async def test_after_a_lost_reply_an_item_is_put_back_once(hosts: str, zk: Client) -> None:
     await a_queue(zk, tries=1).put(b"one")
     await fail(a_queue(zk, tries=1))
@@ -210,7 +200,6 @@ async def test_after_a_lost_reply_an_item_is_put_back_once(hosts: str, zk: Clien
     assert (await a_queue(zk).size(), await a_queue(zk).aside()) == (1, {})
 
 
-@pytest.mark.trio
 async def test_cancelled_at_any_step_an_item_is_in_one_place(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         zk = world.members[0].zk
@@ -234,7 +223,6 @@ async def test_cancelled_at_any_step_an_item_is_in_one_place(autojump_clock: Moc
         assert await cancel_everywhere(attempt, check) > 20
 
 
-@pytest.mark.trio
 async def test_invalid_arguments_are_refused(zk: Client) -> None:
     with pytest.raises(ValueError, match="tries must be at least 1"):
         Queue(zk, PATH, tries=0)
@@ -248,7 +236,6 @@ def test_the_delay_doubles_up_to_the_longest() -> None:
     assert retry_delay(2**31, 0) == 0
 
 
-@pytest.mark.trio
 async def test_clocks_that_differ(zk: Client) -> None:
     """If the server's clock is behind, an item is retried too early. If it is ahead, the delay is at most as
     long as usual."""
@@ -262,7 +249,6 @@ async def test_clocks_that_differ(zk: Client) -> None:
             assert waiting.earliest(["one"])[1] - trio.current_time() == pytest.approx(left, abs=5)
 
 
-@pytest.mark.trio
 @each_layout
 async def test_cancelled_at_any_step_only_blocks_that_began_are_tries(
     autojump_clock: MockClock, layout: Layout
@@ -284,7 +270,6 @@ async def test_cancelled_at_any_step_only_blocks_that_began_are_tries(
         assert tries == list(range(1, len(tries) + 1))
 
 
-@pytest.mark.trio
 async def test_the_timeout_limits_the_wait_for_an_item_and_not_the_claim(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         queue = a_queue(world.members[0].zk, tries=1)
@@ -301,7 +286,6 @@ async def test_the_timeout_limits_the_wait_for_an_item_and_not_the_claim(autojum
                 pytest.fail("the timeout is negative")
 
 
-@pytest.mark.trio
 async def test_an_item_that_was_read_before_a_refund_is_not_set_aside(hosts: str, zk: Client) -> None:
     """The slow consumer sees the version of a claim that is about to be refunded."""
     name, queue = await a_queue(zk).put(b"one"), a_queue(zk, tries=1)
@@ -326,7 +310,6 @@ async def test_an_item_that_was_read_before_a_refund_is_not_set_aside(hosts: str
     assert (await queue.size(), await queue.aside()) == (0, {})
 
 
-@pytest.mark.trio
 async def test_a_claim_that_is_cancelled_without_a_connection_is_refunded_later(
     hosts: str, zk: Client
 ) -> None:

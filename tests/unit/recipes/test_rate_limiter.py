@@ -17,8 +17,6 @@ from tests.unit.recipes.faults import cancel_everywhere, open_world
 from tests.unit.recipes.lost_replies import lose_reply
 from tests.unit.recipes.wall_clocks import clock_error, virtual_wall_clocks
 
-pytestmark = pytest.mark.trio
-
 PATH = "/rate"
 PERIOD = 20.0
 

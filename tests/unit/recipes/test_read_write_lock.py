@@ -80,7 +80,6 @@ class Line:
 # -- the order of readers and writers ------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @layouts
 async def test_pitfall_11_all_enter_in_order_and_readers_together(zk: Client, layout: Layout) -> None:
     async with trio.open_nursery() as nursery:
@@ -103,7 +102,6 @@ async def test_pitfall_11_all_enter_in_order_and_readers_together(zk: Client, la
     assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_many_readers_and_writers_at_once(hosts: str) -> None:
     readers = writers = most = 0
     tokens: list[int] = []
@@ -129,7 +127,6 @@ async def test_many_readers_and_writers_at_once(hosts: str) -> None:
     assert tokens == sorted(tokens)
 
 
-@pytest.mark.trio
 async def test_pitfall_9_each_contender_watches_one_other(hosts: str, zk: Client) -> None:
     """A reader watches the nearest writer before it, a writer its nearest predecessor."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as waiters:
@@ -153,7 +150,6 @@ async def test_pitfall_9_each_contender_watches_one_other(hosts: str, zk: Client
             await line.go("r3")
 
 
-@pytest.mark.trio
 async def test_an_attempt_that_does_not_wait(zk: Client) -> None:
     rw, other = ReadWriteLock(zk, PATH), ReadWriteLock(zk, PATH)
     async with rw.read.acquire(wait=False), other.read.acquire(wait=False):
@@ -170,7 +166,6 @@ async def test_an_attempt_that_does_not_wait(zk: Client) -> None:
                 pytest.fail("granted")
 
 
-@pytest.mark.trio
 async def test_a_task_cannot_wait_for_itself(zk: Client) -> None:
     rw = ReadWriteLock(zk, PATH)
     async with rw.read:
@@ -196,7 +191,6 @@ def test_a_layout_without_readers_is_refused() -> None:
 # -- downgrading ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @layouts
 async def test_pitfall_12_a_writer_becomes_a_reader_without_another_writer_in_between(
     zk: Client, layout: Layout
@@ -234,7 +228,6 @@ async def test_pitfall_12_a_writer_becomes_a_reader_without_another_writer_in_be
         await line.go("r2")
 
 
-@pytest.mark.trio
 async def test_grants_that_cannot_be_downgraded(zk: Client) -> None:
     rw = ReadWriteLock(zk, PATH)
     async with ReadWriteLock(zk, "/other").write as other, rw.read as reading:
@@ -256,7 +249,6 @@ async def test_grants_that_cannot_be_downgraded(zk: Client) -> None:
     assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("where", ["read", "write", "downgrade"])
 async def test_the_block_is_cancelled_when_the_session_ends(hosts: str, where: str) -> None:
     async with coord.connect(hosts, timeout=30) as zk:
@@ -282,7 +274,6 @@ async def test_the_block_is_cancelled_when_the_session_ends(hosts: str, where: s
         assert grant.lost
 
 
-@pytest.mark.trio
 async def test_exceptions_of_the_inner_block_are_raised_as_they_are(zk: Client) -> None:
     rw, failure = ReadWriteLock(zk, PATH), ValueError("mine")
     with pytest.raises(ValueError, match="mine") as caught:
@@ -297,7 +288,6 @@ async def test_exceptions_of_the_inner_block_are_raised_as_they_are(zk: Client) 
     await until_empty(zk, PATH)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("executed", [True, False])
 async def test_a_cancelled_downgrade_leaves_nothing_held(hosts: str, zk: Client, executed: bool) -> None:
     """It is unknown whether it was applied, so the outer block must not assume that it still has the write
@@ -328,7 +318,6 @@ async def cancel_when(event: trio.Event, scope: trio.CancelScope) -> None:
     scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_downgrade_with_data_that_are_too_large(zk: Client) -> None:
     rw = ReadWriteLock(zk, PATH, bytes(1_048_500))
     with time_limit("the oversized request is refused", 10), pytest.raises(coord.errors.RequestTooLarge):
@@ -357,7 +346,6 @@ async def downgrade(zk: Client) -> None:
         await reading.verify()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session", [False, True], ids=["session kept", "session lost"])
 @pytest.mark.parametrize(
     ("attempt", "op"),
@@ -380,7 +368,6 @@ async def test_lost_replies(autojump_clock: MockClock, attempt: Attempt, op: Op,
         assert world.members[0].zk.session.generation == 1 + session
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("attempt", [read, write, downgrade])
 async def test_cancelled_at_any_step_it_leaves_no_znode(autojump_clock: MockClock, attempt: Attempt) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
@@ -393,7 +380,6 @@ async def test_cancelled_at_any_step_it_leaves_no_znode(autojump_clock: MockCloc
         assert await cancel_everywhere(lambda: attempt(zk), nothing_stays) > 8
 
 
-@pytest.mark.trio
 async def test_a_reader_is_stopped_before_a_writer_can_enter(autojump_clock: MockClock) -> None:
     async with open_world(2) as world:
         one, two = world.members

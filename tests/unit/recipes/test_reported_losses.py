@@ -30,7 +30,6 @@ def losses(caplog):
 # -- the log --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("recipe", RECIPES)
 @pytest.mark.parametrize(("fault", "lost_after"), [("deletion", 0), ("expiry", 0), ("partition", 10)])
 async def test_a_loss_is_logged_once_while_the_block_still_runs(
@@ -55,7 +54,6 @@ async def test_a_loss_is_logged_once_while_the_block_still_runs(
         assert losses(caplog) == logged_in_block
 
 
-@pytest.mark.trio
 async def test_the_end_of_the_maximum_hold_time_is_logged_on_time(zk, caplog):
     with pytest.raises(LockLost):
         async with Lock(zk, "/job").acquire(hold_at_most=2):
@@ -69,7 +67,6 @@ async def test_the_end_of_the_maximum_hold_time_is_logged_on_time(zk, caplog):
     assert "maximum hold time" in after[0]
 
 
-@pytest.mark.trio
 async def test_a_released_lock_logs_nothing_when_its_deadline_passes(caplog, autojump_clock):
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=TIMEOUT) as zk:
         async with Lock(zk, "/job"):
@@ -95,7 +92,6 @@ def test_a_thread_logs_its_loss_while_it_still_runs(caplog):
 # The client is cut off in these tests, so it cannot win a race by noticing the expiry itself.
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("open_server", [embedded_server, embedded_ensemble])
 async def test_expire_session_cancels_a_trio_block_at_once(open_server, autojump_clock):
     async with open_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
@@ -115,7 +111,6 @@ async def test_expire_session_cancels_a_trio_block_at_once(open_server, autojump
             assert not grant.lost
 
 
-@pytest.mark.trio
 async def test_with_a_session_id_the_client_is_not_told(autojump_clock):
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
         with zk.session.guard() as guard, server.partition():
@@ -179,7 +174,6 @@ def test_a_server_in_a_thread_ends_the_grants_of_a_trio_client(from_thread):
 # -- Ctrl-C ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_ctrl_c_cannot_interrupt_the_report_of_a_loss(zk, caplog):
     """It would crash the client, which would then leave its session open."""
     protected = []

@@ -18,7 +18,7 @@ from tests.unit.recipes.faults import open_world
 PATH = "/line"
 LONG = 50_000 if NIGHTLY else 2_000
 
-pytestmark = [pytest.mark.trio, pytest.mark.usefixtures("autojump_clock")]
+pytestmark = pytest.mark.usefixtures("autojump_clock")
 each_layout = pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
 
 

@@ -86,7 +86,6 @@ class Crowd:
 # -- the number of holders -----------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @layouts
 async def test_the_limit_holds_with_many_contenders(hosts: str, layout: Layout) -> None:
     inside, most, tokens = 0, 0, []
@@ -111,7 +110,6 @@ async def test_the_limit_holds_with_many_contenders(hosts: str, layout: Layout) 
     assert tokens == sorted(set(tokens))  # the tokens always increase
 
 
-@pytest.mark.trio
 @layouts
 async def test_pitfall_28_any_released_permit_goes_to_the_first_waiter(zk: Client, layout: Layout) -> None:
     async with trio.open_nursery() as nursery:
@@ -129,7 +127,6 @@ async def test_pitfall_28_any_released_permit_goes_to_the_first_waiter(zk: Clien
     assert await crowd.semaphore.holders() == ()
 
 
-@pytest.mark.trio
 async def test_several_permits_are_acquired_together_and_nobody_is_overtaken(zk: Client) -> None:
     async with trio.open_nursery() as nursery:
         crowd = Crowd(zk, nursery, Semaphore(zk, PATH, 3))
@@ -147,7 +144,6 @@ async def test_several_permits_are_acquired_together_and_nobody_is_overtaken(zk:
     assert await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_the_znodes_are_those_of_the_libraries(zk: Client) -> None:
     hexadecimal, dashed = "[0-9a-f]{32}", "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
     for layout, queued, leased in (
@@ -175,7 +171,6 @@ async def _pass_through(semaphore: Semaphore) -> None:
         pass
 
 
-@pytest.mark.trio
 @layouts
 async def test_pitfall_25_an_attempt_that_does_not_wait_leaves_nothing(hosts: str, layout: Layout) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
@@ -198,7 +193,6 @@ async def test_pitfall_25_an_attempt_that_does_not_wait_leaves_nothing(hosts: st
         assert await zk.children(LEASES[layout]) == []
 
 
-@pytest.mark.trio
 async def test_an_attempt_that_does_not_wait_may_lose_the_last_permit(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as slow:
         async with trio.open_nursery() as nursery:
@@ -219,7 +213,6 @@ async def test_an_attempt_that_does_not_wait_may_lose_the_last_permit(hosts: str
                 assert [holder.path for holder in await Semaphore(zk, PATH, 1).holders()] == [lease.path]
 
 
-@pytest.mark.trio
 async def test_bad_arguments(zk: Client) -> None:
     with pytest.raises(ValueError, match="limit must be at least 1, got 0"):
         Semaphore(zk, PATH, 0)
@@ -249,7 +242,6 @@ async def test_bad_arguments(zk: Client) -> None:
     assert await zk.exists(PATH) is None
 
 
-@pytest.mark.trio
 async def test_numbers_may_be_computed_with_floats(zk: Client) -> None:
     async with Semaphore(zk, PATH, 12 / 2).acquire(4 / 2):
         assert (await zk.get(PATH))[0] == b"6"
@@ -264,7 +256,6 @@ async def test_numbers_may_be_computed_with_floats(zk: Client) -> None:
         assert (await zk.get(PATH))[0] == b"%d" % limit  # which kazoo can read
 
 
-@pytest.mark.trio
 @layouts
 async def test_children_of_the_program_are_no_permits(zk: Client, layout: Layout) -> None:
     await zk.create(f"{LEASES[layout]}/{'ab' * 16}", make_parents=True)
@@ -280,7 +271,6 @@ async def test_children_of_the_program_are_no_permits(zk: Client, layout: Layout
 # -- the limit -----------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("layout", "shared_count", "five"),
     [(KAZOO, None, b"5"), (CURATOR, "/count", struct.pack(">i", 5))],
@@ -309,7 +299,6 @@ async def test_the_limit_is_stored_and_checked(
             pytest.fail("granted")
 
 
-@pytest.mark.trio
 async def test_pitfall_29_the_limit_is_stored_before_the_first_permit(hosts: str) -> None:
     """The first two clients have different limits, so one of them is refused."""
     outcomes: list[str] = []
@@ -331,7 +320,6 @@ async def test_pitfall_29_the_limit_is_stored_before_the_first_permit(hosts: str
             assert (await two.get(PATH))[0] == b"4"
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("layout", "count"), [(KAZOO, None), (CURATOR, "/count")], ids=["kazoo", "curator"])
 async def test_pitfall_27_waiting_clients_notice_a_raised_limit(
     zk: Client, layout: Layout, count: str | None
@@ -363,7 +351,6 @@ async def test_pitfall_27_waiting_clients_notice_a_raised_limit(
         await crowd.go("d")
 
 
-@pytest.mark.trio
 async def test_a_request_above_a_lowered_limit_does_not_block_the_queue(zk: Client) -> None:
     semaphore, refused = Semaphore(zk, PATH, 3), trio.Event()
 
@@ -386,7 +373,6 @@ async def test_a_request_above_a_lowered_limit_does_not_block_the_queue(zk: Clie
                     assert refused.is_set()
 
 
-@pytest.mark.trio
 async def test_a_limit_that_is_lowered_at_the_last_moment_counts(hosts: str, zk: Client) -> None:
     """The limit changes between the read and the creation of the lease: the transaction is refused, and
     repeated."""
@@ -405,7 +391,6 @@ async def test_a_limit_that_is_lowered_at_the_last_moment_counts(hosts: str, zk:
             await crowd.go("late")
 
 
-@pytest.mark.trio
 async def test_losing_the_queue_znode_at_the_last_moment(hosts: str, zk: Client) -> None:
     """Nothing was taken, and the client joins the queue again."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as slow:
@@ -424,7 +409,6 @@ async def test_losing_the_queue_znode_at_the_last_moment(hosts: str, zk: Client)
             await crowd.go("one")
 
 
-@pytest.mark.trio
 async def test_the_parents_may_be_deleted(zk: Client) -> None:
     """In Curator they are containers, which the server deletes when they are empty."""
     semaphore = Semaphore(zk, PATH, 1, layout=CURATOR)
@@ -443,7 +427,6 @@ async def test_the_parents_may_be_deleted(zk: Client) -> None:
 # -- holders, and losing permits -----------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_holders_can_be_watched(zk: Client) -> None:
     semaphore = Semaphore(zk, PATH, 2)
     async with semaphore.watch_holders() as states:
@@ -457,7 +440,6 @@ async def test_holders_can_be_watched(zk: Client) -> None:
         assert await anext(states) == ()
 
 
-@pytest.mark.trio
 async def test_the_block_is_cancelled_when_the_session_ends(hosts: str) -> None:
     async with coord.connect(hosts, timeout=30) as zk:
         semaphore = Semaphore(zk, PATH, 2)
@@ -472,7 +454,6 @@ async def test_the_block_is_cancelled_when_the_session_ends(hosts: str) -> None:
         assert lease.lost
 
 
-@pytest.mark.trio
 async def test_permits_lapse_before_another_client_can_have_them(autojump_clock: MockClock) -> None:
     async with open_world(2) as world:
         one, two = world.members
@@ -494,7 +475,6 @@ async def test_permits_lapse_before_another_client_can_have_them(autojump_clock:
         await held.wait()
 
 
-@pytest.mark.trio
 async def test_pitfall_18_leaving_does_not_wait_for_a_connection(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
         async with Semaphore(client, PATH, 3).acquire(3):
@@ -507,7 +487,6 @@ async def test_pitfall_18_leaving_does_not_wait_for_a_connection(hosts: str, zk:
         await until_empty(zk, PATH)
 
 
-@pytest.mark.trio
 async def test_a_client_at_the_head_waits_again_after_a_lost_session(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as unlucky, trio.open_nursery() as nursery:
         crowd = Crowd(zk, nursery, Semaphore(unlucky, PATH, 1))
@@ -552,7 +531,6 @@ async def raised(zk: Client) -> None:
     await limit(zk)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session", [False, True], ids=["session kept", "session lost"])
 @pytest.mark.parametrize(
     ("attempt", "op"),
@@ -583,7 +561,6 @@ async def test_pitfall_26_lost_replies(
         assert world.members[0].zk.session.generation == 1 + session
 
 
-@pytest.mark.trio
 async def test_a_lost_reply_to_the_release_of_several(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         (member,) = world.members
@@ -600,7 +577,6 @@ async def test_a_lost_reply_to_the_release_of_several(autojump_clock: MockClock)
         assert await world.zk.children(PATH) == []
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("attempt", [one, two, curator, raised])
 async def test_cancelled_at_any_step_it_leaves_no_znode(autojump_clock: MockClock, attempt: Attempt) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
@@ -616,7 +592,6 @@ async def test_cancelled_at_any_step_it_leaves_no_znode(autojump_clock: MockCloc
         assert await cancel_everywhere(lambda: attempt(zk), nothing_stays) > 15
 
 
-@pytest.mark.trio
 async def test_cancelled_while_it_waits_it_leaves_no_znode(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         async with coord.connect(server.connect_string) as other:
@@ -642,7 +617,6 @@ async def test_cancelled_while_it_waits_it_leaves_no_znode(autojump_clock: MockC
             assert await cancel_everywhere(attempt, nothing_stays) > 50
 
 
-@pytest.mark.trio
 async def test_permits_with_data_that_are_too_large(zk: Client) -> None:
     """A single permit would fit, so this shows only at the head of the queue."""
     with time_limit("the oversized request is refused", 10), pytest.raises(coord.errors.RequestTooLarge):
@@ -652,7 +626,6 @@ async def test_permits_with_data_that_are_too_large(zk: Client) -> None:
     assert await zk.children(QUEUE[KAZOO]) == await zk.children(PATH) == []
 
 
-@pytest.mark.trio
 async def test_the_default_timeout_applies_unless_acquire_has_one(zk):
     await Semaphore(zk, PATH).set_limit(0)
     semaphore = Semaphore(zk, PATH, timeout=1)

@@ -32,7 +32,6 @@ BOTH = pytest.mark.parametrize(
 
 
 @BOTH
-@pytest.mark.trio
 async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(
     autojump_clock: MockClock, claim: Claim, taken: type[CoordError]
 ) -> None:
@@ -56,7 +55,6 @@ async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(
 
 
 @BOTH
-@pytest.mark.trio
 async def test_after_an_interruption_it_reads_again_before_it_gives_up(
     autojump_clock: MockClock, claim: Claim, taken: type[CoordError]
 ) -> None:
@@ -80,7 +78,6 @@ async def test_after_an_interruption_it_reads_again_before_it_gives_up(
 
 
 @BOTH
-@pytest.mark.trio
 async def test_data_that_are_too_large_are_refused(
     autojump_clock: MockClock, claim: Claim, taken: type[CoordError]
 ) -> None:

@@ -84,7 +84,6 @@ async def outcomes(zk: Client) -> list[tuple[str, str, int]]:
     return [(record.worker, record.outcome, record.attempt) for record in reversed(history)]
 
 
-@pytest.mark.trio
 async def test_several_workers_share_the_due_times(hosts: str) -> None:
     log = Log()
     async with trio.open_nursery() as nursery:
@@ -102,7 +101,6 @@ async def test_several_workers_share_the_due_times(hosts: str) -> None:
     assert {name for name, _ in log.done} == set("abc")
 
 
-@pytest.mark.trio
 async def test_the_history_says_who_did_it_when_and_for_how_long(zk: Client) -> None:
     async def work(run: Run) -> None:
         await trio.sleep(7)
@@ -128,7 +126,6 @@ async def test_the_history_says_who_did_it_when_and_for_how_long(zk: Client) -> 
     assert status.run is None
 
 
-@pytest.mark.trio
 async def test_the_history_has_a_hundred_runs(zk: Client) -> None:
     log = Log()
     mine = timetable(zk, log.work("me"), every=1)
@@ -139,7 +136,6 @@ async def test_the_history_has_a_hundred_runs(zk: Client) -> None:
     assert await mine.history("report", 0) == []
 
 
-@pytest.mark.trio
 async def test_after_a_crash_the_next_worker_does_it_again_and_the_history_names_it(
     hosts: str, zk: Client
 ) -> None:
@@ -167,7 +163,6 @@ async def test_after_a_crash_the_next_worker_does_it_again_and_the_history_names
     assert await outcomes(zk) == [("doomed", "interrupted", 1), ("heir", "done", 2)]
 
 
-@pytest.mark.trio
 async def test_a_worker_that_loses_the_right_is_stopped(zk: Client) -> None:
     stopped = 0
 
@@ -190,7 +185,6 @@ async def test_a_worker_that_loses_the_right_is_stopped(zk: Client) -> None:
     assert await outcomes(zk) == [("me", "interrupted", 1), ("me", "done", 2)]
 
 
-@pytest.mark.trio
 async def test_a_worker_that_stops_in_good_order_leaves_the_run_to_the_next_at_once(zk: Client) -> None:
     async def work(run: Run) -> None:
         await trio.sleep_forever()
@@ -204,7 +198,6 @@ async def test_a_worker_that_stops_in_good_order_leaves_the_run_to_the_next_at_o
     assert len(log.done) == 1
 
 
-@pytest.mark.trio
 async def test_a_function_that_fails_because_it_is_stopped_ends_nothing_else(zk: Client) -> None:
     async def work(run: Run) -> None:
         if run.attempt == 1:
@@ -220,7 +213,6 @@ async def test_a_function_that_fails_because_it_is_stopped_ends_nothing_else(zk:
     assert await outcomes(zk) == [("me", "interrupted", 1), ("me", "done", 2)]
 
 
-@pytest.mark.trio
 async def test_a_job_that_the_server_refuses_stops_no_other(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -235,7 +227,6 @@ async def test_a_job_that_the_server_refuses_stops_no_other(
     assert "this worker cannot start /jobs/report: " in caplog.text
 
 
-@pytest.mark.trio
 async def test_wherever_it_is_cancelled_the_next_worker_does_it_at_once(zk: Client) -> None:
     log = Log()
 
@@ -254,7 +245,6 @@ async def test_wherever_it_is_cancelled_the_next_worker_does_it_at_once(zk: Clie
     assert log.done
 
 
-@pytest.mark.trio
 async def test_an_observer_is_notified_of_runs(hosts: str) -> None:
     heard: list[tuple[str, str, str]] = []
 
@@ -278,7 +268,6 @@ async def test_an_observer_is_notified_of_runs(hosts: str) -> None:
 # -- what is written exactly once -------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_the_transaction_of_a_run_marks_it_as_done(zk: Client) -> None:
     async def work(run: Run) -> None:
         async with run.transaction() as writes:
@@ -297,7 +286,6 @@ async def test_the_transaction_of_a_run_marks_it_as_done(zk: Client) -> None:
     assert await outcomes(zk) == [("me", "done", 1)]
 
 
-@pytest.mark.trio
 async def test_a_failed_write_leaves_the_run_as_it_was(zk: Client) -> None:
     async def work(run: Run) -> None:
         with pytest.raises(coord.NoNode):
@@ -318,7 +306,6 @@ async def test_a_failed_write_leaves_the_run_as_it_was(zk: Client) -> None:
     assert await outcomes(zk) == [("me", "done", 1)]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("op", [Op.CREATE2, Op.MULTI])
 @pytest.mark.parametrize("number", [1, 2, 3])
 async def test_after_a_lost_reply_nothing_is_done_twice(hosts: str, zk: Client, op: Op, number: int) -> None:
@@ -355,7 +342,6 @@ async def test_after_a_lost_reply_nothing_is_done_twice(hosts: str, zk: Client, 
 # -- failures ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_failure_is_tried_again_if_the_job_says_so(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -370,7 +356,6 @@ async def test_a_failure_is_tried_again_if_the_job_says_so(
     assert "no disk" in caplog.text
 
 
-@pytest.mark.trio
 async def test_an_exit_ends_the_run_and_not_the_worker(zk: Client) -> None:
     async def work(run: Run) -> None:
         raise SystemExit(3 if run.due.minute % 2 else 0)
@@ -381,7 +366,6 @@ async def test_an_exit_ends_the_run_and_not_the_worker(zk: Client) -> None:
     assert {record.error for record in await mine.history("report")} == {"", "exit status 3"}
 
 
-@pytest.mark.trio
 async def test_an_interruption_ends_the_worker(zk: Client) -> None:
     async def work(run: Run) -> None:
         raise KeyboardInterrupt
@@ -390,7 +374,6 @@ async def test_an_interruption_ends_the_worker(zk: Client) -> None:
         await timetable(zk, work).run()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("time_limit", [None, 60])
 async def test_a_job_that_completes_during_a_shutdown_is_done(zk: Client, time_limit: float | None) -> None:
     async def work(run: Run) -> None:
@@ -403,7 +386,6 @@ async def test_a_job_that_completes_during_a_shutdown_is_done(zk: Client, time_l
     assert (await Timetable(zk, PATH).jobs())[0].run is None, "the next run has not been begun"
 
 
-@pytest.mark.trio
 async def test_a_deployment_with_stop_repeats_nothing(zk: Client) -> None:
     started = []
 
@@ -426,7 +408,6 @@ async def test_a_deployment_with_stop_repeats_nothing(zk: Client) -> None:
     assert (await Timetable(zk, PATH).jobs())[1].run is None
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("turns", range(0, 60, 6))
 async def test_stop_between_claiming_and_starting_leaves_no_interrupted_run(zk: Client, turns: int) -> None:
     log = Log()
@@ -444,7 +425,6 @@ async def test_stop_between_claiming_and_starting_leaves_no_interrupted_run(zk: 
     assert not await zk.exists(f"{PATH}/report/timetable/running")
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(("outage", "expected"), [(8, ["done"]), (30, [])])
 async def test_a_stopped_worker_waits_briefly_to_record_its_run(outage: float, expected: list[str]) -> None:
     """Both outages outlast the worker's grant."""
@@ -470,7 +450,6 @@ async def test_a_stopped_worker_waits_briefly_to_record_its_run(outage: float, e
             assert [outcome for _, outcome, _ in await outcomes(reader)] == expected
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("outage", [5, 30])
 async def test_an_outage_at_the_end_of_a_run_neither_repeats_nor_skips_runs(outage: float) -> None:
     """The longer outage outlasts the worker's grant."""
@@ -496,7 +475,6 @@ async def test_an_outage_at_the_end_of_a_run_neither_repeats_nor_skips_runs(outa
     log.assert_each_once(timedelta(seconds=2))
 
 
-@pytest.mark.trio
 async def test_a_failure_whose_reply_is_lost_is_counted_once(hosts: str, zk: Client) -> None:
     async def work(run: Run) -> None:
         if run.attempt == 1:
@@ -513,7 +491,6 @@ async def test_a_failure_whose_reply_is_lost_is_counted_once(hosts: str, zk: Cli
     assert await outcomes(zk) == [("me", "failed", 1), ("me", "failed", 2)]
 
 
-@pytest.mark.trio
 async def test_an_overrun_is_recorded_and_logged(zk: Client, caplog: pytest.LogCaptureFixture) -> None:
     async with working(mine := timetable(zk, Log().work("me", 35), every=10, overrun=0)):
         await trio.sleep(60)
@@ -523,7 +500,6 @@ async def test_an_overrun_is_recorded_and_logged(zk: Client, caplog: pytest.LogC
     assert f"/jobs/report skipped its runs from {skip.due} to " in caplog.text
 
 
-@pytest.mark.trio
 async def test_a_job_can_be_added_while_the_timetable_runs(zk: Client) -> None:
     log = Log()
     async with working(mine := timetable(zk, log.work("first"), **BY_HAND)):
@@ -537,7 +513,6 @@ async def test_a_job_can_be_added_while_the_timetable_runs(zk: Client) -> None:
 # -- time limits ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_run_that_exceeds_its_time_limit_fails(zk: Client, caplog: pytest.LogCaptureFixture) -> None:
     async def work(run: Run) -> None:
         await trio.sleep(61 if run.attempt == 1 else 59)
@@ -552,7 +527,6 @@ async def test_a_run_that_exceeds_its_time_limit_fails(zk: Client, caplog: pytes
     assert caplog.text.count("exceeded its time limit") == 1
 
 
-@pytest.mark.trio
 async def test_a_run_that_ignores_its_time_limit_does_not_block_other_workers(zk: Client) -> None:
     refused = []
 
@@ -579,7 +553,6 @@ async def test_a_run_that_ignores_its_time_limit_does_not_block_other_workers(zk
 # -- by hand ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_manual_runs_and_commands(zk: Client) -> None:
     log = Log()
     mine, boss = timetable(zk, log.work("me")), Timetable(zk, PATH, identifier="boss")
@@ -606,7 +579,6 @@ async def test_manual_runs_and_commands(zk: Client) -> None:
             await order("nothing")
 
 
-@pytest.mark.trio
 async def test_an_order_during_a_run_is_kept(zk: Client) -> None:
     async def work(run: Run) -> None:
         await trio.sleep(5)
@@ -622,7 +594,6 @@ async def test_an_order_during_a_run_is_kept(zk: Client) -> None:
     assert status.last.outcome == "done"
 
 
-@pytest.mark.trio
 async def test_a_command_whose_reply_is_lost_is_applied_once(hosts: str, zk: Client) -> None:
     log = Log()
     async with (
@@ -637,7 +608,6 @@ async def test_a_command_whose_reply_is_lost_is_applied_once(hosts: str, zk: Cli
     assert len(log.done) == 1
 
 
-@pytest.mark.trio
 async def test_a_run_that_is_skipped_ends_at_once(zk: Client) -> None:
     ended = trio.Event()
 
@@ -657,7 +627,6 @@ async def test_a_run_that_is_skipped_ends_at_once(zk: Client) -> None:
     assert (record.outcome, record.error) == ("skipped", "skipped by boss")
 
 
-@pytest.mark.trio
 async def test_a_job_is_removed(zk: Client) -> None:
     async with working(mine := timetable(zk, Log().work("me"))):
         pass
@@ -667,7 +636,6 @@ async def test_a_job_is_removed(zk: Client) -> None:
     assert await zk.exists("/jobs/report") is None
 
 
-@pytest.mark.trio
 async def test_unsuccessful_runs_are_remembered_for_longer(zk: Client) -> None:
     log = Log()
 
@@ -683,7 +651,6 @@ async def test_unsuccessful_runs_are_remembered_for_longer(zk: Client) -> None:
     assert history[-1].outcome == "failed"
 
 
-@pytest.mark.trio
 async def test_the_due_time_is_in_the_zone_of_the_job(zk: Client) -> None:
     seen: list[Run] = []
 
@@ -700,7 +667,6 @@ async def test_the_due_time_is_in_the_zone_of_the_job(zk: Client) -> None:
 # -- clocks -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("seconds", "says"), [(45, "45 s ahead of"), (-45, "45 s behind"), (20, ""), (-20, "")]
 )
@@ -723,7 +689,6 @@ async def test_a_worker_with_a_wrong_clock_starts_nothing_and_says_so(
             assert record.began >= record.due, "the server's clock decides"
 
 
-@pytest.mark.trio
 async def test_a_clock_that_is_set(zk: Client) -> None:
     log, ahead = Log(), timedelta()
     async with working(timetable(zk, log.work("me"), clock=lambda: time_of_day() + ahead)):
@@ -737,7 +702,6 @@ async def test_a_clock_that_is_set(zk: Client) -> None:
 # -- deployments ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_workers_with_an_old_and_a_new_schedule(zk: Client) -> None:
     log = Log()
     old, new = (
@@ -756,7 +720,6 @@ async def test_workers_with_an_old_and_a_new_schedule(zk: Client) -> None:
     assert [worker for worker, _ in log.done].count("second") in (1, 2)
 
 
-@pytest.mark.trio
 async def test_a_server_that_restarts() -> None:
     log = Log()
     async with (
@@ -775,7 +738,6 @@ async def test_a_server_that_restarts() -> None:
 # -- bad input --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_bad_input_is_an_error_at_once(zk: Client) -> None:
     async def work(run: Run) -> None:
         pass
@@ -807,7 +769,6 @@ async def test_bad_input_is_an_error_at_once(zk: Client) -> None:
         mine.add("report", work, every=6)
 
 
-@pytest.mark.trio
 async def test_a_state_that_cannot_be_read_stops_only_its_job(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -823,7 +784,6 @@ async def test_a_state_that_cannot_be_read_stops_only_its_job(
     assert await Timetable(zk, "/nothing").jobs() == []
 
 
-@pytest.mark.trio
 async def test_once_and_a_timetable_have_the_same_path_side_by_side(zk: Client) -> None:
     log = Log()
     async with Once(zk, "/jobs/report").turn("monday") as grant:
@@ -838,7 +798,6 @@ async def test_once_and_a_timetable_have_the_same_path_side_by_side(zk: Client) 
     assert await zk.exists("/jobs/report")
 
 
-@pytest.mark.trio
 async def test_the_data_of_the_path_are_the_users(zk: Client) -> None:
     await zk.create(PATH, b"dsn=db1")
     async with working(mine := timetable(zk, Log().work("me"))):

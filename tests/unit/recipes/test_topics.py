@@ -31,7 +31,6 @@ LED_BY_1 = b'{"version":1,"leader":1,"leader_epoch":0,"controller_epoch":1,"isr"
 # -- create, add, delete --------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_topic_has_kafkas_format(zk: Client) -> None:
     topics = Topics(zk, chroot="/kafka/")
     await topics.create("orders", {1: [2, 1], 0: [1, 2]})
@@ -48,7 +47,6 @@ async def test_a_topic_has_kafkas_format(zk: Client) -> None:
         await topics.create("orders", {0: [1]})
 
 
-@pytest.mark.trio
 async def test_data_that_are_too_large_are_refused(autojump_clock: trio.testing.MockClock) -> None:
     many = {number: [1] for number in range(100_000)}
     async with open_world(1) as world:
@@ -66,7 +64,6 @@ async def test_data_that_are_too_large_are_refused(autojump_clock: trio.testing.
                 await request()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("name", ["", ".", "..", "a/b", "a b", "ä", "x" * 250])
 async def test_names_that_kafka_would_refuse(zk: Client, name: str) -> None:
     with pytest.raises(ValueError, match="a topic name must have"):
@@ -77,7 +74,6 @@ async def test_names_that_kafka_would_refuse(zk: Client, name: str) -> None:
         await Topics(zk).delete(name)
 
 
-@pytest.mark.trio
 async def test_a_name_must_not_collide_or_be_marked_for_deletion(zk: Client) -> None:
     topics = Topics(zk)
     for name in ("shop.orders", "shop-orders", "shop_users"):
@@ -92,7 +88,6 @@ async def test_a_name_must_not_collide_or_be_marked_for_deletion(zk: Client) -> 
         await topics.create("doomed", {0: [1]})
 
 
-@pytest.mark.trio
 async def test_small_topics_are_spread_over_all_brokers_and_racks(zk: Client) -> None:
     topics, racks = Topics(zk), {1: "a", 2: "a", 3: "b", 4: "b"}
     with pytest.raises(ValueError, match=r"the number of brokers \(0\)"):
@@ -109,7 +104,6 @@ async def test_small_topics_are_spread_over_all_brokers_and_racks(zk: Client) ->
     assert all({racks[replica] for replica in replicas} == {"a", "b"} for replicas in assigned)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("assignment", "reason"),
     [
@@ -134,7 +128,6 @@ async def test_assignments_that_kafka_would_refuse(
     assert await Topics(zk).records() == {}
 
 
-@pytest.mark.trio
 async def test_adding_partitions_keeps_everything_else(zk: Client) -> None:
     topics = Topics(zk)
     await zk.create("/brokers/topics/old", b'{"version":1,"partitions":{"0":[1,2]}}', make_parents=True)
@@ -159,7 +152,6 @@ async def test_adding_partitions_keeps_everything_else(zk: Client) -> None:
         await topics.add_partitions("missing", {0: [1]})
 
 
-@pytest.mark.trio
 async def test_added_partitions_need_the_topics_replication_and_known_brokers(zk: Client) -> None:
     topics = Topics(zk)
     await topics.create("orders", {0: [1, 2]})
@@ -172,7 +164,6 @@ async def test_added_partitions_need_the_topics_replication_and_known_brokers(zk
     assert list((await topics.assignments()).values()) == [(1, 2), (1, 3)]
 
 
-@pytest.mark.trio
 async def test_two_clients_that_add_partitions_do_not_overwrite_each_other(hosts: str, zk: Client) -> None:
     await Topics(zk).create("orders", {0: [0, 1, 2, 3, 4]})
     refused = 0
@@ -191,7 +182,6 @@ async def test_two_clients_that_add_partitions_do_not_overwrite_each_other(hosts
     assert len(await Topics(zk).assignments()) == 2
 
 
-@pytest.mark.trio
 async def test_deleting_creates_one_marker(zk: Client) -> None:
     topics = Topics(zk)
     with pytest.raises(NoNode):
@@ -202,7 +192,6 @@ async def test_deleting_creates_one_marker(zk: Client) -> None:
     assert await zk.children("/admin/delete_topics") == ["orders"]
 
 
-@pytest.mark.trio
 async def test_requests_have_kafkas_format(zk: Client) -> None:
     topics = Topics(zk)
     await topics.create("orders", {0: [1], 1: [2]})
@@ -223,7 +212,6 @@ async def test_requests_have_kafkas_format(zk: Client) -> None:
         await topics.reassign({ORDERS: []})
 
 
-@pytest.mark.trio
 async def test_an_invalid_reassignment_submits_nothing(zk: Client) -> None:
     topics, other = Topics(zk), TopicPartition("orders", 1)
     await topics.create("orders", {0: [1, 2], 1: [1, 2]})
@@ -242,7 +230,6 @@ async def requested(zk: Client) -> dict[TopicPartition, tuple[int, ...]]:
     return decode_reassignment((await zk.get(REQUEST))[0])
 
 
-@pytest.mark.trio
 async def test_concurrent_reassignments_are_merged_and_can_be_cancelled(zk: Client) -> None:
     topics, partitions = Topics(zk), [TopicPartition("orders", number) for number in range(4)]
     await topics.create("orders", {number: [1, 2] for number in range(5)})
@@ -256,7 +243,6 @@ async def test_concurrent_reassignments_are_merged_and_can_be_cancelled(zk: Clie
     assert await topics.cancel_reassignment() == partitions[1:]
 
 
-@pytest.mark.trio
 async def test_a_request_that_was_created_again_is_not_overwritten(hosts: str, zk: Client) -> None:
     done, theirs, ours = (TopicPartition("orders", number) for number in range(3))
     await Topics(zk).create("orders", {number: [1, 2] for number in range(3)})
@@ -272,7 +258,6 @@ async def test_a_request_that_was_created_again_is_not_overwritten(hosts: str, z
     assert (await requested(zk)).keys() == {theirs, ours}
 
 
-@pytest.mark.trio
 async def test_only_merging_needs_the_permission_to_write_to_admin(zk: Client) -> None:
     topics = Topics(zk)
     await topics.create("orders", {0: [1, 2]})
@@ -283,7 +268,6 @@ async def test_only_merging_needs_the_permission_to_write_to_admin(zk: Client) -
     assert await requested(zk) == {ORDERS: (2,)}
 
 
-@pytest.mark.trio
 async def test_kafkas_controller_gets_no_changes_that_it_would_miss(zk: Client) -> None:
     topics = Topics(zk)
     await zk.create("/controller", b'{"version":2,"brokerid":1,"timestamp":"1","kraftControllerEpoch":-1}')
@@ -333,7 +317,6 @@ async def prepare(zk: Client) -> None:
     await zk.create(STATE, LED_BY_1, make_parents=True)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("session", ["kept", "lost"])
 @pytest.mark.parametrize("change", CHANGES)
 async def test_a_change_whose_reply_was_lost_is_made_once(
@@ -359,7 +342,6 @@ async def ignoring(error: type[Exception] | tuple[()], do: Change, topics: Topic
         pass
 
 
-@pytest.mark.trio
 async def test_a_topic_that_another_client_has_created_is_not_ours(hosts: str, zk: Client) -> None:
     await zk.ensure_path("/brokers/topics")
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
@@ -370,7 +352,6 @@ async def test_a_topic_that_another_client_has_created_is_not_ours(hosts: str, z
         assert proxy.lost.is_set()
 
 
-@pytest.mark.trio
 async def test_a_request_of_another_client_is_not_ours(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
         await Topics(zk).elect_preferred([ORDERS])
@@ -380,7 +361,6 @@ async def test_a_request_of_another_client_is_not_ours(hosts: str, zk: Client) -
         assert proxy.lost.is_set()
 
 
-@pytest.mark.trio
 async def test_a_topic_that_is_deleted_before_the_reply_counts_as_deleted(hosts: str, zk: Client) -> None:
     await prepare(zk)
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
@@ -394,7 +374,6 @@ async def test_a_topic_that_is_deleted_before_the_reply_counts_as_deleted(hosts:
     assert await zk.children("/admin/delete_topics") == []
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("change", CHANGES)
 async def test_a_cancelled_change_is_made_or_not(change: str, autojump_clock: trio.testing.MockClock) -> None:
     _, do = CHANGES[change]
@@ -426,7 +405,6 @@ async def test_a_cancelled_change_is_made_or_not(change: str, autojump_clock: tr
 # -- changes by a leader ----------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_leader_changes_the_replicas_in_sync(zk: Client) -> None:
     topics = Topics(zk)
     async with broker(zk, 1), broker(zk, 2):
@@ -445,7 +423,6 @@ async def test_a_leader_changes_the_replicas_in_sync(zk: Client) -> None:
     }
 
 
-@pytest.mark.trio
 async def test_only_the_present_leader_may_do_so(zk: Client) -> None:
     await prepare(zk)
     topics = Topics(zk)
@@ -463,7 +440,6 @@ async def test_only_the_present_leader_may_do_so(zk: Client) -> None:
     assert await topics.state(ORDERS) == PartitionState(1, 0, 1, (1, 2))
 
 
-@pytest.mark.trio
 async def test_brokers_that_are_gone_or_leaving_are_not_added(zk: Client) -> None:
     topics = Topics(zk)
     async with broker(zk, 1):
@@ -477,7 +453,6 @@ async def test_brokers_that_are_gone_or_leaving_are_not_added(zk: Client) -> Non
             assert (await topics.change_isr(ORDERS, leader=1, leader_epoch=0, add=[2])).isr == (1, 2)
 
 
-@pytest.mark.trio
 async def test_a_leaders_write_does_not_hide_the_restart_of_a_follower(zk: Client) -> None:
     topics = Topics(zk)
     async with broker(zk, 1), broker(zk, 3):
@@ -487,7 +462,6 @@ async def test_a_leaders_write_does_not_hide_the_restart_of_a_follower(zk: Clien
             assert (await topics.change_isr(ORDERS, leader=1, leader_epoch=0, add=[3])).isr == (1, 3)
 
 
-@pytest.mark.trio
 async def test_simultaneous_changes_are_all_applied(zk: Client) -> None:
     others = range(2, 7)
     async with AsyncExitStack() as stack:
@@ -511,7 +485,6 @@ async def test_simultaneous_changes_are_all_applied(zk: Client) -> None:
 # -- watching ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_views_show_topics_and_leaders(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as watcher, Topics(watcher).watch() as views:
         with time_limit("the views show each change", 10):
@@ -531,7 +504,6 @@ async def test_views_show_topics_and_leaders(hosts: str, zk: Client) -> None:
             assert view == TopicsView({}, {})
 
 
-@pytest.mark.trio
 async def test_unreadable_records_are_left_out(zk: Client) -> None:
     await prepare(zk)
     await zk.create("/brokers/topics/broken", b"garbage")

@@ -18,8 +18,6 @@ from coord.contrib.apscheduler import OnceExecutor
 from coord.contrib.starlette import lifespan
 from coord.testing import embedded_ensemble, embedded_server
 
-pytestmark = pytest.mark.trio
-
 TEXT, DATA = "hôte7", "hôte7".encode()
 SECOND = timedelta(seconds=1)
 BROKER = recipes.BrokerInfo(1, [("PLAINTEXT", "host", 9092)])

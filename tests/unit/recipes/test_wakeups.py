@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 
-import pytest
 import trio
 
 import coord
@@ -88,7 +87,6 @@ async def join_queue(
         nursery.start_soon(contend, everybody.clients[index % CLIENTS])
 
 
-@pytest.mark.trio
 async def test_pitfall_9_releasing_a_lock_wakes_one_of_many(hosts: str, zk: Client) -> None:
     turns = Turns()
 
@@ -110,7 +108,6 @@ async def test_pitfall_9_releasing_a_lock_wakes_one_of_many(hosts: str, zk: Clie
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_pitfall_28_releasing_a_permit_wakes_one_of_many(hosts: str, zk: Client) -> None:
     turns = Turns()
 
@@ -138,7 +135,6 @@ async def test_pitfall_28_releasing_a_permit_wakes_one_of_many(hosts: str, zk: C
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_pitfall_9_a_writer_that_leaves_wakes_only_the_readers_behind_it(
     hosts: str, zk: Client
 ) -> None:
@@ -199,7 +195,6 @@ async def until_idle(zk: Client, everybody: Crowd, consumers: int) -> None:
         await everybody.settle()
 
 
-@pytest.mark.trio
 async def test_an_item_wakes_a_few_of_many_consumers(hosts: str, zk: Client) -> None:
     turns = Turns()
 
@@ -224,7 +219,6 @@ async def test_an_item_wakes_a_few_of_many_consumers(hosts: str, zk: Client) -> 
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_process_that_hangs_does_not_keep_items_from_others(hosts: str, zk: Client) -> None:
     """The consumers behind it in line do not see the item, but those in the other line do."""
     turns = Turns()
@@ -256,7 +250,6 @@ async def test_a_process_that_hangs_does_not_keep_items_from_others(hosts: str, 
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_callers_that_share_a_client_take_turns(hosts: str, zk: Client) -> None:
     await Counter(zk, PATH).set(0)
 
@@ -271,7 +264,6 @@ async def test_callers_that_share_a_client_take_turns(hosts: str, zk: Client) ->
     assert await Counter(zk, PATH).value(linearizable=True) == WAITERS
 
 
-@pytest.mark.trio
 async def test_only_the_last_member_opens_a_double_barrier(hosts: str, zk: Client) -> None:
     turns = Turns()
 

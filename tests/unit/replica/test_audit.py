@@ -21,8 +21,6 @@ from coord.state.acl import OPEN_UNSAFE
 from coord.wire.records import AuthPacket, CreateRequest, Op
 from tests.unit.replica.member import Member
 
-pytestmark = pytest.mark.trio
-
 
 async def test_each_change_is_logged_with_its_client(tmp_path: Path, nursery: trio.Nursery) -> None:
     config = Config(client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path, audit_enable=True)

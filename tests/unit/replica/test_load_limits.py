@@ -94,7 +94,6 @@ def test_other_numbers_are_no_other_reason(caplog: pytest.LogCaptureFixture) -> 
     assert len(caplog.records) == 1
 
 
-@pytest.mark.trio
 async def test_a_limit_is_logged_once(nursery: trio.Nursery, caplog: pytest.LogCaptureFixture) -> None:
     config = Config(client_port=0, client_port_address="127.0.0.1", max_client_cnxns=1)
     server: Server = await nursery.start(server_with_hooks(config).run)
@@ -106,7 +105,6 @@ async def test_a_limit_is_logged_once(nursery: trio.Nursery, caplog: pytest.LogC
     assert warnings == ["too many connections from one host"]
 
 
-@pytest.mark.trio
 async def test_writes_that_wait_are_limited_and_all_are_done(nursery: trio.Nursery) -> None:
     config = Config(client_port=0, client_port_address="127.0.0.1", global_outstanding_limit=3)
     server: Server = await nursery.start(server_with_hooks(config).run)
@@ -117,7 +115,6 @@ async def test_writes_that_wait_are_limited_and_all_are_done(nursery: trio.Nurse
         assert len(await zk.children("/")) == 501
 
 
-@pytest.mark.trio
 async def test_large_requests_are_limited(nursery: trio.Nursery) -> None:
     limits = {"large_request_threshold": 50_000, "large_request_max_bytes": 80_000}
     config = Config(client_port=0, client_port_address="127.0.0.1", **limits)
@@ -173,7 +170,6 @@ def test_silent_sessions_expire_also_while_too_many_requests_wait() -> None:
     assert busy.connection.session_id not in closing, "its pings are not read"
 
 
-@pytest.mark.trio
 async def test_connected_clients_are_served_while_others_are_refused(nursery: trio.Nursery) -> None:
     throttle = ThrottleSettings(tokens=1, fill_ms=3_600_000)
     config = Config(client_port=0, client_port_address="127.0.0.1", connect_throttle=throttle)

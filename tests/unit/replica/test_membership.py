@@ -379,7 +379,6 @@ def test_additions_of_later_versions_are_ignored() -> None:
             PeerInfo.decode(wrong)
 
 
-@pytest.mark.trio
 async def test_guests_are_accepted_once_the_log_lists_the_members() -> None:
     async def shake(rules: int) -> tuple[object, object]:
         ours, theirs = trio.testing.memory_stream_pair()

@@ -59,7 +59,6 @@ async def connected(server: Server) -> socket.socket:
     return sock
 
 
-@pytest.mark.trio
 async def test_a_session_resumes_in_the_iteration_in_which_its_old_connection_ends() -> None:
     """The old connection is told to close, and is found closed before its empty outbox is flushed."""
     async with a_server() as server:
@@ -75,7 +74,6 @@ async def test_a_session_resumes_in_the_iteration_in_which_its_old_connection_en
                 assert await received(third) == b"imok", "the server lives on"
 
 
-@pytest.mark.trio
 async def test_a_request_at_the_zxid_rollover_is_applied_once() -> None:
     """Without a disk, the new epoch begins within the same iteration."""
     async with a_server() as server:
@@ -106,7 +104,6 @@ def limit_send_buffers(server: Server) -> None:
         connection.transport._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
 
 
-@pytest.mark.trio
 @pytest.mark.usefixtures("small_outbox")
 async def test_a_reply_that_is_larger_than_the_outbox_is_delivered() -> None:
     names = [f"{number:050000}" for number in range(20)]
@@ -121,7 +118,6 @@ async def test_a_reply_that_is_larger_than_the_outbox_is_delivered() -> None:
         assert list(server.replica.clients.connections) == connections
 
 
-@pytest.mark.trio
 @pytest.mark.usefixtures("small_outbox")
 async def test_pings_are_received_while_events_wait_until_there_are_too_many() -> None:
     async with a_server() as server:

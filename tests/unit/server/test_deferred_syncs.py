@@ -105,7 +105,6 @@ def test_unsynced_pages_may_be_lost_in_any_combination(tmp_path, log):
     assert outcomes == {1, 2, 3, 4, 5}
 
 
-@pytest.mark.trio
 async def test_the_trailer_follows_a_sync_and_overwrites_no_record(tmp_path, log, syncs, autojump_clock):
     disk, segment = ThreadedDisk(log, tmp_path, alone=True), segment_in(tmp_path)
     write_task(log, tmp_path, WriteTask(work(2), False))
@@ -166,7 +165,6 @@ async def cycle_lock(zk, times):
             pass
 
 
-@pytest.mark.trio
 async def test_only_persistent_writes_wait_for_a_sync(tmp_path, syncs, without_timers):
     async with running(local_config(tmp_path)), coord.connect(f"local:{tmp_path}") as zk:
         await cycle_lock(zk, 1)  # creates the lock's parent
@@ -191,7 +189,6 @@ async def test_only_persistent_writes_wait_for_a_sync(tmp_path, syncs, without_t
     assert b"/last" in syncs[-1], "the server syncs before it exits"
 
 
-@pytest.mark.trio
 async def test_coord_serve_syncs_every_write(tmp_path, syncs, without_timers):
     """Its clients may use the same socket."""
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=0\nclientPortAddress=127.0.0.1\n")
@@ -210,7 +207,6 @@ def test_a_server_with_ports_cannot_defer_syncs(tmp_path, remote):
         replace(local_config(tmp_path), **remote)
 
 
-@pytest.mark.trio
 async def test_a_snapshot_from_memory_is_not_ahead_of_the_log(tmp_path, syncs, without_timers):
     async with (
         running(local_config(tmp_path)) as server,
@@ -222,7 +218,6 @@ async def test_a_snapshot_from_memory_is_not_ahead_of_the_log(tmp_path, syncs, w
         assert b"/unsynced" in syncs[-1]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("ephemeral", "failing", "waits"),
     [(True, "write", [7]), (True, "exit", [7]), (False, "write", [])],
@@ -256,7 +251,6 @@ async def test_a_failed_sync_keeps_the_directory_locked(
     assert slept == waits
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("new_epoch_has_entries", [False, True])
 @pytest.mark.parametrize("is_lost", [False, True])
 async def test_a_session_that_has_seen_lost_entries_expires(
@@ -292,7 +286,6 @@ async def resumes(directory, session_id, password, last_zxid_seen):
             return decode_connect_reply(bytes(await stream.receive_some())[4:]).timeout_ms > 0
 
 
-@pytest.mark.trio
 async def test_a_saved_handle_resumes_a_session_without_its_unsynced_znodes(tmp_path, syncs, without_timers):
     directory, copy = tmp_path / "first", tmp_path / "copy"
     async with running(local_config(directory)), coord.connect(f"local:{directory}", timeout=40) as zk:

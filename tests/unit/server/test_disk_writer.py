@@ -72,7 +72,6 @@ def test_a_small_batch_is_durable_when_the_iteration_ends(tmp_path: Path, log: L
         assert disk.finish() is None
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     ("large", "roll"),
     [
@@ -107,7 +106,6 @@ async def reported(disk: ThreadedDisk, ticket: int) -> None:
     assert not disk.busy
 
 
-@pytest.mark.trio
 async def test_each_sync_of_the_log_is_measured(tmp_path: Path, log: Log) -> None:
     clock, stats = Clock(), ServerStats()
     clock.takes = 0.0075
@@ -121,7 +119,6 @@ async def test_each_sync_of_the_log_is_measured(tmp_path: Path, log: Log) -> Non
     assert (stats.fsynctime.count, stats.fsynctime.low, stats.fsynctime.high) == (2, 7, 7)
 
 
-@pytest.mark.trio
 async def test_a_slow_disk_is_written_by_the_thread_until_its_penalty_has_decayed(
     tmp_path: Path, log: Log
 ) -> None:
@@ -236,7 +233,6 @@ def test_a_slow_disk_wakes_the_loop_and_does_not_stop_it(tmp_path: Path, log: Lo
     assert written(log) == [1, 2]
 
 
-@pytest.mark.trio
 async def test_the_batch_after_a_slow_write_is_reported_once(tmp_path: Path, log: Log) -> None:
     disk = ThreadedDisk(log, tmp_path, Clock())
     woken = Event()
@@ -263,7 +259,6 @@ async def test_the_batch_after_a_slow_write_is_reported_once(tmp_path: Path, log
     assert disk.take_completed() is None
 
 
-@pytest.mark.trio
 async def test_a_write_that_the_loop_has_reported_is_not_reported_again(tmp_path: Path, log: Log) -> None:
     """A late wake-up from an earlier write makes the loop check while `run` waits for this one."""
     disk = ThreadedDisk(log, tmp_path, Clock())
@@ -282,7 +277,6 @@ async def test_a_write_that_the_loop_has_reported_is_not_reported_again(tmp_path
     assert tickets == []
 
 
-@pytest.mark.trio
 async def test_a_late_wake_does_not_report_what_is_still_being_written(tmp_path: Path, log: Log) -> None:
     disk = ThreadedDisk(log, tmp_path, Clock())
     disk.wake_loop = lambda: None
@@ -310,7 +304,6 @@ async def test_a_late_wake_does_not_report_what_is_still_being_written(tmp_path:
     assert tickets == [1, 2]
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("awaited", [False, True])
 async def test_a_failure_in_the_thread_stops_the_server(tmp_path: Path, log: Log, awaited: bool) -> None:
     disk = ThreadedDisk(log, tmp_path, Clock(), alone=True)
@@ -326,7 +319,6 @@ async def test_a_failure_in_the_thread_stops_the_server(tmp_path: Path, log: Log
         await disk.run(lambda ticket: None)
 
 
-@pytest.mark.trio
 async def test_an_inline_failure_stops_the_server_and_acknowledges_nothing(tmp_path: Path, log: Log) -> None:
     disk = ThreadedDisk(log, tmp_path, Clock())
     shutil.rmtree(log.directory)
@@ -342,7 +334,6 @@ async def test_an_inline_failure_stops_the_server_and_acknowledges_nothing(tmp_p
         await disk.run(never)
 
 
-@pytest.mark.trio
 async def test_a_log_that_is_being_read_is_not_written_inline(tmp_path: Path, log: Log) -> None:
     disk = ThreadedDisk(log, tmp_path, Clock())
     async with trio.open_nursery() as nursery:
@@ -356,7 +347,6 @@ async def test_a_log_that_is_being_read_is_not_written_inline(tmp_path: Path, lo
     assert written(log) == [1]
 
 
-@pytest.mark.trio
 async def test_batches_that_accumulate_during_a_write_share_a_sync(tmp_path: Path, log: Log) -> None:
     """The other members already have the batches, so this member applies them. All appends need one sync."""
     disk = ThreadedDisk(log, tmp_path, Clock())
@@ -384,7 +374,6 @@ def test_only_appends_share_a_sync() -> None:
     assert len(coalesce([large, large])) == 2, "each sync shows that the disk answers"
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("alone", [False, True])
 async def test_a_hanging_disk_is_noticed_and_given_a_limited_amount_of_work(
     tmp_path: Path, log: Log, alone: bool
@@ -411,7 +400,6 @@ async def test_a_hanging_disk_is_noticed_and_given_a_limited_amount_of_work(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_server_that_ends_leaves_no_write_behind_and_waits_for_none_that_never_began(
     tmp_path: Path, log: Log
 ) -> None:
@@ -425,7 +413,6 @@ async def test_a_server_that_ends_leaves_no_write_behind_and_waits_for_none_that
     assert not disk._in_use.locked()
 
 
-@pytest.mark.trio
 async def test_a_corrupt_last_record_is_not_mistaken_for_a_torn_write(
     tmp_path: Path, log: Log, autojump_clock: trio.testing.MockClock
 ) -> None:

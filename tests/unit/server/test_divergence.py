@@ -22,8 +22,6 @@ from coord.storage import metadata_files
 from tests.support.servers import HOST, free_ports
 from tests.support.waiting import WAIT_SECONDS, until
 
-pytestmark = pytest.mark.trio
-
 
 @pytest.fixture
 def configs(tmp_path: Path) -> dict[int, Config]:

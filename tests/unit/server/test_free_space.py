@@ -49,7 +49,6 @@ def test_writes_wait_only_while_a_snapshot_is_due_and_space_is_low(tmp_path: Pat
     assert not room.must_wait(KB + 1)
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("end", ["made", "room", "epochs"])
 async def test_a_blocked_write_resumes(tmp_path: Path, end: str) -> None:
     """It resumes when the snapshot is done, space is free again, or an urgent write is queued behind it."""

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-import pytest
 import trio
 
 from coord.config import Config
@@ -104,7 +103,6 @@ def serve_somebody(port: int) -> None:
         silent.create("/left", b"", CreateMode.EPHEMERAL)
 
 
-@pytest.mark.trio
 async def test_serving_makes_no_cycles(tmp_path: Path) -> None:
     config = Config(
         client_port=0,

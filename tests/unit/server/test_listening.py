@@ -24,7 +24,6 @@ both = pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
 
 @needs_ipv6
 @both
-@pytest.mark.trio
 async def test_http_is_served_over_ipv4_and_ipv6_and_reports_the_plain_address(address: str) -> None:
     async def app(scope: object, receive: object, send: object) -> None:
         request = Request(scope)
@@ -44,7 +43,6 @@ async def test_http_is_served_over_ipv4_and_ipv6_and_reports_the_plain_address(a
 @needs_ipv6
 @both
 @pytest.mark.parametrize("host", ["0.0.0.0", "*"])
-@pytest.mark.trio
 async def test_members_can_connect_over_ipv4_and_ipv6(address: str, host: str) -> None:
     config = configs_of(1)[1]
     own = config.members[1]._replace(host=host.replace("*", "127.0.0.1"))
@@ -57,7 +55,6 @@ async def test_members_can_connect_over_ipv4_and_ipv6(address: str, host: str) -
         member.stop()
 
 
-@pytest.mark.trio
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
 async def test_a_name_that_resolves_to_loopback_causes_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     """Debian writes ``127.0.1.1 zk-1`` into /etc/hosts of the machine zk-1."""

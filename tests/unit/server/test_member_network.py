@@ -81,7 +81,6 @@ def is_over(member: TestMember, link: Link) -> bool:
 # -- consensus over the network -----------------------------------------------------------------------
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("secret", [None, SECRET])
 async def test_three_members_elect_a_leader_and_replicate(secret: bytes | None) -> None:
     configs = configs_of(3, secrets={1: secret, 2: secret, 3: secret} if secret else None)
@@ -93,7 +92,6 @@ async def test_three_members_elect_a_leader_and_replicate(secret: bytes | None) 
             assert payloads(member) == [b"%d" % index for index in range(100)]
 
 
-@pytest.mark.trio
 async def test_a_large_proposal_passes_with_small_ones_around_it() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()
@@ -103,7 +101,6 @@ async def test_a_large_proposal_passes_with_small_ones_around_it() -> None:
         assert all(payloads(member) == sent for member in ensemble.running)
 
 
-@pytest.mark.trio
 async def test_an_observer_follows() -> None:
     async with running_ensemble(configs_of(4, observers=1)) as ensemble:
         leader = await ensemble.leader()
@@ -113,7 +110,6 @@ async def test_an_observer_follows() -> None:
         assert payloads(ensemble.members[4]) == [b"x"]
 
 
-@pytest.mark.trio
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
 async def test_observers_use_observer_masters_and_fail_over(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
@@ -172,7 +168,6 @@ def test_observers_are_spread_over_the_followers(count: int) -> None:
         }
 
 
-@pytest.mark.trio
 async def test_messages_between_replicas_arrive() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()
@@ -183,7 +178,6 @@ async def test_messages_between_replicas_arrive() -> None:
         await ensemble.until(lambda: (follower.my_id, b"forward") in leader.payloads)
 
 
-@pytest.mark.trio
 async def test_links_survive_a_repeated_handshake() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()
@@ -201,7 +195,6 @@ async def test_links_survive_a_repeated_handshake() -> None:
         assert set(leader.network._links) == links
 
 
-@pytest.mark.trio
 async def test_another_leads_when_the_leader_ends_and_it_returns_as_a_follower() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         first = await ensemble.leader()
@@ -218,7 +211,6 @@ async def test_another_leads_when_the_leader_ends_and_it_returns_as_a_follower()
         assert ensemble.leaders() == [second], "a member that returns disturbs nobody"
 
 
-@pytest.mark.trio
 async def test_a_link_that_is_cut_is_opened_again() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()
@@ -235,7 +227,6 @@ async def test_a_link_that_is_cut_is_opened_again() -> None:
         assert leader.peer.epochs.current == epoch, "the others were a quorum all the time"
 
 
-@pytest.mark.trio
 async def test_a_leader_whose_links_are_all_cut_gives_up_and_one_leads_again() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()
@@ -246,7 +237,6 @@ async def test_a_leader_whose_links_are_all_cut_gives_up_and_one_leads_again() -
         assert (await ensemble.leader()).peer.epochs.current > epoch
 
 
-@pytest.mark.trio
 async def test_a_role_that_ends_takes_its_links_with_it() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()
@@ -261,7 +251,6 @@ async def test_a_role_that_ends_takes_its_links_with_it() -> None:
 # -- foreign peers --------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_a_member_with_another_secret_is_refused(caplog: pytest.LogCaptureFixture) -> None:
     secrets = {1: SECRET, 2: SECRET, 3: SECRET[::-1]}
     with caplog.at_level(logging.INFO):
@@ -302,7 +291,6 @@ GARBAGE = [
 ]
 
 
-@pytest.mark.trio
 async def test_the_second_server_with_the_same_id_is_rejected() -> None:
     """A member has moved, and is still running at its old address."""
     async with running_ensemble(configs_of(3)) as ensemble:
@@ -330,7 +318,6 @@ async def test_the_second_server_with_the_same_id_is_rejected() -> None:
         await (await connect_with_disk("new")).aclose()
 
 
-@pytest.mark.trio
 async def test_a_clone_is_refused_while_the_original_is_connected() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         ensemble.members[3].stop()
@@ -364,7 +351,6 @@ async def is_cut_off(stream: trio.SocketStream) -> bool:
     return True
 
 
-@pytest.mark.trio
 async def test_garbage_on_both_ports_is_disconnected_without_disturbing_members() -> None:
     async with running_ensemble(configs_of(3, secrets={1: SECRET, 2: SECRET, 3: SECRET})) as ensemble:
         leader = await ensemble.leader()
@@ -382,7 +368,6 @@ async def test_garbage_on_both_ports_is_disconnected_without_disturbing_members(
         assert leader.peer.epochs.current == epoch
 
 
-@pytest.mark.trio
 async def test_a_flood_of_silent_connections_keeps_no_member_out() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()
@@ -406,7 +391,6 @@ async def is_open_until_the_end(port: int) -> None:
         await trio.sleep_forever()
 
 
-@pytest.mark.trio
 async def test_a_member_that_sends_invalid_messages_is_disconnected() -> None:
     """Only that member is disconnected, and its invalid messages have no effect."""
     configs = configs_of(3, secrets={1: SECRET, 2: SECRET, 3: SECRET})
@@ -425,7 +409,6 @@ async def test_a_member_that_sends_invalid_messages_is_disconnected() -> None:
         assert leader.peer.leading
 
 
-@pytest.mark.trio
 async def test_an_open_network_without_a_secret_causes_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     config = configs_of(2)[1]
     names = {**config.members, 2: Member("zk2..example", 2888, 3888)}  # no name server is asked for it
@@ -443,7 +426,6 @@ async def test_an_open_network_without_a_secret_causes_a_warning(caplog: pytest.
         assert ("memberSecretFile" in caplog.text) is warned
 
 
-@pytest.mark.trio
 async def test_an_invalid_host_name_counts_as_an_unreachable_member() -> None:
     config = configs_of(2)[1]
     names = {**config.members, 2: Member("zk2..example", 2888, 3888)}  # no name server is asked for it
@@ -454,7 +436,6 @@ async def test_an_invalid_host_name_counts_as_an_unreachable_member() -> None:
         member.stop()
 
 
-@pytest.mark.trio
 async def test_an_even_number_of_voters_causes_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     alike = replace(configs_of(4)[1], groups={1: frozenset({1, 2}), 2: frozenset({3, 4})})
     for config, warning in (
@@ -478,7 +459,6 @@ async def test_an_even_number_of_voters_causes_a_warning(caplog: pytest.LogCaptu
         assert reasons == ([warning] if warning else [])
 
 
-@pytest.mark.trio
 async def test_a_port_in_use_is_named() -> None:
     config = configs_of(1)[1]
     taken = await trio.open_tcp_listeners(config.members[1].peer_port, host="127.0.0.1")
@@ -523,14 +503,12 @@ async def shake(
     return [outcomes["acceptor"], outcomes["opener"]]
 
 
-@pytest.mark.trio
 async def test_members_recognise_each_other() -> None:
     for secret in (None, SECRET):
         assert await shake(Identity(1, secret), Identity(2, secret)) == [1, 0]
         assert await shake(Identity(3, secret), Identity(2, secret)) == [3, 0]
 
 
-@pytest.mark.trio
 async def test_a_secret_is_changed_while_members_serve() -> None:
     """Each step is a rolling change, and all members can connect at every moment."""
     old, new = b"old" * 8, b"new" * 8
@@ -544,7 +522,6 @@ async def test_a_secret_is_changed_while_members_serve() -> None:
     assert outcome[1] == "the peer's secret differs from this member's: compare the files (memberSecretFile)"
 
 
-@pytest.mark.trio
 async def test_older_versions_use_the_whole_file_as_the_secret() -> None:
     """A long secret made by openssl has several lines."""
     secret, nonce = SECRET + b"\n" + SECRET, bytes(32)
@@ -565,7 +542,6 @@ async def test_older_versions_use_the_whole_file_as_the_secret() -> None:
     assert member == 1
 
 
-@pytest.mark.trio
 async def test_foreign_peers_are_rejected() -> None:
     me = Identity(2, SECRET)
 
@@ -592,7 +568,6 @@ async def test_foreign_peers_are_rejected() -> None:
     assert "sixteen" not in repr(me)
 
 
-@pytest.mark.trio
 async def test_a_zookeeper_is_recognised() -> None:
     """As its `QuorumCnxManager` begins: a version, its id, and its address."""
     ours, theirs = trio.testing.memory_stream_pair()
@@ -601,7 +576,6 @@ async def test_a_zookeeper_is_recognised() -> None:
         await accept_handshake(ours, Identity(1, None), Purpose.ELECTION, {2})
 
 
-@pytest.mark.trio
 async def test_older_versions_that_refuse_a_secret_do_not_say_so() -> None:
     ours, theirs = trio.testing.memory_stream_pair()
 
@@ -617,7 +591,6 @@ async def test_older_versions_that_refuse_a_secret_do_not_say_so() -> None:
     assert refusal.value.member == 1
 
 
-@pytest.mark.trio
 async def test_the_reason_for_a_rejection_is_logged_once_per_minute(
     autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -652,7 +625,6 @@ async def test_the_reason_for_a_rejection_is_logged_once_per_minute(
     }
 
 
-@pytest.mark.trio
 async def test_a_proof_cannot_be_reflected_or_replayed() -> None:
     """An attacker without the secret answers a member with that member's own messages, and with older
     ones."""
@@ -679,7 +651,6 @@ async def test_a_proof_cannot_be_reflected_or_replayed() -> None:
     assert recorded[0] != recorded[1], "the same nonce from the opener, and yet another proof"
 
 
-@pytest.mark.trio
 async def test_a_silent_peer_is_disconnected(autojump_clock: trio.testing.MockClock) -> None:
     for side in (
         lambda end: accept_handshake(end, Identity(2, SECRET), Purpose.PEER, {1}),
@@ -703,7 +674,6 @@ def test_arbitrary_bytes_are_rejected(data: bytes, framed: bool) -> None:
     trio.run(main)
 
 
-@pytest.mark.trio
 async def test_what_follows_the_handshake_is_left_in_the_stream() -> None:
     ours, theirs = trio.testing.memory_stream_pair()
     async with trio.open_nursery() as nursery:
@@ -752,7 +722,6 @@ def nothing(messages: list[Message]) -> None:
     raise AssertionError(messages)
 
 
-@pytest.mark.trio
 async def test_a_reader_that_is_too_slow_is_cut_off() -> None:
     async with a_link() as (link, _), trio.open_nursery() as nursery:
         link.send(Install(1, (bytes(100 * NARROW_BYTES),)))  # nobody reads it, so nothing else leaves
@@ -769,7 +738,6 @@ async def test_a_reader_that_is_too_slow_is_cut_off() -> None:
         assert "reads too slowly" in link.reason
 
 
-@pytest.mark.trio
 async def test_history_may_be_larger_than_the_limit_of_unsent_bytes() -> None:
     said: list[LinkMessage] = [
         Install(5, (bytes(5000), bytes(7000))),
@@ -794,7 +762,6 @@ def frames(*messages: LinkMessage) -> bytes:
     return b"".join(part for message in messages for frame in frames_of(message) for part in frame)
 
 
-@pytest.mark.trio
 async def test_history_is_read_with_backpressure() -> None:
     """The leader holds only a few pieces at a time, and no other message is sent between them."""
     said = Install(5, tuple(bytes([number]) * 100_000 for number in range(1, 9)))
@@ -825,7 +792,6 @@ async def test_history_is_read_with_backpressure() -> None:
     assert max(held) <= 2 * size
 
 
-@pytest.mark.trio
 async def test_reading_history_stops_when_the_link_ends() -> None:
     async def endless() -> bytes:
         return b"more"
@@ -837,7 +803,6 @@ async def test_reading_history_stops_when_the_link_ends() -> None:
         link.close("by the test")
 
 
-@pytest.mark.trio
 async def test_an_error_while_reading_history_reaches_the_caller() -> None:
     async def read() -> bytes:
         raise StorageFailed(Path("snapshot"), "the disk is gone")
@@ -847,7 +812,6 @@ async def test_an_error_while_reading_history_reaches_the_caller() -> None:
             await link.send_history(read, lambda: None)
 
 
-@pytest.mark.trio
 async def test_received_bytes_count_as_heartbeats(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
@@ -875,7 +839,6 @@ async def test_received_bytes_count_as_heartbeats(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_everything_that_has_arrived_is_received_in_one_iteration() -> None:
     said: list[LinkMessage] = [Ping(number) for number in range(50)]
     turns: list[list[Message]] = []
@@ -890,7 +853,6 @@ async def test_everything_that_has_arrived_is_received_in_one_iteration() -> Non
     assert turns == [said]
 
 
-@pytest.mark.trio
 async def test_backoff_grows_and_can_be_interrupted(autojump_clock: trio.testing.MockClock) -> None:
     backoff = Backoff(0.01, 0.2)
     lengths = []

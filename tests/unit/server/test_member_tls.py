@@ -27,8 +27,6 @@ from coord.server.network.member_tls import MemberTls
 from tests.support.certificates import Authority, pem
 from tests.unit.server.members import configs_of, running_ensemble
 
-pytestmark = pytest.mark.trio
-
 
 @pytest.fixture
 def certificates(tmp_path):

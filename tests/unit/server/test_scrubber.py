@@ -82,7 +82,6 @@ async def create(server: Server, path: str) -> None:
         await zk.create(path)
 
 
-@pytest.mark.trio
 async def test_the_state_in_memory_replaces_damaged_files(tmp_path: Path) -> None:
     root = tmp_path / "coord"
     async with a_server(tmp_path) as server:
@@ -101,7 +100,6 @@ async def test_the_state_in_memory_replaces_damaged_files(tmp_path: Path) -> Non
         assert server.replica.machine.tree.nodes.keys() >= {"/a", "/b", "/c"}
 
 
-@pytest.mark.trio
 async def test_segments_that_are_not_archived_yet_are_kept(tmp_path: Path) -> None:
     (tmp_path / "archive").write_text("this is no directory")
     for _ in range(2):
@@ -117,7 +115,6 @@ async def test_segments_that_are_not_archived_yet_are_kept(tmp_path: Path) -> No
     assert all(segment.path.exists() for segment in closed)
 
 
-@pytest.mark.trio
 async def test_a_failing_fork_does_not_harm_the_server() -> None:
     def fail() -> None:
         raise RuntimeError("no more")

@@ -6,7 +6,6 @@ import socket
 from collections.abc import Callable
 from itertools import accumulate, repeat
 
-import pytest
 import trio
 from trio.testing import MockClock
 
@@ -51,7 +50,6 @@ class Echo:
         self._socket.send(data)
 
 
-@pytest.mark.trio
 async def test_other_tasks_run_under_constant_load() -> None:
     here, there = socket.socketpair()
     shell = CountingIoLayer()
@@ -73,7 +71,6 @@ async def test_other_tasks_run_under_constant_load() -> None:
     assert max(turns) <= 2 * 21, "and not for longer than is promised"
 
 
-@pytest.mark.trio
 async def test_the_loop_does_not_linger_while_trio_has_work() -> None:
     here, there = socket.socketpair()
     woken = trio.Event()
@@ -90,7 +87,6 @@ async def test_the_loop_does_not_linger_while_trio_has_work() -> None:
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_socket_is_not_called_again_once_it_is_unregistered() -> None:
     pairs = [socket.socketpair() for _ in range(2)]
     told: list[int] = []
@@ -123,7 +119,6 @@ async def test_a_socket_is_not_called_again_once_it_is_unregistered() -> None:
             sock.close()
 
 
-@pytest.mark.trio
 async def test_interest_changes_and_large_data_comes_in_pieces() -> None:
     here, there = socket.socketpair()
     there.setblocking(False)
@@ -171,7 +166,6 @@ class Listener:
         self.heard.append((trio.current_time(), self._sockets.receive(self._socket)))
 
 
-@pytest.mark.trio
 async def test_virtual_time_waits_for_data_in_flight(autojump_clock: MockClock) -> None:
     here, there = socket.socketpair()
     with here, there, SocketSelector(CountingIoLayer(), linger_seconds=0) as sockets:  # type: ignore[arg-type]  # as above
@@ -185,7 +179,6 @@ async def test_virtual_time_waits_for_data_in_flight(autojump_clock: MockClock) 
     assert listener.heard == [(began, b"!"), (began + 1000, b"!"), (began + 2000, b"!")]
 
 
-@pytest.mark.trio
 async def test_a_suspended_socket_is_ignored(autojump_clock: MockClock) -> None:
     """Virtual time advances meanwhile, so the loop does not spin. A change of interest applies after
     resuming."""
@@ -210,7 +203,6 @@ async def test_a_suspended_socket_is_ignored(autojump_clock: MockClock) -> None:
     assert listener.heard == [(began + 15, b"late")]
 
 
-@pytest.mark.trio
 async def test_members_messages_are_handled_before_clients_requests() -> None:
     pairs = [socket.socketpair() for _ in range(3)]
     told: list[str] = []
@@ -245,7 +237,6 @@ async def test_members_messages_are_handled_before_clients_requests() -> None:
             end.close()
 
 
-@pytest.mark.trio
 async def test_another_thread_wakes_the_loop() -> None:
     told: list[str] = []
     done = trio.Event()

@@ -26,7 +26,6 @@ from tests.support.waiting import time_limit, until
 HELLO = struct.pack(">iiqiqi16sb", 45, 0, 0, 30000, 0, 16, bytes(16), 0)
 
 
-@pytest.mark.trio
 async def test_it_serves_without_having_waited_for_anything(autojump_clock: MockClock) -> None:
     began = trio.current_time()
     async with embedded_server() as server:
@@ -34,7 +33,6 @@ async def test_it_serves_without_having_waited_for_anything(autojump_clock: Mock
         assert trio.current_time() == began
 
 
-@pytest.mark.trio
 async def test_data_and_sessions_survive_a_restart_on_disk(tmp_path: Path) -> None:
     async with embedded_server(data_dir=tmp_path) as server, coord.connect(server.connect_string) as zk:
         await zk.create("/kept", b"data")
@@ -49,7 +47,6 @@ async def test_data_and_sessions_survive_a_restart_on_disk(tmp_path: Path) -> No
         assert stat.ephemeral_owner == zk.session.id == session
 
 
-@pytest.mark.trio
 async def test_only_one_server_uses_a_directory(tmp_path: Path) -> None:
     async with embedded_server(data_dir=tmp_path):
         with pytest.raises(DirectoryInUse, match="in use"):
@@ -57,14 +54,12 @@ async def test_only_one_server_uses_a_directory(tmp_path: Path) -> None:
                 pass
 
 
-@pytest.mark.trio
 async def test_exceptions_of_the_block_pass_through_unchanged() -> None:
     with pytest.raises(KeyError, match="mine"):
         async with embedded_server():
             raise KeyError("mine")
 
 
-@pytest.mark.trio
 async def test_a_port_in_use_raises_an_error() -> None:
     async with embedded_server() as server:
         with pytest.raises(OSError, match="in use"):
@@ -81,7 +76,6 @@ async def a_server() -> AsyncIterator[int]:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_client_is_served() -> None:
     async with a_server() as port, coord.connect(f"127.0.0.1:{port}") as zk:
         await zk.create("/a", bytes(900_000))
@@ -97,7 +91,6 @@ async def test_a_client_is_served() -> None:
         assert len(await zk.children("/a")) == 200
 
 
-@pytest.mark.trio
 async def test_requests_beyond_the_budget_of_one_iteration_are_served_later() -> None:
     requests = 3 * CONNECTION_SHARE + 1
     async with a_server() as port:
@@ -111,7 +104,6 @@ async def test_requests_beyond_the_budget_of_one_iteration_are_served_later() ->
             assert received == expected
 
 
-@pytest.mark.trio
 async def test_other_clients_are_served_before_a_large_backlog_is_written(tmp_path: Path) -> None:
     clients = 6 * BATCHES_PER_ITERATION * BATCH_REQUESTS_MAX // CONNECTION_SHARE
     writes = struct.pack(">iiii2sii", 22, 1, 5, 2, b"/a", 0, -1) * CONNECTION_SHARE
@@ -136,7 +128,6 @@ async def test_other_clients_are_served_before_a_large_backlog_is_written(tmp_pa
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_client_that_is_gone_before_it_is_served_ends_nothing() -> None:
     async with a_server() as port:
         for _ in range(20):
@@ -147,7 +138,6 @@ async def test_a_client_that_is_gone_before_it_is_served_ends_nothing() -> None:
             assert await zk.exists("/")
 
 
-@pytest.mark.trio
 async def test_a_client_that_reads_nothing_does_not_delay_others() -> None:
     """Its replies accumulate up to a limit, and then backpressure stops reading its requests."""
     async with a_server() as port, coord.connect(f"127.0.0.1:{port}") as zk:
@@ -173,7 +163,6 @@ async def send_until_it_stops_reading(sock: trio.socket.SocketType, data: bytes,
             await zk.exists("/")
 
 
-@pytest.mark.trio
 async def test_a_thousand_connections() -> None:
     async with a_server() as port:
         socks = [socket.create_connection(("127.0.0.1", port)) for _ in range(1000)]
@@ -189,7 +178,6 @@ async def test_a_thousand_connections() -> None:
                 sock.close()
 
 
-@pytest.mark.trio
 async def test_garbage_and_silence_do_not_harm_other_clients() -> None:
     async with a_server() as port, coord.connect(f"127.0.0.1:{port}") as zk:
         silent = await trio.open_tcp_stream("127.0.0.1", port)
@@ -207,7 +195,6 @@ async def test_garbage_and_silence_do_not_harm_other_clients() -> None:
         await silent.aclose()
 
 
-@pytest.mark.trio
 async def test_settings_reach_the_server() -> None:
     async with embedded_server(max_session_timeout_ms=700) as server:
         assert dataclasses.asdict(server.config)["max_session_timeout_ms"] == 700
@@ -218,7 +205,6 @@ async def test_settings_reach_the_server() -> None:
 # -- the end ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.trio
 async def test_no_write_fails_during_an_orderly_restart(tmp_path: Path) -> None:
     numbers: list[int] = []
 

@@ -56,7 +56,6 @@ async def write_forever(zk: coord.Client) -> None:
         await zk.set("/a", bytes(50_000))
 
 
-@pytest.mark.trio
 async def test_a_member_returns_when_its_disk_works_again(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -84,7 +83,6 @@ async def test_a_member_returns_when_its_disk_works_again(
     gc.unfreeze()
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     "reason", [RestartRequired("it was put back"), StorageDamaged(Path("log"), 0, "rot")]
 )
@@ -107,7 +105,6 @@ async def test_a_member_that_only_needs_a_restart_restarts_at_once(
     gc.unfreeze()
 
 
-@pytest.mark.trio
 async def test_a_member_waits_for_a_disk_that_was_unmounted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -131,7 +128,6 @@ async def test_a_member_waits_for_a_disk_that_was_unmounted(
     gc.unfreeze()
 
 
-@pytest.mark.trio
 async def test_signals_end_a_member_that_waits_for_its_disk(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     nowhere = member(Path("/proc/nobody/makes/directories/here"))  # on macOS, / is read-only
@@ -142,7 +138,6 @@ async def test_signals_end_a_member_that_waits_for_its_disk(caplog: pytest.LogCa
     gc.unfreeze()
 
 
-@pytest.mark.trio
 async def test_a_wrong_setting_ends_the_process(tmp_path: Path) -> None:
     (tmp_path / "coord").touch()
     with pytest.raises(BaseExceptionGroup) as caught:

@@ -46,7 +46,6 @@ def no_threads() -> Iterator[Callable[[], None]]:
             over.set()
 
 
-@pytest.mark.trio
 async def test_work_runs_inline_without_a_thread() -> None:
     def fail() -> None:
         calls.append(1)
@@ -60,7 +59,6 @@ async def test_work_runs_inline_without_a_thread() -> None:
     assert calls == [1]
 
 
-@pytest.mark.trio
 async def test_writes_succeed_and_snapshots_fail(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     settings = {"data_dir": tmp_path / "data", "archive_dir": tmp_path / "archive", "snap_count": 5}
     with time_limit("the server answers without threads"):
@@ -72,7 +70,6 @@ async def test_writes_succeed_and_snapshots_fail(tmp_path: Path, caplog: pytest.
                 assert await zk.exists(await zk.create("/after"))
 
 
-@pytest.mark.trio
 async def test_failover_works_without_threads_for_dns() -> None:
     configs = configs_of(3)
     members = {key: member._replace(host="localhost") for key, member in configs[1].members.items()}
@@ -87,7 +84,6 @@ async def test_failover_works_without_threads_for_dns() -> None:
             await ensemble.until(lambda: ensemble.all_committed(zxid))
 
 
-@pytest.mark.trio
 async def test_old_files_are_deleted(tmp_path: Path) -> None:
     log = Log.open(tmp_path / "log")
     log.append(1, 1, b"1")
@@ -100,7 +96,6 @@ async def test_old_files_are_deleted(tmp_path: Path) -> None:
     log.close()
 
 
-@pytest.mark.trio
 async def test_a_forked_process_is_not_left_as_a_zombie() -> None:
     with no_threads():
         answering, streaming = ForkedProcess(lambda: 1), ForkedStream(lambda: [b"some"])

@@ -17,8 +17,6 @@ from coord.security.tls_context import create_client_context
 from coord.security.tls_settings import ClientAuth, Store, StoreKind, TlsSettings
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.trio
-
 
 class Authority:
     """Issues the certificates of one test."""

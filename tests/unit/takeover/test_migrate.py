@@ -20,7 +20,6 @@ from tests.unit.takeover.test_samples import SAMPLES, unpacked
 SAMPLE = next(path for path in SAMPLES if path.name == "3.9.6.tar.xz")
 
 
-@pytest.mark.trio
 async def test_a_session_survives_the_migration(tmp_path: Path) -> None:
     """In the same dataDir, where coord has a directory of its own."""
     cfg = zoo_cfg(tmp_path)
@@ -44,7 +43,6 @@ async def test_a_session_survives_the_migration(tmp_path: Path) -> None:
         assert new.czxid > max(znode["stat"][0] for znode in contents["znodes"].values())
 
 
-@pytest.mark.trio
 async def test_the_members_of_an_ensemble_need_the_same_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

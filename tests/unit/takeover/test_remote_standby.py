@@ -71,7 +71,6 @@ def state_in(config: Config) -> Machine:
         return state_of(recovered)
 
 
-@pytest.mark.trio
 async def test_writes_that_were_answered_at_the_very_end_arrive(
     theirs: FakeEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -97,7 +96,6 @@ async def test_writes_that_were_answered_at_the_very_end_arrive(
     assert sid > 255, "it must not take the place of a member"
 
 
-@pytest.mark.trio
 async def test_the_takeover_waits_if_writes_may_be_missing(
     theirs: FakeEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -123,7 +121,6 @@ async def test_the_takeover_waits_if_writes_may_be_missing(
     assert state_in(config).tree.ephemerals == {SESSION: {"/a": None}}
 
 
-@pytest.mark.trio
 async def test_the_takeover_waits_for_the_barrier(
     theirs: FakeEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -149,7 +146,6 @@ async def test_the_takeover_waits_for_the_barrier(
     assert "coord has all its data" not in caplog.text
 
 
-@pytest.mark.trio
 async def test_a_leader_that_is_found_too_late_proves_nothing(
     theirs: FakeEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -171,7 +167,6 @@ async def test_a_leader_that_is_found_too_late_proves_nothing(
     assert "coord has all its data" not in caplog.text
 
 
-@pytest.mark.trio
 async def test_a_leader_without_a_majority_is_forgotten(
     theirs: FakeEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -186,7 +181,6 @@ async def test_a_leader_without_a_majority_is_forgotten(
     assert [zxid for _, zxid in theirs.followers] == [0, 0]
 
 
-@pytest.mark.trio
 async def test_a_port_that_only_accepts_connections_is_left_out(
     theirs: FakeEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -208,7 +202,6 @@ async def test_a_port_that_only_accepts_connections_is_left_out(
         others.cancel_scope.cancel()
 
 
-@pytest.mark.trio
 async def test_a_silent_leader_is_left(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -223,7 +216,6 @@ async def test_a_silent_leader_is_left(
     assert "no data received" in str(caplog.records[0].__dict__)
 
 
-@pytest.mark.trio
 async def test_a_leader_that_hangs_is_left(
     theirs: FakeEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -237,7 +229,6 @@ async def test_a_leader_that_hangs_is_left(
     assert "no data received for 0.015 s" in str([record.__dict__ for record in caplog.records])
 
 
-@pytest.mark.trio
 async def test_another_protocol_is_named_with_its_address(tmp_path: Path) -> None:
     async def answer(stream: trio.SocketStream) -> None:
         await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -261,7 +252,6 @@ def test_the_list_of_members() -> None:
             validated_membership(Membership.from_text(text), "zk1")
 
 
-@pytest.mark.trio
 async def test_a_port_that_closes_connections_is_named(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -295,7 +285,6 @@ def test_ports_are_checked_before_zookeeper_ends(tmp_path: Path) -> None:
                 take_over_from(config, [])
 
 
-@pytest.mark.trio
 async def test_a_blocked_election_port_is_noticed(
     theirs: FakeEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

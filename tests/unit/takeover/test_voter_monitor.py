@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 import trio.testing
 
@@ -12,7 +11,6 @@ from coord.operating.takeover.zookeeper_connections import REOPENING_SECONDS, Vo
 MEMBERS = Membership.from_text("".join(f"server.{number}=zk{number}:2888:3888\n" for number in (1, 2, 3)))
 
 
-@pytest.mark.trio
 async def test_ports_that_are_opened_again(autojump_clock: trio.testing.MockClock) -> None:
     """All members reopen their ports after a reconfiguration."""
 

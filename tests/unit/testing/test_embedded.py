@@ -36,7 +36,6 @@ async def other(server: EmbeddedServer) -> AsyncIterator[coord.Client]:
         yield client
 
 
-@pytest.mark.trio
 async def test_expiring_a_session_deletes_its_ephemerals_and_notifies_its_client(
     server: EmbeddedServer, zk: coord.Client, other: coord.Client
 ) -> None:
@@ -54,7 +53,6 @@ async def test_expiring_a_session_deletes_its_ephemerals_and_notifies_its_client
     assert zk.session.id in server.sessions()
 
 
-@pytest.mark.trio
 async def test_objects_without_a_session_are_refused(server: EmbeddedServer, zk: coord.Client) -> None:
     with pytest.raises(
         LookupError, match=f"no session 0x99 on this server; existing sessions: 0x{zk.session.id:x}"
@@ -88,7 +86,6 @@ def test_the_session_id_of_different_clients() -> None:
         session_id_of(True)
 
 
-@pytest.mark.trio
 async def test_only_a_client_that_is_cut_off_for_its_timeout_expires(
     mock_clock: MockClock, server: EmbeddedServer, zk: coord.Client
 ) -> None:
@@ -106,7 +103,6 @@ async def test_only_a_client_that_is_cut_off_for_its_timeout_expires(
     assert zk.session.id not in (0, session)
 
 
-@pytest.mark.trio
 async def test_data_sent_during_a_partition_arrive_after_it(
     autojump_clock: MockClock, server: EmbeddedServer, zk: coord.Client
 ) -> None:
@@ -119,7 +115,6 @@ async def test_data_sent_during_a_partition_arrive_after_it(
     assert await zk.exists("/late")
 
 
-@pytest.mark.trio
 async def test_a_partition_hides_that_the_server_closes_connections(
     autojump_clock: MockClock, server: EmbeddedServer, zk: coord.Client
 ) -> None:
@@ -132,7 +127,6 @@ async def test_a_partition_hides_that_the_server_closes_connections(
     assert await zk.exists("/")
 
 
-@pytest.mark.trio
 async def test_new_connections_hang_during_a_partition(
     autojump_clock: MockClock, server: EmbeddedServer
 ) -> None:
@@ -145,7 +139,6 @@ async def test_new_connections_hang_during_a_partition(
         pass
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("how", ["stop", "kill"])
 async def test_data_and_sessions_are_kept_in_memory(
     autojump_clock: MockClock, server: EmbeddedServer, zk: coord.Client, how: str
@@ -168,7 +161,6 @@ async def test_data_and_sessions_are_kept_in_memory(
         assert same.session.id == session
 
 
-@pytest.mark.trio
 async def test_data_on_disk_are_kept_for_the_next_server(tmp_path: Path) -> None:
     for data in (b"1", b"2"):
         async with (
@@ -180,7 +172,6 @@ async def test_data_on_disk_are_kept_for_the_next_server(tmp_path: Path) -> None
             await zk.set("/p", data)
 
 
-@pytest.mark.trio
 async def test_after_dropped_connections_clients_resume_their_sessions(
     server: EmbeddedServer, zk: coord.Client
 ) -> None:
@@ -191,7 +182,6 @@ async def test_after_dropped_connections_clients_resume_their_sessions(
         assert await zk.exists("/e")
 
 
-@pytest.mark.trio
 async def test_a_stopping_server_does_not_wait_long_for_its_clients(
     autojump_clock: MockClock, server: EmbeddedServer
 ) -> None:
@@ -200,7 +190,6 @@ async def test_a_stopping_server_does_not_wait_long_for_its_clients(
             await server.stop()
 
 
-@pytest.mark.trio
 async def test_time_to_live_uses_virtual_time(mock_clock: MockClock) -> None:
     async with (
         embedded_server(tick_time=10, container_check_interval_ms=10_000) as server,
@@ -213,13 +202,11 @@ async def test_time_to_live_uses_virtual_time(mock_clock: MockClock) -> None:
         assert await zk.exists("/t") is None
 
 
-@pytest.mark.trio
 async def test_real_time_cannot_be_advanced(server: EmbeddedServer) -> None:
     with pytest.raises(RuntimeError, match="cannot advance a real-time clock"):
         await server.advance(1)
 
 
-@pytest.mark.trio
 async def test_after_an_advance_the_clock_has_its_old_settings(mock_clock: MockClock) -> None:
     mock_clock.rate = 1
     await advance(3600)
@@ -235,7 +222,6 @@ async def test_after_an_advance_the_clock_has_its_old_settings(mock_clock: MockC
     assert (mock_clock.rate, mock_clock.autojump_threshold) == (1, float("inf"))
 
 
-@pytest.mark.trio
 async def test_an_unknown_setting_is_refused() -> None:
     with pytest.raises(TypeError, match=r"unknown server setting 'tick_tim'; did you mean tick_time\?"):
         async with embedded_server(tick_tim=1):

@@ -20,7 +20,6 @@ async def ensemble() -> AsyncIterator[EmbeddedEnsemble]:
         yield ensemble
 
 
-@pytest.mark.trio
 async def test_the_ensemble_is_ready_when_the_block_begins(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -34,7 +33,6 @@ async def test_the_ensemble_is_ready_when_the_block_begins(
         assert await zk.children("/") == ["zookeeper", "1", "2", "3"]
 
 
-@pytest.mark.trio
 async def test_a_killed_leader_comes_back_as_a_follower(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -54,7 +52,6 @@ async def test_a_killed_leader_comes_back_as_a_follower(
             assert await other.children("/") == ["zookeeper", "before", "after"]
 
 
-@pytest.mark.trio
 async def test_all_members_restart_with_their_data_and_sessions(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -73,7 +70,6 @@ async def test_all_members_restart_with_their_data_and_sessions(
         assert ensemble.sessions() == (session,)
 
 
-@pytest.mark.trio
 async def test_a_leader_without_a_majority_does_not_count(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -92,7 +88,6 @@ async def test_a_leader_without_a_majority_does_not_count(
         assert await zk.exists("/meanwhile")
 
 
-@pytest.mark.trio
 async def test_a_partition_without_members_is_refused(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -107,7 +102,6 @@ async def test_a_partition_without_members_is_refused(
         await ensemble.wait_leader()
 
 
-@pytest.mark.trio
 async def test_a_session_expires_at_every_member(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -120,7 +114,6 @@ async def test_a_session_expires_at_every_member(
             await ensemble.expire_session(5)
 
 
-@pytest.mark.trio
 async def test_a_leader_without_a_majority_cannot_expire_a_session(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -131,7 +124,6 @@ async def test_a_leader_without_a_majority_cannot_expire_a_session(
             await leader.expire_session(zk)
 
 
-@pytest.mark.trio
 async def test_only_a_client_that_is_cut_off_expires(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -148,7 +140,6 @@ async def test_only_a_client_that_is_cut_off_expires(
             await zk.exists("/")
 
 
-@pytest.mark.trio
 async def test_an_ensemble_of_five_survives_two_failures(autojump_clock: MockClock) -> None:
     async with embedded_ensemble(5, tick_time=0.2) as ensemble:
         await ensemble.kill_leader()
@@ -157,7 +148,6 @@ async def test_an_ensemble_of_five_survives_two_failures(autojump_clock: MockClo
             await zk.create("/a")
 
 
-@pytest.mark.trio
 async def test_each_member_has_its_own_directory(tmp_path: Path) -> None:
     async with (
         embedded_ensemble(data_dir=tmp_path) as ensemble,
@@ -173,7 +163,6 @@ async def test_each_member_has_its_own_directory(tmp_path: Path) -> None:
     assert sorted(os.listdir(tmp_path)) == ["1", "2", "3"]
 
 
-@pytest.mark.trio
 async def test_an_ensemble_of_one_is_refused() -> None:
     with pytest.raises(ValueError, match="at least 2 members, got 1"):
         async with embedded_ensemble(1):

@@ -28,7 +28,6 @@ async def connection(gate: Gate) -> AsyncIterator[tuple[GatedStream, socket.sock
             yield gated, other
 
 
-@pytest.mark.trio
 async def test_data_held_back_by_a_gate_arrive_when_it_opens(autojump_clock: MockClock) -> None:
     gate = Gate()
     async with connection(gate) as (stream, other):
@@ -47,7 +46,6 @@ async def test_data_held_back_by_a_gate_arrive_when_it_opens(autojump_clock: Moc
         assert other.recv(10) == b"now"
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("linger_seconds", [None, 0], ids=["closed", "reset"])
 async def test_the_end_of_a_connection_is_held_back_too(
     autojump_clock: MockClock, linger_seconds: int | None
@@ -95,7 +93,6 @@ def test_a_socket_behind_a_shut_gate_neither_sends_nor_receives() -> None:
         assert there.recv(10) == b"now"
 
 
-@pytest.mark.trio
 async def test_the_end_of_a_socket_is_held_back_but_not_the_next_one_with_its_number(
     autojump_clock: MockClock,
 ) -> None:

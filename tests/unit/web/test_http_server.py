@@ -115,13 +115,11 @@ async def answer(stream: trio.abc.Stream, request: bytes) -> bytes:
     return found
 
 
-@pytest.mark.trio
 async def test_an_application_is_served_until_it_is_cancelled() -> None:
     async with served() as connect:
         assert (await answer(await connect(), get("/a"))).endswith(b"\r\n\r\na")
 
 
-@pytest.mark.trio
 async def test_a_response_in_pieces_ends_as_the_client_wishes() -> None:
     async with served() as connect:
         assert (await answer(await connect(), get("/pieces"))).endswith(b"\r\n\r\n012")
@@ -129,7 +127,6 @@ async def test_a_response_in_pieces_ends_as_the_client_wishes() -> None:
         assert (await answer(await connect(), stay + get("/pieces"))).count(b"\r\n\r\n012") == 2
 
 
-@pytest.mark.trio
 async def test_an_error_ends_only_its_own_connection(caplog: pytest.LogCaptureFixture) -> None:
     async with served() as connect:
         assert (await answer(await connect(), get("/broken"))).startswith(b"HTTP/1.1 500")
@@ -139,7 +136,6 @@ async def test_an_error_ends_only_its_own_connection(caplog: pytest.LogCaptureFi
     assert "ZeroDivisionError" in caplog.text
 
 
-@pytest.mark.trio
 async def test_a_client_that_does_not_read_does_not_delay_shutdown() -> None:
     async with served() as connect:
         stream = await connect()
@@ -148,7 +144,6 @@ async def test_a_client_that_does_not_read_does_not_delay_shutdown() -> None:
     await stream.aclose()
 
 
-@pytest.mark.trio
 async def test_silent_clients_are_disconnected() -> None:
     async with served(idle_seconds=0.05) as connect:
         silent, slow = await connect(), await connect()
@@ -159,7 +154,6 @@ async def test_silent_clients_are_disconnected() -> None:
         assert len(await answer(slow, b"")) < LARGE
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize(
     "unfinished",
     [
@@ -182,7 +176,6 @@ async def test_slow_clients_are_evicted(monkeypatch: pytest.MonkeyPatch, unfinis
             await client.aclose()
 
 
-@pytest.mark.trio
 async def test_a_client_that_is_being_answered_stays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_server, "CONNECTIONS_MAX", 1)
     async with served() as connect:
@@ -195,7 +188,6 @@ async def test_a_client_that_is_being_answered_stays(monkeypatch: pytest.MonkeyP
         assert (await answer(await connect(), get("/a"))).endswith(b"a")
 
 
-@pytest.mark.trio
 async def test_nothing_is_left_of_a_connection_that_its_client_closes() -> None:
     """A server's garbage collector ignores old objects, so the parts of a connection must not form a cycle.
     It does collect cycles that arise at the end: Python 3.12 makes one of each translated socket error."""
@@ -219,14 +211,12 @@ async def test_nothing_is_left_of_a_connection_that_its_client_closes() -> None:
             gc.unfreeze()
 
 
-@pytest.mark.trio
 async def test_the_last_file_descriptors_are_not_for_http(monkeypatch: pytest.MonkeyPatch) -> None:
     async with served() as connect:
         monkeypatch.setattr(resource, "getrlimit", lambda kind: (FILES_RESERVED // 2, FILES_RESERVED))
         assert await answer(await connect(), get("/a")) == b""
 
 
-@pytest.mark.trio
 async def test_requests_are_rate_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_server, "READS_PER_SECOND", 20.0)
     monkeypatch.setattr(http_server, "BURST_SECONDS", 0.1)
@@ -237,7 +227,6 @@ async def test_requests_are_rate_limited(monkeypatch: pytest.MonkeyPatch) -> Non
         assert trio.current_time() - began >= 0.2
 
 
-@pytest.mark.trio
 @pytest.mark.parametrize("http_too", [True, False])
 async def test_one_port_speaks_http_and_https(tmp_path: Path, http_too: bool) -> None:
     authority = Authority(tmp_path)

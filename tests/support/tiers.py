@@ -1,0 +1,56 @@
+"""Measures the CPU time of each test, and reports the tests that have outgrown ``make test``.
+
+A test that needs half a second or more should have the marker ``slow``. The report begins well above that
+and never fails a run, because machines differ. It uses CPU time, which other load hardly changes.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Generator
+from typing import Final
+
+import pytest
+
+REPORTED_SECONDS: Final = 2.0
+OTHER_TIERS: Final = ("slow", "smoke", "browser", "java", "nightly", "site")
+
+
+def cpu_seconds() -> float:
+    """Return the CPU time of this process and of its children that have ended."""
+    times = os.times()
+    return times.user + times.system + times.children_user + times.children_system
+
+
+class TierReport:
+    """A pytest plugin. With xdist, the workers measure, and the controller adds up their reports."""
+
+    def __init__(self) -> None:
+        self._phase_began = 0.0
+        self._seconds: Counter[str] = Counter()
+
+    def pytest_runtest_logstart(self) -> None:
+        self._phase_began = cpu_seconds()
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, object]:
+        report = yield
+        now = cpu_seconds()
+        report.cpu_seconds = now - self._phase_began
+        report.has_other_tier = any(map(item.get_closest_marker, OTHER_TIERS))
+        self._phase_began = now
+        return report
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if not getattr(report, "has_other_tier", True):  # the report of a crashed worker has no measurement
+            self._seconds[report.nodeid] += report.cpu_seconds
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        costly = [
+            (name, seconds) for name, seconds in self._seconds.most_common() if seconds >= REPORTED_SECONDS
+        ]
+        if costly:
+            terminalreporter.section("tests that may need the marker `slow`")
+        for name, seconds in costly:
+            terminalreporter.line(f"{seconds:5.1f} s of CPU time: {name}")

@@ -488,7 +488,7 @@ class Session:
             self._watches_zxid = zxid
         if error == _CLOSED_REQUIRE_AUTH:
             if xid > 0:
-                self._complete_call(xid, zxid, error, frame)
+                self._reject_first_call(xid, error)
             self._fail_auth("the server requires clients to authenticate")
         if xid > 0:  # the most frequent case
             self._complete_call(xid, zxid, error, frame)
@@ -501,6 +501,18 @@ class Session:
             self._receive_auth(error)
         else:
             self._complete_call(xid, zxid, error, frame)
+
+    def _reject_first_call(self, xid: int, error: int) -> None:
+        """Pass `error` to the first caller, even if the reply is for an internal request that was ahead."""
+        call = self.direct_calls.take(xid)
+        while call is None and self._pending:
+            call = self._pending.popleft()
+            if call.abandoned:
+                self._release(call)
+                call = None
+        if call is not None:
+            call.error = error
+            self._finish(call)
 
     def _receive_event(self, frame: bytes, zxid: int) -> None:
         type_code, path = read_event(frame, REPLY_HEADER_BYTES)
@@ -551,7 +563,7 @@ class Session:
 
     def _finish_sync(self, error: int) -> None:
         self._sync = None
-        if error not in (0, _CLOSED_REQUIRE_AUTH):  # the replies that follow could be stale
+        if error:  # the replies that follow could be stale
             raise ConnectionLost(f"the server could not catch up with its leader (error {error})")
         self._must_sync = False
 

@@ -128,9 +128,11 @@ def test_no_reply_counts_after_a_failed_sync():
 
 def test_a_resumed_session_learns_from_its_sync_that_it_must_authenticate():
     session = opened(handle=HANDLE)
+    session.submit(call := get())
     sent(session)
     with pytest.raises(AuthFailed):
         session.receive(reply(1, err=ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH), 0)
+    assert call.error == ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH
 
 
 def test_a_resumed_session_accepts_a_read_only_server_only_after_its_sync():

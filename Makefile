@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 # The tests start thousands of Python processes. Without cached bytecode, each would compile coord again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo quick test test-console test-java test-docs test-nightly test-zookeeper matrix nightly coverage \
+.PHONY: help demo quick test test-slow test-all verify test-console test-java test-docs test-nightly test-zookeeper matrix nightly coverage \
 	test-oldest test-oldest-torch \
 	lint format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
 	recipes-soak schedulers-soak systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
@@ -53,11 +53,24 @@ demo: $(VENV)/.runs  ## run a broker cluster on three servers, with failures of 
 WORKERS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
 PYTEST := $(BIN)/python -m pytest --numprocesses $(WORKERS) --maxprocesses 8 --dist worksteal $(PYTEST_OPTIONS)
 
-quick: lint  ## after each change: lint, types, and the unit tests with few examples
-	COORD_TEST_EXTENT=quick $(PYTEST) --quiet tests/unit tests/repository/test_tidy.py
+# Between them, `test` and `test-slow` run every test that pytest selects by default.
+SLOW := slow and not smoke
+SPECIAL := browser or java or nightly or site
 
-test: lint  ## lint, types, and all tests except those of the next four targets
+quick: lint  ## after each change: lint, types, and the fast unit tests with few examples
+	COORD_TEST_EXTENT=quick $(PYTEST) --quiet -m "not ($(SLOW) or $(SPECIAL))" tests/unit tests/repository/test_tidy.py
+
+test: lint  ## lint, types, the fast tests, and a smoke test of each main job (3 minutes)
+	$(PYTEST) -m "not ($(SLOW) or $(SPECIAL))"
+
+test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (9 minutes)
+	$(PYTEST) -m "$(SLOW) and not ($(SPECIAL))"
+
+test-all: lint  ## before a pull request: everything in `make test` and `make test-slow`
 	$(PYTEST)
+
+verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (15 minutes; ONLY="NAME ..." for some)
+	$(BIN)/python -m tests.robustness.verify $(ONLY)
 
 test-console: $(VENV)/.ready  ## the console in a browser (needs Chromium)
 	$(PYTEST) --numprocesses auto -m "browser and not nightly" tests/integration/browser
@@ -68,7 +81,7 @@ test-java: $(VENV)/.ready  ## the tests with Apache ZooKeeper, zkCli and Curator
 test-docs: $(VENV)/.ready  ## build the documentation site, and check its links and its API reference
 	$(BIN)/python -m pytest -m site tests/repository/docs
 
-test-nightly: $(VENV)/.ready  ## every test, including the slow ones, with many more examples
+test-nightly: $(VENV)/.ready  ## every test, including the nightly ones, with many more examples
 	-$(PIP) install --editable '.[nightly]'
 	-$(PIP) install --editable '.[kerberos]'
 	COORD_TEST_EXTENT=nightly $(PYTEST) -m "" --timeout 3600 -o faulthandler_timeout=3900
@@ -80,7 +93,7 @@ test-oldest-torch: $(VENV)/.ready  ## the torchrun backend with the oldest suppo
 	torch=$$($(BIN)/python -m tests.repository.oldest --print torch) && \
 		COORD_TEST_TORCH=$$torch $(BIN)/python -m tests.interop.systems torchrun
 
-matrix:  ## the wheel and `make test` on each supported Python, in fresh copies (needs micromamba; ONLY="3.14 debian", BUSY=1)
+matrix:  ## the wheel and `make test-all` on each supported Python, in fresh copies (needs micromamba; ONLY="3.14 debian", BUSY=1)
 	.ci/matrix $(if $(BUSY),--busy) $(ONLY)
 
 nightly: lint  ## all long runs, one at a time; a failure does not stop the others (several hours)
@@ -107,7 +120,7 @@ explore-large: $(VENV)/.ready  ## scenarios of both explorers that are too large
 explore-recipes: $(VENV)/.ready  ## a bounded search of the orders of requests for locks and queues, with one fault
 	$(BIN)/python -m tests.robustness.recipe_exploration
 
-sim-mutants: $(VENV)/.ready  ## inject bugs into the consensus code, one at a time; a simulation, the explorer or a test must detect each (5 minutes)
+sim-mutants: $(VENV)/.ready  ## inject known bugs, one at a time; the named seed, scenario or test must detect each (3 minutes)
 	$(BIN)/python -m tests.robustness.simulation.mutants
 
 random-mutants: $(VENV)/.ready  ## change the rest of the source in 20 random places, and list the changes that no test detects
@@ -155,7 +168,8 @@ bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's: lock handove
 
 test-zookeeper: $(VENV)/.ready  ## run the tests of server behavior against Apache ZooKeeper (needs Java and its jar)
 	COORD_TEST_ZOOKEEPER=1 $(BIN)/python -m pytest -m "not nightly" --timeout 900 -o faulthandler_timeout=960 \
-		tests/unit/client tests/unit/recipes tests/integration/server/test_protocol.py tests/interop
+		tests/unit/client tests/unit/recipes tests/integration/client tests/integration/recipes \
+		tests/integration/server/test_protocol.py tests/interop
 
 docs: $(VENV)/.ready  ## the documentation as a site in docs/_build/html; warnings and broken links are errors (10 s)
 	$(BIN)/python -m sphinx --fail-on-warning --nitpicky --keep-going --quiet -b html docs docs/_build/html

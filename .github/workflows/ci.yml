@@ -14,9 +14,9 @@ concurrency:
 
 jobs:
   test:
-    name: make test, Python ${{ matrix.python }}
+    name: make test-all, Python ${{ matrix.python }}
     runs-on: ubuntu-latest
-    timeout-minutes: 25
+    timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
@@ -31,7 +31,7 @@ jobs:
           python-version: ${{ matrix.python }}
           cache: pip
       - run: .ci/install
-      - run: make test
+      - run: make test-all
       - uses: actions/upload-artifact@v6
         if: always()
         with:
@@ -43,7 +43,7 @@ jobs:
   debian:
     name: .ci/run, Debian 12
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 40
     container:
       image: debian:12
       options: --init --privileged
@@ -71,4 +71,5 @@ jobs:
       - run: make .venv/.ready
       - run: >-
           .venv/bin/python -m pytest --numprocesses auto tests/unit
-          tests/integration/{local,operating,platforms,server,testing} tests/repository/docs/test_readme.py
+          tests/integration/{client,local,operating,platforms,recipes,server,testing}
+          tests/integration/bridge/test_internals.py tests/repository/docs/test_readme.py

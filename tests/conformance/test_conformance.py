@@ -58,6 +58,7 @@ def test_rule(world, check, adapter, flavor):
         check.run(scene)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flavor", [nightly_only("trio"), "asyncio", "threads"])  # trio has no exit handler
 def test_grants_are_held_or_lost_at_interpreter_exit(world, flavor):
     """This check of `Rule.GRANTS` needs a process, so one process holds the grants of all recipes."""
@@ -82,6 +83,7 @@ def test_grants_are_held_or_lost_at_interpreter_exit(world, flavor):
     assert [name for name in released if is_held[name]] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flavor", FLAVORS)
 def test_every_recipe_can_be_constructed_on_a_lazy_client_at_module_level(world, flavor):
     """Like a module's code, this thread runs no event loop. One client serves all recipes."""

@@ -548,6 +548,7 @@ def crash_a_client(server: ServerProcess, path: str, timeout: float) -> tuple[in
     return int(session), bytes.fromhex(password)
 
 
+@pytest.mark.slow
 def test_a_session_that_nobody_closes_expires(
     server: ServerProcess, connect: Connect, zk: KazooClient, root: str
 ) -> None:

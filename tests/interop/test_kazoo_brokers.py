@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 import trio
 from kazoo.client import KazooClient
 
@@ -16,6 +17,7 @@ from tests.unit.recipes.kafka_cluster import until_gone, until_led, until_view
 ORDERS = TopicPartition("orders", 0)
 
 
+@pytest.mark.slow
 async def test_kazoo_creates_moves_and_deletes_a_topic_and_reads_what_became_of_it(
     kazoo: KazooClient,
 ) -> None:

@@ -17,6 +17,7 @@ from tests.support.servers import ServerProcess
 TIMES = 25
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("codec", "step", "options"),
     [

@@ -67,6 +67,7 @@ class Inside:
 # -- read/write locks ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_readers_and_writers_of_both_exclude_each_other(hosts: str, path: str, zk: Client) -> None:
     inside = Inside()
 
@@ -167,6 +168,7 @@ async def test_one_order_of_readers_and_writers(hosts: str, path: str, zk: Clien
 # -- semaphores ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_permits_of_both_are_counted_together(hosts: str, path: str, zk: Client) -> None:
     inside = Inside()
 
@@ -293,6 +295,7 @@ async def test_a_limit_that_changes_while_kazoo_waits(hosts: str, path: str, zk:
 # -- locks and elections -------------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 async def test_locks_of_both_exclude_each_other(hosts: str, path: str, zk: Client) -> None:
     inside = Inside()
 

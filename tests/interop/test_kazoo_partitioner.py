@@ -68,6 +68,7 @@ class Theirs:
         return []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ours", "theirs"), [("ann", "bob"), ("bob", "ann")], ids=["we first", "they first"])
 async def test_members_of_both_share_the_items(server: ServerProcess, ours: str, theirs: str) -> None:
     path = f"/{ours}-and-{theirs}"

@@ -22,6 +22,7 @@ def path(tmp_path: Path) -> str:
     return f"/queues/{tmp_path.name}"
 
 
+@pytest.mark.slow
 async def test_each_item_is_worked_on_by_one(server: ServerProcess, path: str) -> None:
     seen: list[bytes] = []
     working: set[bytes] = set()

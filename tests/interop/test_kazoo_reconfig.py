@@ -5,11 +5,14 @@ from __future__ import annotations
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
+
 from tests.integration.ensemble.test_changing_members import change
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import HOST, ServerProcess, free_port, skip_if_server_missing
 
 
+@pytest.mark.slow
 def test_an_ensemble_grows_and_shrinks(tmp_path: Path) -> None:
     skip_if_server_missing()
     lines: dict[int, str] = {}

@@ -84,10 +84,12 @@ def run(home: Path, tmp_path: Path) -> Run:
     return run
 
 
+@pytest.mark.slow
 def test_the_client_is_imported_where_python_lacks_what_windows_has_not(run: Run) -> None:
     run("-c", WITHOUT_FORKS)
 
 
+@pytest.mark.slow
 def test_a_program_may_have_recipes_and_demos_of_its_own(run: Run, tmp_path: Path) -> None:
     (tmp_path / "recipes.py").write_text('WHOSE = "a cook\'s"\n')
     (tmp_path / "demos").mkdir()
@@ -97,6 +99,7 @@ def test_a_program_may_have_recipes_and_demos_of_its_own(run: Run, tmp_path: Pat
     assert "coord demo scheduler" in run("-m", "coord", "demo", "--list", directories=(tmp_path,))
 
 
+@pytest.mark.slow
 def test_the_short_name_of_the_recipes_is_the_same_thing(run: Run) -> None:
     run("-c", SHORT_NAME)
 

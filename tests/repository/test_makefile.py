@@ -69,6 +69,7 @@ def test_an_unusable_python_is_refused_before_anything_is_created(project, pytho
     assert not (project / ".venv").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("previous", ["./python3.9", "./python3.11"])
 def test_a_venv_of_another_python_is_replaced(project, previous):
     subprocess.run([previous, "-m", "venv", ".venv"], cwd=project, check=True)

@@ -55,6 +55,7 @@ REJECTED = {"test_subprocess", "test_thread", "test_fork", "test_fixture"}
 ALLOWED = {"test_no_process", "test_background_fork", "test_background_module", "test_outside"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("zookeeper", "rejected"), [("0", REJECTED), ("1", set())], ids=["coord", "apache"])
 def test_only_unit_tests_that_start_processes_fail(
     tmp_path: Path, zookeeper: str, rejected: set[str]

@@ -167,6 +167,7 @@ def test_every_package_has_import_rules() -> None:
     assert set(MAY_IMPORT) <= {package_of(name) for name in NAMES}
 
 
+@pytest.mark.slow
 def test_imports_follow_the_rules() -> None:
     offenders = [
         f"{module.name} imports {target}"
@@ -237,6 +238,7 @@ def test_only_their_own_class_changes_replicas_and_connections() -> None:
     assert offenders == []
 
 
+@pytest.mark.slow
 def test_sans_io_modules_do_no_io() -> None:
     """`coord.storage` may use files, but no sockets, threads, clocks or randomness."""
     offenders = []
@@ -322,6 +324,7 @@ def test_every_suppressed_check_has_a_reason() -> None:
 # -- tests --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_tests_poll_only_through_the_shared_wait_functions() -> None:
     """A loop that only sleeps has neither a limit nor a message. Use `tests.support.waiting` instead."""
     offenders = [

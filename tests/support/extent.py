@@ -44,5 +44,5 @@ def extent(count: int) -> int:
 
 
 def nightly_only(value: object, **options: Any) -> Any:
-    """A parameter with the marker ``nightly``, which ``make test`` omits."""
+    """A parameter with the marker ``nightly``, which ``make test-all`` omits."""
     return pytest.param(value, marks=pytest.mark.nightly, **options)

@@ -1,7 +1,8 @@
 """Measures the CPU time of each test, and reports the tests that have outgrown ``make test``.
 
-A test that needs half a second or more should have the marker ``slow``. The report begins well above that
-and never fails a run, because machines differ. It uses CPU time, which other load hardly changes.
+A test that needs a quarter of a second or more should have the marker ``slow``. The report begins well above
+that and never fails a run, because machines differ. It uses CPU time, which other load hardly changes. The
+time of a forked server is not included, because that is not a child of the test's process.
 """
 
 from __future__ import annotations
@@ -26,7 +27,8 @@ def cpu_seconds() -> float:
 class TierReport:
     """A pytest plugin. With xdist, the workers measure, and the controller adds up their reports."""
 
-    def __init__(self) -> None:
+    def __init__(self, reported_seconds: float = REPORTED_SECONDS) -> None:
+        self._reported_seconds = reported_seconds
         self._phase_began = 0.0
         self._seconds: Counter[str] = Counter()
 
@@ -47,10 +49,8 @@ class TierReport:
             self._seconds[report.nodeid] += report.cpu_seconds
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        costly = [
-            (name, seconds) for name, seconds in self._seconds.most_common() if seconds >= REPORTED_SECONDS
-        ]
+        costly = {name: cost for name, cost in self._seconds.most_common() if cost >= self._reported_seconds}
         if costly:
             terminalreporter.section("tests that may need the marker `slow`")
-        for name, seconds in costly:
+        for name, seconds in costly.items():
             terminalreporter.line(f"{seconds:5.1f} s of CPU time: {name}")

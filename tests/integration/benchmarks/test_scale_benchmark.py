@@ -31,6 +31,7 @@ FIGURES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", [part if part == "watches" else nightly_only(part) for part in scale.PARTS])
 def test_each_part_has_its_figures(part: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert scale.main([part, *TINY]) == 0

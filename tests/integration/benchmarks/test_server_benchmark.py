@@ -43,6 +43,7 @@ def test_every_row_is_measured_and_printed(capsys: pytest.CaptureFixture[str]) -
     assert "a new leader" in shown
 
 
+@pytest.mark.slow
 @pytest.mark.needs(missing_program("cc"))
 def test_the_results_are_written_as_json(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "one.json"
@@ -66,6 +67,7 @@ def test_the_same_load_runs_with_tls() -> None:
     assert list(sides[Flavour.COORD].rates)[:2] == ["reads 1x1", "reads 1x1, TLS"]
 
 
+@pytest.mark.slow
 @pytest.mark.needs(missing_program("cc"))
 def test_a_failed_load_ends_the_benchmark(tmp_path: Path) -> None:
     generator = LoadGenerator(tmp_path)
@@ -89,6 +91,7 @@ def test_without_java_zookeeper_is_not_measured(tmp_path: Path, monkeypatch: pyt
         Ensemble(Flavour.ZOOKEEPER, 1, tmp_path)
 
 
+@pytest.mark.slow
 def test_if_a_server_ends_by_itself_the_error_has_the_last_line_of_its_log() -> None:
     config = {"tickTime": "no number"}
     with (

@@ -24,6 +24,7 @@ from benchmarks.server.work import (
 from tests.support.extent import nightly_only
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [size if size == 1 else nightly_only(size) for size in SIZES])
 def test_the_server_does_no_more_than_expected(members: int) -> None:
     measured = measure(members)

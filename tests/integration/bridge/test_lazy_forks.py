@@ -122,6 +122,7 @@ def run(program, server):
     return result.stdout.split()
 
 
+@pytest.mark.slow
 def test_a_child_has_its_own_session_and_none_of_its_parents_locks(coord_server):
     assert run(THREADS, coord_server) == []
 
@@ -136,5 +137,6 @@ def test_a_fork_in_an_asyncio_program(coord_server):
     assert run(ASYNCIO, coord_server) == ["busy", "granted"]
 
 
+@pytest.mark.slow
 def test_import_starts_no_thread_and_the_exit_marks_grants_as_lost(coord_server):
     assert run(EXIT, coord_server) == ["True"]

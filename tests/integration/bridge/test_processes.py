@@ -24,6 +24,8 @@ from tests.repository.docs.documents import blocks
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 
 BEGIN = """

@@ -33,6 +33,7 @@ def server() -> Iterator[str]:
         yield running.address
 
 
+@pytest.mark.slow
 def test_a_worker_that_is_killed_is_replaced(server: str) -> None:
     def begin(name: str) -> subprocess.Popen[str]:
         command = [sys.executable, "-c", WORKER, server, name]

@@ -35,6 +35,7 @@ QUICK = "bench -c 4 -p 5 -n 300 --warm-up 0 --keys 120"
 ALL = " ".join(f"--op {operation}" for operation in OPERATIONS)
 
 
+@pytest.mark.slow
 def test_each_operation_has_its_numbers_and_its_histogram(run: Callable[[str], Ran]) -> None:
     ran = run(f"{QUICK} {ALL} --size 10")
     assert ran.code == 0
@@ -51,6 +52,7 @@ def test_each_operation_has_its_numbers_and_its_histogram(run: Callable[[str], R
     assert sum(int(times) for times in re.findall(r" (\d+) +[\d.]+%$", ran.out, re.MULTILINE)) == 1800
 
 
+@pytest.mark.slow
 def test_nothing_is_left_behind(run: Callable[[str], Ran], ok: Coord) -> None:
     assert run(f"{QUICK} --op create --op set").code == 0
     assert "coord-bench" not in ok("ls /")  # others may come and go meanwhile
@@ -94,6 +96,7 @@ def test_the_server_option_may_follow_the_command(
     assert "get: 300 replies" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_below_a_chroot_and_with_credentials(server: str, ok: Coord, run: Callable[[str], Ran]) -> None:
     ok("create /private")
     ok("--auth digest:ann:secret setAcl /private auth::cdrwa")
@@ -175,6 +178,7 @@ def _say_to_everybody(listener: socket.socket, said: bytes) -> None:
             connection.sendall(said)
 
 
+@pytest.mark.slow
 def test_error_replies_are_counted_by_kind(command: list[str], lasting: ThreadedServer) -> None:
     """Some znodes are deleted while it runs."""
 
@@ -201,6 +205,7 @@ def test_error_replies_are_counted_by_kind(command: list[str], lasting: Threaded
     assert err.splitlines()[-1] == f"coord: requests failed: {times} x no node"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
 def test_a_signal_shows_what_was_measured_and_deletes_everything(
     command: list[str], ok: Coord, lasting: ThreadedServer, number: signal.Signals, code: int
@@ -306,6 +311,7 @@ async def _has_two_readers(port: int) -> bool:
         return (await send_four_letter_word(stream, "cons")).count("lop=GETD") >= 2
 
 
+@pytest.mark.slow
 def test_on_a_terminal_there_is_a_bar_with_the_rate_and_colours(command: list[str], server: str) -> None:
     words = [*command, "bench", "--op", "get", "--op", "set", "-t", "30", "-c", "3"]
     with Terminal(words, columns=80) as terminal:
@@ -317,6 +323,7 @@ def test_on_a_terminal_there_is_a_bar_with_the_rate_and_colours(command: list[st
         assert "warm-up" not in terminal.text.partition("get: ")[2]
 
 
+@pytest.mark.slow
 def test_output_is_ascii_in_an_ascii_locale(command: list[str]) -> None:
     words = [*command, "bench", "--op", "get", "-n", "200", "-c", "2", "--warm-up", "0"]
     with Terminal(words, columns=80, environment={"LC_ALL": "C"}) as terminal:

@@ -61,6 +61,7 @@ def test_options_before_the_child_command_are_coords() -> None:
     assert job.options == {"shared": True, "nonblock": True}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "start",
     [
@@ -94,6 +95,7 @@ def test_help_before_the_child_command_is_coords(run: Callable[[str], Ran]) -> N
     assert run("lock /x --help true").out.startswith("Usage: coord lock")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("separator", [[], ["--"]])
 def test_the_help_command_runs_nothing(separator: list[str], closed_address: str) -> None:
     words = [

@@ -63,6 +63,7 @@ def complete(terminal: Terminal, server: ThreadedServer) -> None:
     terminal.wait_for("\n0\n")  # the children of /brokers/ids/1
 
 
+@pytest.mark.slow
 def test_in_bash(terminal: Open, server: ThreadedServer, closed_address: str) -> None:
     bash = terminal("bash", ["--norc", "--noprofile", "-i"], 'eval "$(coord completion bash)"')
     complete(bash, server)
@@ -85,6 +86,7 @@ def test_in_zsh(terminal: Open, server: ThreadedServer) -> None:
     complete(terminal("zsh", ["-f", "-i"], start), server)
 
 
+@pytest.mark.slow
 def test_in_fish(terminal: Open, server: ThreadedServer) -> None:
     start = "function fish_prompt; echo '> '; end; coord completion fish | source"
     complete(terminal("fish", ["--no-config"], start), server)
@@ -117,6 +119,7 @@ def test_a_single_match_with_children_is_also_offered_with_a_slash() -> None:
     assert matching_paths("/nope/x", find) == matching_paths("relative", find) == []
 
 
+@pytest.mark.slow
 def test_errors_give_no_completions_and_no_messages(
     server: ThreadedServer, closed_address: str, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -110,6 +110,7 @@ def test_version_is_printed_without_a_server(closed_address: str, capsys: pytest
 CLOSED = "the closed address"
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="needs Linux' /proc")
 @pytest.mark.parametrize(
     "words", [["--server", CLOSED, "get", "/"], ["set", "-f", "-", "/a"], ["import", "-"]]

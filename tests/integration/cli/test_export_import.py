@@ -47,6 +47,7 @@ def app(ok: Coord) -> Coord:
     return ok
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMATS)
 def test_an_import_at_another_path_reproduces_the_export(app: Coord, file: Path, form: str) -> None:
     assert app(f"export --format {form} -o {file} /app") == f"4 znodes exported to {file}\n"
@@ -66,6 +67,7 @@ def test_an_import_at_another_path_reproduces_the_export(app: Coord, file: Path,
     app("deleteall /copy")
 
 
+@pytest.mark.slow
 def test_standard_output_into_standard_input(app: Coord, command: list[str]) -> None:
     exported = subprocess.run([*command, "export", "/app"], capture_output=True, check=True)
     assert [json.loads(line)["path"] for line in exported.stdout.splitlines()[:-1]] == [
@@ -141,6 +143,7 @@ def test_an_export_needs_its_znode_and_its_file(app: Coord, refused: Refused, tm
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_thousands_of_znodes_and_large_ones(app: Coord, lasting: ThreadedServer, file: Path) -> None:
     async def fill(zk: coord.Client) -> None:
         for path in paths[:20]:
@@ -171,6 +174,7 @@ async def test_an_export_that_is_stopped_leaves_no_file(tmp_path: Path) -> None:
         assert list(await trio.Path(tmp_path).iterdir()) == []
 
 
+@pytest.mark.slow
 async def test_an_import_reports_its_progress_when_the_server_dies_and_can_be_continued(
     tmp_path: Path,
 ) -> None:
@@ -372,6 +376,7 @@ async def test_a_cancelled_import_leaves_no_open_acl_and_reports_exactly_what_wa
                 break  # it was through
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [[], ["shell", "-c"]])
 def test_the_file_is_closed_if_connecting_fails(
     app: Coord, file: Path, words: list[str], closed_address: str

@@ -21,6 +21,8 @@ from tests.integration.cli.many import create_many
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
+pytestmark = pytest.mark.slow
+
 COUNT = 6000
 """More than the buffers between a command and its reader can hold."""
 

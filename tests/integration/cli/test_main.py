@@ -171,6 +171,7 @@ def test_quotas(ok: Coord, run: Callable[[str], Ran]) -> None:
     ok("deleteall /quota")
 
 
+@pytest.mark.slow
 def test_binary_data_is_printed_unchanged(server: str) -> None:
     command = [sys.executable, "-m", "coord", "--server", server]
     subprocess.run([*command, "create", "/bytes", b"\xff\xfe"], check=True, stdout=subprocess.DEVNULL)
@@ -265,6 +266,7 @@ def test_no_server_responds(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [["get", "/"], ["config"]])
 def test_a_refused_connection_is_reported_early_on_a_terminal(closed_address: str, words: list[str]) -> None:
     command = [sys.executable, "-m", "coord", "--server", closed_address, "--timeout", "7200", *words]
@@ -297,6 +299,7 @@ def four_letter_word(server: str, word: bytes) -> str:
         return b"".join(iter(lambda: connection.recv(65536), b"")).decode()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs Linux' /dev/full")
 @pytest.mark.parametrize("words", [["ls", "/"], ["--help"], ["get", "--help"], ["--version"]])
 def test_a_write_error_is_not_reported_as_a_connection_loss(server: str, words: list[str]) -> None:
@@ -307,6 +310,7 @@ def test_a_write_error_is_not_reported_as_a_connection_loss(server: str, words: 
     assert ran.stderr == "coord: cannot write the output: No space left on device\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "code", "error"),
     [
@@ -343,6 +347,7 @@ def test_a_help_text_that_cannot_be_written(words: str, where: str, why: str) ->
     assert (ran.returncode, ran.stderr) == (1, f"coord: cannot write the output: {why}\n")
 
 
+@pytest.mark.slow
 def test_a_program_needs_no_standard_streams() -> None:
     line = f"{shlex.join([sys.executable, '-m', 'coord', 'demo', '--list'])} <&- >&-"
     ran = subprocess.run(line, shell=True, capture_output=True, text=True)
@@ -377,6 +382,7 @@ def test_help_has_examples_and_exit_codes(capsys: pytest.CaptureFixture[str]) ->
     assert "delete the znode when the session ends" in " ".join(capsys.readouterr().out.split())
 
 
+@pytest.mark.slow
 def test_as_a_process_it_ends_without_a_traceback(server: str) -> None:
     command = [sys.executable, "-m", "coord", "--server", server, "get", "/missing"]
     ran = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -410,6 +416,7 @@ def test_without_click_it_says_what_to_install(
     assert how_to_install("cli") in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", ["serve", "ensemble"])
 def test_serve_and_demo_need_no_extra(program: str) -> None:
     code = (
@@ -421,6 +428,7 @@ def test_serve_and_demo_need_no_extra(program: str) -> None:
     assert f"coord {program}" in ran.stdout
 
 
+@pytest.mark.slow
 def test_a_closed_pipe_causes_no_traceback() -> None:
     command = [sys.executable, "-m", "coord", "demo", "--list"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
@@ -431,6 +439,7 @@ def test_a_closed_pipe_causes_no_traceback() -> None:
     assert process.returncode == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
 def test_a_lock_needs_no_standard_streams(server: str, closed: str, tmp_path: Path) -> None:
     lock = f"{sys.executable} -m coord --server {server} lock /closed -- touch {tmp_path}/done"

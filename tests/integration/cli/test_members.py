@@ -27,6 +27,7 @@ from tests.support.servers import HOST, free_port
 from tests.support.waiting import time_limit
 
 
+@pytest.mark.slow
 async def test_leadership_transfer_while_clients_write(ensemble: EnsembleProcesses) -> None:
     """No client gets an error, and all of them continue."""
     with time_limit("the end of the test"):
@@ -60,6 +61,7 @@ async def test_leadership_transfer_while_clients_write(ensemble: EnsembleProcess
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_silent_servers_are_listed(tmp_path: Path) -> None:
     with time_limit("the end of the test"):
         async with EnsembleProcesses(tmp_path, config={"4lw.commands.whitelist": "srvr"}) as ensemble:

@@ -104,6 +104,7 @@ def test_a_file_may_have_lines_and_comments(ok: Coord, refused: Refused, tmp_pat
     assert refused(f"multi -f {script}") == (2, f"{script}: line 2: the quote ' in column 12 is not closed")
 
 
+@pytest.mark.slow
 def test_operations_from_standard_input_and_data_from_files(
     command: list[str], lasting: ThreadedServer, tmp_path: Path
 ) -> None:
@@ -114,6 +115,7 @@ def test_operations_from_standard_input_and_data_from_files(
     assert lasting.do(lambda zk: zk.get("/stdin"))[0] == b"\xff\x00;"
 
 
+@pytest.mark.slow
 def test_data_from_standard_input_untouched(command: list[str], lasting: ThreadedServer) -> None:
     data = bytes(range(256)) * 100
     subprocess.run([*command, "create", "-f", "-", "/binary"], input=data, check=True, capture_output=True)

@@ -25,6 +25,8 @@ from tests.support.extent import nightly_only
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+pytestmark = pytest.mark.slow
+
 JOB = "/jobs/report"
 YEARLY = ["--cron", "0 0 1 1 *", "--zone", "UTC"]
 """a due time that stays the same while a test runs"""

@@ -154,6 +154,7 @@ def test_invalid_lines_are_not_sent_to_the_server(
     assert "(see coord reconfig --help)" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_lines_and_members_do_not_both_come_from_standard_input(command: list[str]) -> None:
     lines = "reconfig -file -\nserver.1=a:1:2;3\n"
     done = subprocess.run(

@@ -24,6 +24,8 @@ from tests.support.extent import nightly_only
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+pytestmark = pytest.mark.slow
+
 SESSION_SECONDS = 3.0
 """For tests that wait for the end."""
 KILLED_WITHIN = SESSION_SECONDS * 12 / 13
@@ -196,6 +198,7 @@ def test_a_grace_period_too_long_for_the_session_is_rejected(refused: Refused) -
 # -- several ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 def test_holders_are_exclusive_and_ordered_with_increasing_tokens(
     lasting: ThreadedServer, tmp_path: Path
 ) -> None:

@@ -17,6 +17,8 @@ from coord import Client, NoNode
 from tests.integration.cli.terminal import CTRL_C, CTRL_D, CTRL_R, CTRL_Z, ENTER, TAB, UP, Terminal
 from tests.support.threaded_server import ThreadedServer
 
+pytestmark = pytest.mark.slow
+
 OpenShell = Callable[..., Terminal]
 
 

@@ -33,18 +33,21 @@ def script(server: str) -> Script:
     return run
 
 
+@pytest.mark.slow
 def test_a_script_ends_with_its_first_failure(script: Script) -> None:
     done = script("create /begun 1\n# nothing\nget /nope\ncreate /begun/never\n")
     assert (done.returncode, done.stdout) == (1, "/begun\n")
     assert done.stderr == "coord: line 3: get /nope: there is no such znode\n"
 
 
+@pytest.mark.slow
 def test_a_script_may_keep_going(script: Script) -> None:
     done = script("get /nope\nls '/\nls /nope -z\nsync /", "--keep-going")
     assert (done.returncode, done.stdout) == (1, "Sync is OK\n")  # the exit code of the first failure
     assert [line.split(": ")[1] for line in done.stderr.splitlines()] == ["line 1", "line 2", "line 3"]
 
 
+@pytest.mark.slow
 def test_a_command_run_under_a_lock_has_its_exit_code(script: Script) -> None:
     done = script("lock /held -- sh -c 'echo inside; exit 3'\ncreate /never\n")
     assert (done.returncode, done.stdout, done.stderr) == (3, "inside\n", "")
@@ -52,6 +55,7 @@ def test_a_command_run_under_a_lock_has_its_exit_code(script: Script) -> None:
     assert (done.returncode, done.stdout) == (127, "Sync is OK\n")
 
 
+@pytest.mark.slow
 def test_lines_and_data_do_not_both_come_from_standard_input(server: str, script: Script) -> None:
     done = script("create /input -f -\nls /\n")
     assert (done.returncode, done.stdout) == (2, "")
@@ -62,6 +66,7 @@ def test_lines_and_data_do_not_both_come_from_standard_input(server: str, script
     assert script("some data", "-c", "create /input -f -; get /input").stdout == "/input\nsome data\n"
 
 
+@pytest.mark.slow
 def test_lines_of_a_file_share_a_session(server: str, tmp_path: Path, run: Callable[[str], Ran]) -> None:
     file = tmp_path / "script"
     file.write_text("create -e /one\r\nls /one\nquit\nget /never", "utf-8-sig")  # as Windows' editor saves it
@@ -72,6 +77,7 @@ def test_lines_of_a_file_share_a_session(server: str, tmp_path: Path, run: Calla
     assert run("stat /one").code == 1
 
 
+@pytest.mark.slow
 def test_a_script_that_is_not_utf_8_is_taken_as_it_is_and_named(command: list[str], tmp_path: Path) -> None:
     (tmp_path / "together").write_bytes('set /old "Groß"'.encode("cp1252"))
     for words, place in (
@@ -88,6 +94,7 @@ def test_a_script_that_is_not_utf_8_is_taken_as_it_is_and_named(command: list[st
     assert found.stdout == "Groß\n".encode("cp1252")
 
 
+@pytest.mark.slow
 def test_a_lock_in_the_shell_has_its_own_session(script: Script, server: str) -> None:
     """It has the requested timeout and the shell's credentials, and returns the exit codes of `coord
     lock`."""
@@ -136,6 +143,7 @@ def test_lines_use_the_syntax_of_the_command_line(ok: Coord) -> None:
     assert "\n  serve " not in listed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lines", ["redo 0\n", "--json redo 0\n", "redo 1\n're'do 0\n"])
 def test_a_redo_cannot_be_redone(script: Script, lines: str) -> None:
     ran = script(lines, "--keep-going")
@@ -162,6 +170,7 @@ def test_a_missing_server_is_reported_once_with_the_reason(
     assert run("--server 127.0.0.1:x shell -c 'ls /'").code == 2
 
 
+@pytest.mark.slow
 def test_a_closed_pipe_ends_the_shell(server: str) -> None:
     lines = "\\n".join(["ls /"] * 20000)
     coord_shell = f"{sys.executable} -m coord --server {server} shell"
@@ -176,6 +185,7 @@ def test_a_closed_pipe_ends_the_shell(server: str) -> None:
     assert done.stderr == ""
 
 
+@pytest.mark.slow
 def test_signals_end_a_script_cleanly(server: str) -> None:
     command = [sys.executable, "-m", "coord", "--server", server, "shell"]
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -218,6 +228,7 @@ def test_the_history_falls_back_to_memory(tmp_path: Path) -> None:
     assert list(history.get_strings()) == ["get /a"]
 
 
+@pytest.mark.slow
 def test_the_console_cannot_run_in_the_shell(script: Script) -> None:
     done = script("console\nsync /\n", "--keep-going")
     assert done.stderr == "coord: line 1: console: cannot run in the shell; run `coord console` instead\n"

@@ -36,6 +36,7 @@ async def zk() -> AsyncIterator[coord.Client]:
         yield client
 
 
+@pytest.mark.slow
 def test_thousands_are_listed_in_order_and_deleted(ok: Coord, server: str) -> None:
     paths = create_many(server, "/many", COUNT)
     assert ok("ls -R /many").splitlines() == paths
@@ -83,6 +84,7 @@ async def test_changes_by_others_do_not_stop_a_deletion(zk: coord.Client) -> Non
     assert sum(done) == 3
 
 
+@pytest.mark.slow
 async def test_a_deletion_continues_after_a_server_restart(tmp_path: Path) -> None:
     """The server is killed with transactions in flight, whose outcome is unknown."""
 
@@ -191,6 +193,7 @@ async def test_a_cancelled_pipeline_finishes_the_batches_in_flight(
     assert trio.current_time() == CANCEL_GRACE_SECONDS + 1 + CANCEL_GRACE_SECONDS
 
 
+@pytest.mark.slow
 async def test_a_cancelled_deletion_reports_exactly_what_was_done(zk: coord.Client) -> None:
     """At whichever point it is cancelled, it reports exactly what the server has done."""
     root, out = "/counted", Recorder()

@@ -15,6 +15,7 @@ TITLE = "\x1b]0;owned\x07"
 """names the window"""
 
 
+@pytest.mark.slow
 def test_control_characters_are_escaped_for_terminals_only(
     run: Callable[[str], Ran], command: list[str]
 ) -> None:

@@ -61,6 +61,7 @@ def test_config_reaches_the_server(refused: Refused, options: str) -> None:
     assert (code, "standalone" in message) == (1, True), message
 
 
+@pytest.mark.slow
 def test_bench(run: Callable[[str], Ran], options: str) -> None:
     ran = run(f"{options} bench --op set --requests 20 --clients 2 --warm-up 0")
     assert ran.code == 0, ran.err

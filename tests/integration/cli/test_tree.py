@@ -58,6 +58,7 @@ async def test_owners_and_watches_are_shown_if_reported(words: str) -> None:
         assert out.results[0].json()["znodes"][1]["watches"] == (1 if words == "*" else None)
 
 
+@pytest.mark.slow
 def test_a_very_deep_tree(ok: Coord) -> None:
     path = ""
     for number in range(60):

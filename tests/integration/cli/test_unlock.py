@@ -18,6 +18,7 @@ from tests.support.waiting import wait_until
 GUID = "0" * 32
 
 
+@pytest.mark.slow
 def test_a_revocable_command_is_stopped(lasting: ThreadedServer, ok: Coord) -> None:
     holder = begin(lasting, "lock", "--revocable", "/unlock/revocable", "sleep", "600")
     wait_until(lambda: in_line(lasting, "/unlock/revocable"))
@@ -26,6 +27,7 @@ def test_a_revocable_command_is_stopped(lasting: ThreadedServer, ok: Coord) -> N
     assert ended(holder) == (143, "")
 
 
+@pytest.mark.slow
 def test_exit_codes_and_messages(server: str, run: Callable[[str], Ran], refused: Refused) -> None:
     with blocking.connect(server) as zk, suppress(blocking.LockLost), blocking.Lock(zk, "/unlock/a", b"a\nb"):
         session = in_hex(zk.session.id)

@@ -255,6 +255,7 @@ STORM = EVENTS_MAX + 500
 """More events than the client itself keeps for a slow reader."""
 
 
+@pytest.mark.slow
 async def test_many_changes_are_printed_completely_and_in_order() -> None:
     async with several(2) as (zk, writer), trio.open_nursery() as nursery:
         out = Recorder()
@@ -270,6 +271,7 @@ async def test_many_changes_are_printed_completely_and_in_order() -> None:
     assert told == [f"/storm/{number}" for number in range(STORM)]
 
 
+@pytest.mark.slow
 def test_watch_exits_after_count_changes(command: list[str], ok: Coord) -> None:
     ok("create /counted")
     watching = [*command, "--json", "watch", "/counted", "--count", "2"]
@@ -286,6 +288,7 @@ def test_watch_exits_after_count_changes(command: list[str], ok: Coord) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_it(command: list[str]) -> None:
     with subprocess.Popen([*command, "watch", "/"], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
@@ -294,6 +297,7 @@ def test_ctrl_c_ends_it(command: list[str]) -> None:
         assert process.wait(WAIT_SECONDS) == 130
 
 
+@pytest.mark.slow
 def test_the_tree_is_redrawn(command: list[str], ok: Coord) -> None:
     ok("create /drawn")
     with Terminal([*command, "watch", "--tree", "--data", "/drawn"], columns=60, lines=8) as terminal:
@@ -312,6 +316,7 @@ def test_the_tree_is_redrawn(command: list[str], ok: Coord) -> None:
         assert terminal.wait_end() == 0
 
 
+@pytest.mark.slow
 def test_the_tree_on_an_ascii_terminal(command: list[str], ok: Coord) -> None:
     ok("create /ascii häuser")
     ascii_only = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONIOENCODING": "ascii"}
@@ -376,6 +381,7 @@ async def test_a_server_that_hangs_delays_no_other() -> None:
             await until(has_four_answers, "four answers of one server during one query to the other")
 
 
+@pytest.mark.slow
 def test_the_live_view_fits_the_terminal(server: str, closed_address: str) -> None:
     hosts = f"{server},{closed_address}"
     command = [sys.executable, "-m", "coord", "--server", hosts, "top", "--interval", "0.1"]
@@ -409,6 +415,7 @@ def test_servers_are_named_as_a_connect_string_has_them() -> None:
     assert str(Host("zk1", 2181)) == "zk1:2181"
 
 
+@pytest.mark.slow
 def test_ctrl_c_leaves_the_terminal_as_it_was(server: str) -> None:
     line = f"{sys.executable} -m coord --server {server} top"
     with Terminal(["sh", "-c", f"trap : INT; {line}; echo status $?; stty -a"]) as terminal:

@@ -69,6 +69,7 @@ time.sleep(600)
 limited: if it reached the system's limit, the parent would die, and its orphans could not be found."""
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/stat").exists(), reason="other groups are found by /proc")
 def test_no_process_can_fork_while_all_are_killed(tmp_path: Path) -> None:
     program = tmp_path / "spawner.py"

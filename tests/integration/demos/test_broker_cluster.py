@@ -102,6 +102,7 @@ def test_every_step_is_observed() -> None:
     assert not directory.exists()
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("how", [nightly_only(signal.SIGTERM), signal.SIGKILL], ids=lambda how: how.name)
 def test_child_processes_exit_when_the_demo_is_killed(how: signal.Signals, tmp_path: Path) -> None:
     """Files in its working directory do not matter, either. (The live view is ended with Ctrl-C.)"""
@@ -173,6 +174,7 @@ def read_up_to(terminal: int, text: str | None) -> str:
     return shown.decode(errors="replace")
 
 
+@pytest.mark.slow
 def test_a_port_that_is_in_use_causes_one_line_of_error() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         process = start("--port", str(taken.getsockname()[1]))

@@ -8,6 +8,7 @@ from demos.config_rollout import SERVICES, Settings
 from tests.integration.demos.playing import confirmed_claims, play
 
 
+@pytest.mark.slow
 def test_valid_releases_reach_all_services_and_broken_ones_none() -> None:
     lines = play("config_rollout")
     claims = confirmed_claims(lines)

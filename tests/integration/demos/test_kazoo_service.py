@@ -102,6 +102,7 @@ def works(host: str, worked: list[tuple[str, float]]) -> Callable[[int], Awaitab
     return work
 
 
+@pytest.mark.slow
 async def test_with_coord_a_leader_that_is_cut_off_stops_before_its_successor_starts(
     coord_trio_ensemble: EmbeddedEnsemble, autojump_clock: object, worked: list[tuple[str, float]]
 ) -> None:
@@ -123,6 +124,7 @@ async def test_with_coord_a_leader_that_is_cut_off_stops_before_its_successor_st
     assert set(hosts) == {"host1", "host2"}
 
 
+@pytest.mark.slow
 async def test_with_coord_the_next_instance_works_when_the_session_of_the_first_ends(
     coord_trio_ensemble: EmbeddedEnsemble, autojump_clock: object, worked: list[tuple[str, float]]
 ) -> None:

@@ -28,6 +28,7 @@ def test_one_version_can_be_chosen(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr().out.startswith("with coord:\n  anna is charged\n")
 
 
+@pytest.mark.slow
 def test_without_kazoo_there_is_one_line_of_error() -> None:
     code = (
         "import sys; sys.modules['kazoo'] = None\nfrom demos.__main__ import main\n"

@@ -78,6 +78,7 @@ def test_a_line_that_never_comes_fails_the_demo(
     assert "not everything was observed" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_an_actor_that_ends_by_itself_fails_the_demo(capfd: pytest.CaptureFixture[str]) -> None:
     async def scenario(runner: Runner) -> None:
         await runner.start("anna", "too", "many", "arguments")
@@ -98,6 +99,7 @@ def test_exceptions_in_the_scenario_propagate() -> None:
     assert caught.group_contains(KeyError)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", [nightly_only(signal.SIGINT), signal.SIGKILL], ids=lambda how: how.name)
 def test_actors_exit_when_the_demo_is_killed(how: signal.Signals) -> None:
     with started("scheduler") as (process, mark):
@@ -132,6 +134,7 @@ def test_each_demo_is_a_module_with_a_help_text(name: str, capsys: pytest.Captur
     assert "usage: coord demo" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_demo_can_be_run_as_a_module() -> None:
     result = subprocess.run(
         [sys.executable, "-m", "demos.scheduler", "--help"],

@@ -61,6 +61,7 @@ def is_healthy() -> bool:
     return subprocess.run([sys.executable, *arguments], check=False, capture_output=True).returncode == 0
 
 
+@pytest.mark.slow
 def test_the_image_starts_is_healthy_and_stops(
     tmp_path: Path, directories: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -84,6 +85,7 @@ def test_the_image_starts_is_healthy_and_stops(
         assert path.stat().st_mode & 0o067 == (0 if path.name == "newest" else 0o060), path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client_auth", ClientAuth)
 async def test_a_server_that_speaks_only_tls_is_healthy(
     tmp_path: Path, directories: dict[str, str], monkeypatch: pytest.MonkeyPatch, client_auth: ClientAuth

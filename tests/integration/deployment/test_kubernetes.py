@@ -94,6 +94,7 @@ class Pod(ServerProcess):
         return [sys.executable, "-m", program, *arguments]
 
 
+@pytest.mark.slow
 def test_a_pod_becomes_ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pod, admin = Pod(tmp_path, flavour=Flavour.COORD), free_port()
     text = manifest("ConfigMap")["data"]["zoo.cfg"]

@@ -26,6 +26,7 @@ def unit() -> ConfigParser:
     return parsed
 
 
+@pytest.mark.slow
 @pytest.mark.needs(missing_program("systemd-analyze"))
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     program = unit()["Service"]["ExecStart"].split()[0]
@@ -40,6 +41,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
         assert "coord.service:" not in done.stderr
 
 
+@pytest.mark.slow
 def test_the_configuration_serves_and_systemd_is_told(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

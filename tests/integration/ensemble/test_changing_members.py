@@ -18,6 +18,8 @@ from tests.support.ensemble.processes import TEST_SECONDS, EnsembleProcesses
 from tests.support.servers import HOST, Flavour, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, time_limit, wait_until
 
+pytestmark = pytest.mark.slow
+
 CHANGEABLE = {"standaloneEnabled": "false", "reconfigEnabled": "true", "skipACL": "yes"}
 
 

@@ -21,6 +21,8 @@ from tests.support.kazoo_client import kazoo_client
 from tests.support.rawclient import Closed, RawClient
 from tests.support.waiting import time_limit
 
+pytestmark = pytest.mark.slow
+
 
 def leaves_connected(zk: coord.Client, nursery: trio.Nursery) -> list[SessionState]:
     """Return a list that gets the session's new state when it leaves the connected one."""
@@ -61,6 +63,7 @@ async def test_kazoo_survives_the_loss_of_any_member(tmp_path: Path) -> None:
             }
 
 
+@pytest.mark.smoke
 async def test_clients_of_a_survivor_do_not_notice_that_the_leader_is_killed(
     ensemble: EnsembleProcesses,
 ) -> None:

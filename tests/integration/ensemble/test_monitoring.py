@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from functools import partial
 
+import pytest
 import trio
 
 import coord
@@ -22,6 +23,7 @@ async def mntr(ensemble: EnsembleProcesses, one: int) -> dict[str, str]:
     return parse_mntr(await word(ensemble, one, b"mntr"))
 
 
+@pytest.mark.slow
 async def test_monitoring_shows_leader_and_followers(ensemble: EnsembleProcesses) -> None:
     with time_limit("the end of the test"):
         leader = await ensemble.leader()

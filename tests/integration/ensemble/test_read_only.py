@@ -40,6 +40,7 @@ async def one_of_three(directory: Path) -> AsyncIterator[tuple[EnsembleProcesses
             yield ensemble, last, other
 
 
+@pytest.mark.slow
 async def test_clients_read_without_a_quorum_and_write_when_it_is_back(tmp_path: Path) -> None:
     async with (
         one_of_three(tmp_path) as (ensemble, last, other),

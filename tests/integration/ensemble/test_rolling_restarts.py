@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
+import pytest
 import trio
 from kazoo.client import KazooState
 
@@ -29,6 +30,7 @@ class Throttle:
             await trio.sleep(self.seconds)
 
 
+@pytest.mark.slow
 async def test_a_rolling_restart_fails_no_request(tmp_path: Path) -> None:
     async with three_members(tmp_path) as ensemble:
         hosts, throttle = ensemble.hosts(), Throttle()

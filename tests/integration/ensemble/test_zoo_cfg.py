@@ -175,6 +175,7 @@ def write(hosts: str) -> int:
         zk.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

@@ -181,6 +181,7 @@ def test_coroutine_functions_run_in_the_scheduler_s_event_loop(make_scheduler: C
     assert runs == ["report"]
 
 
+@pytest.mark.smoke
 def test_a_process_that_is_killed_or_ends(coord_server: ServerHandle, tmp_path: Path) -> None:
     environment = {
         **os.environ,

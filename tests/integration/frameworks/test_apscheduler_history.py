@@ -100,6 +100,7 @@ def poll(state: dict[str, int]) -> None:
 # -- identity -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_job_that_changes_its_argument_keeps_its_identity(cluster: Cluster) -> None:
     states = [{"calls": 0}, {"calls": 0}]
     jobs = [cluster.scheduler().add_job(poll, args=[state], **IN_2020 | {"id": None}) for state in states]
@@ -149,6 +150,7 @@ def test_jobs_that_would_replace_each_other_get_a_warning(
 # -- changes at run time --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_manual_run_neither_replaces_nor_is_replaced_by_an_interval_run(cluster: Cluster) -> None:
     cluster.may_end.set()
     first, second = cluster.scheduler(), cluster.scheduler()
@@ -214,6 +216,7 @@ def test_a_run_of_the_old_schedule_does_not_replace_one_of_the_new(cluster: Clus
 # -- outcomes -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_simultaneous_jobs_do_not_compete_for_their_shared_history(cluster: Cluster) -> None:
     """Each conflict costs a read and a write of the whole history, and conflicts grow quadratically."""
     count, errors = 10, []
@@ -255,6 +258,7 @@ def test_a_misfire_is_recorded_unless_another_scheduler_is_on_time(cluster: Clus
     wait_until(lambda: cluster.outcomes() == ["done"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("holder_dies", [True, False])
 def test_only_a_live_run_makes_the_next_time_an_overrun(cluster: Cluster, holder_dies: bool) -> None:
     def work_while_granted() -> None:

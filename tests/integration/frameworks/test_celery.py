@@ -119,6 +119,7 @@ def id_of(entry: str, due: str) -> str:
 # -- what one leader leaves to the next -----------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_next_leader_sends_what_has_become_due_meanwhile(make_app: MakeApp) -> None:
     clock = Clock("2026-12-19T01:00Z")
     app = make_app(beat_schedule=daily(clock))
@@ -185,6 +186,7 @@ def test_a_leader_that_was_stopped_sends_nothing(make_app: MakeApp, coord_server
         assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
 
 
+@pytest.mark.slow
 def test_a_beat_waits_for_the_server_and_for_the_leader(
     make_app: MakeApp, coord_server: ServerHandle
 ) -> None:
@@ -236,6 +238,7 @@ def test_entries_are_added_changed_and_removed_while_beat_runs(make_app: MakeApp
     assert received(app) == []
 
 
+@pytest.mark.slow
 def test_a_leader_without_an_entry_leaves_its_record_to_the_next(
     make_app: MakeApp, coord_server: ServerHandle
 ) -> None:
@@ -315,6 +318,7 @@ def test_a_beat_without_a_broker_lets_others_lead(make_app: MakeApp, monkeypatch
     assert outcomes(app, "report") == [("19 02:00", "done")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("culprit", ["argument", "backend"])
 @pytest.mark.parametrize("recovers", [True, False])
 def test_a_failing_entry_is_retried_and_stops_no_other(
@@ -522,6 +526,7 @@ def test_settings_of_django_are_read(coord_server: ServerHandle) -> None:
 # -- processes ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 def test_beats_are_killed_and_stopped(coord_server: ServerHandle, tmp_path: Path) -> None:
     """Each quarter of a second has one message, however the leader ends. Those for which no beat led have one
     together, as in Celery."""

@@ -17,6 +17,8 @@ from coord import blocking
 from coord.testing import ServerHandle
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+pytestmark = pytest.mark.slow
+
 Command = Callable[..., subprocess.Popen[str]]
 LOCK = "/django/migrate/shop.sqlite"
 
@@ -54,6 +56,7 @@ def price(directory: Path) -> int:
         return database.execute("select price from shop_site_article").fetchone()[0]
 
 
+@pytest.mark.smoke
 def test_the_next_process_continues_after_a_kill(
     command: Command, coord_server: ServerHandle, tmp_path: Path
 ) -> None:

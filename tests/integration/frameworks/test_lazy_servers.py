@@ -17,6 +17,8 @@ import pytest
 from coord import blocking
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+pytestmark = pytest.mark.slow
+
 APPS = "tests.integration.frameworks.guarded"
 
 

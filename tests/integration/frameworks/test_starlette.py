@@ -47,6 +47,7 @@ def shop(lifespan: Any) -> FastAPI:
     return app
 
 
+@pytest.mark.slow
 def test_an_application_starts_without_a_server(coord_server: ServerHandle) -> None:
     coord_server.kill()
     with TestClient(shop(lifespan(coord_server.connect_string, startup_wait=0.1))) as visitor:
@@ -60,6 +61,7 @@ def test_an_application_starts_without_a_server(coord_server: ServerHandle) -> N
             assert socket.receive_json() == 1
 
 
+@pytest.mark.slow
 def test_the_first_request_finds_the_client(coord_server: ServerHandle) -> None:
     for path in ("/loop", "/thread") * 3:
         with TestClient(shop(lifespan(coord_server.connect_string, startup_wait=WAIT_SECONDS))) as visitor:
@@ -107,6 +109,7 @@ def test_errors_name_the_missing_setup(monkeypatch: pytest.MonkeyPatch) -> None:
         visitor.get("/loop")
 
 
+@pytest.mark.smoke
 def test_a_worker_that_is_killed_gives_up_its_order(coord_server: ServerHandle) -> None:
     environment = {
         **os.environ,

@@ -25,6 +25,8 @@ from tests.support.network import SERVICE_NAME, Network, Ports
 from tests.support.waiting import until
 from tests.unit.server.members import configs_of, running_ensemble
 
+pytestmark = pytest.mark.slow
+
 
 class NetworkedMachine(Machine):
     """A machine in the virtual network. It has no `--advertise` until `advertise` is called."""

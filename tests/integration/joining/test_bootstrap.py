@@ -104,6 +104,7 @@ async def init_waits(world: World, index: int, reason: str, **options) -> None:
 # -- coord init -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_init_bootstraps_nothing_during_a_dns_outage(tmp_path: Path) -> None:
     async with running(tmp_path, 2) as world:
         await world.form(0)
@@ -118,6 +119,7 @@ async def test_init_bootstraps_nothing_during_a_dns_outage(tmp_path: Path) -> No
         await world.until_voting(0, 1)
 
 
+@pytest.mark.slow
 async def test_force_overrides_unreachable_servers_but_not_expect(tmp_path: Path) -> None:
     async with running(tmp_path, 1) as world:
         behind_dns(world.machines[0])
@@ -135,6 +137,7 @@ async def test_force_cannot_bootstrap_without_an_address(tmp_path: Path) -> None
             await world.bootstrap(0, force=True)
 
 
+@pytest.mark.slow
 async def test_init_waits_for_the_expected_servers(tmp_path: Path) -> None:
     async with running(tmp_path, 3) as world:
         world.start(0)
@@ -144,6 +147,7 @@ async def test_init_waits_for_the_expected_servers(tmp_path: Path) -> None:
         assert f"{world.machines[2].place.election_port}: Connection refused" in remark
 
 
+@pytest.mark.slow
 async def test_init_waits_for_a_server_that_was_bootstrapping_and_is_starting_now(tmp_path: Path) -> None:
     async with running(tmp_path, 2) as world:
         port = world.machines[1].place.election_port
@@ -164,6 +168,7 @@ async def test_init_fails_at_once_if_a_server_has_another_secret(tmp_path: Path)
                 await world.bootstrap(0, force=True)
 
 
+@pytest.mark.slow
 async def test_init_on_all_machines_of_one_image_gives_one_ensemble(tmp_path: Path) -> None:
     async with running(tmp_path, 2) as world:
         image, copy = world.machines
@@ -199,6 +204,7 @@ async def test_copies_of_a_standalone_disk_do_not_mistake_each_other_for_themsel
             await world.bootstrap(0, expect=2)
 
 
+@pytest.mark.slow
 async def test_init_waits_for_its_server_and_can_be_repeated(tmp_path: Path, capsys) -> None:
     async with running(tmp_path, 1) as world:
         (machine,) = world.machines
@@ -220,6 +226,7 @@ async def test_init_waits_for_its_server_and_can_be_repeated(tmp_path: Path, cap
         assert records.version > version
 
 
+@pytest.mark.slow
 async def test_init_fails_if_the_ensemble_cannot_commit(tmp_path: Path) -> None:
     async with running(tmp_path, 2) as world:
         await world.form(0, 1)
@@ -263,6 +270,7 @@ async def test_a_malformed_request_is_refused(tmp_path: Path, request_text: str)
 # -- coord leave --member -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_dead_member_is_removed_and_its_id_is_freed(tmp_path: Path, capsys) -> None:
     async with running(tmp_path, 3) as world:
         await world.form(0, 1, 2)
@@ -292,6 +300,7 @@ async def test_a_dead_member_is_removed_and_its_id_is_freed(tmp_path: Path, caps
 # -- /ready and the health check ------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_the_health_check_tells_waiting_for_init_from_a_missing_server(
     tmp_path: Path, capsys, caplog
 ) -> None:

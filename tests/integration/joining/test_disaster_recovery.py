@@ -21,6 +21,8 @@ from tests.integration.joining.test_joining import World
 from tests.support.extent import nightly_only
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 async def fill(world: World) -> None:
     """Write some data, and use up all member ids, as years of replaced disks would."""

@@ -24,6 +24,8 @@ from coord.storage.files import DirectoryInUse
 from tests.support.servers import HOST, free_ports
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
+pytestmark = pytest.mark.slow
+
 HURRY = JoinTimings(
     retry_interval=0.1,
     bootstrap_window=0.2,
@@ -166,6 +168,7 @@ def open_world(tmp_path: Path) -> Callable[[int], object]:
     return opened
 
 
+@pytest.mark.smoke
 async def test_servers_wait_until_one_bootstraps(open_world) -> None:
     async with open_world(3) as world:
         world.start(0, 1, 2)

@@ -25,6 +25,8 @@ from tests.integration.joining.test_joining import Machine
 from tests.support.servers import HOST
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
+pytestmark = pytest.mark.slow
+
 
 async def until_stopped(machine: Machine) -> str:
     await until(lambda: "has stopped serving" in machine.member.why_no_server())

@@ -134,6 +134,7 @@ async def pods(directory: Path, count: int) -> AsyncIterator[World]:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, nightly_only(4)])
 async def test_after_scaling_to_zero_every_size_has_a_quorum(tmp_path: Path, count: int) -> None:
     """The last pod is dead, and the others are killed before their hooks run. Only pod 0 runs its hook."""
@@ -164,6 +165,7 @@ async def test_nobody_is_removed_while_the_pods_that_remain_lack_a_quorum(tmp_pa
         await world.until_voting(0, 1, 2)
 
 
+@pytest.mark.slow
 async def test_a_pod_that_is_scaled_away_while_it_joins_gets_no_vote(tmp_path: Path) -> None:
     async with pods(tmp_path, 2) as world:
         await world.form(0)
@@ -178,6 +180,7 @@ async def test_a_pod_that_is_scaled_away_while_it_joins_gets_no_vote(tmp_path: P
         await world.until_voting(0)
 
 
+@pytest.mark.slow
 async def test_the_hook_of_a_removed_pod_returns_although_pod_0_has_ended(tmp_path: Path) -> None:
     async with pods(tmp_path, 2) as world:
         first, second = world.machines

@@ -83,6 +83,7 @@ def test_a_long_path_without_a_temporary_directory(tmp_path: Path, monkeypatch: 
         connect_in(home)
 
 
+@pytest.mark.slow
 def test_a_full_backlog_does_not_start_a_second_server(directory: Path) -> None:
     (directory / "coord").mkdir(parents=True)
     command = [sys.executable, "-c", FULL_BACKLOG, directory / "coord"]

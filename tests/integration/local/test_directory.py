@@ -48,6 +48,7 @@ async def assert_programs_wait(directory: Path) -> None:
         await open_stream(str(directory))
 
 
+@pytest.mark.slow
 async def test_a_tmp_cleaner_never_causes_silent_data_loss(
     directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -82,6 +83,7 @@ async def test_a_tmp_cleaner_never_causes_silent_data_loss(
     assert caplog.text.count(f"all data in {home} was deleted") == 1
 
 
+@pytest.mark.slow
 async def test_a_server_keeps_all_files_in_use(directory: Path) -> None:
     """Recovery never reads an older snapshot, for example. Its modification time must not change."""
     unread = directory / "coord/snapshots/unread"
@@ -94,6 +96,7 @@ async def test_a_server_keeps_all_files_in_use(directory: Path) -> None:
     assert unread.stat().st_mtime == 1000
 
 
+@pytest.mark.slow
 async def test_coord_serve_takes_over(directory: Path, tmp_path: Path) -> None:
     """Programs keep their sessions, and then wait for `coord serve` while it is down."""
     home = directory / "coord"
@@ -157,6 +160,7 @@ def test_root_may_use_its_own_and_shared_directories(tmp_path: Path) -> None:
     check_owner(f"{tmp_path}/app/coord")
 
 
+@pytest.mark.slow
 @as_root
 def test_coord_serve_as_root_leaves_everything_to_the_service(directory: Path, tmp_path: Path) -> None:
     directory.mkdir()

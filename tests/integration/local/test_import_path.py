@@ -17,6 +17,8 @@ import coord
 from tests.integration.local.conftest import PROGRAM
 from tests.support.waiting import WAIT_SECONDS
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(coord.__file__).parents[1]
 SITE = Path(trio.__file__).parents[1]
 

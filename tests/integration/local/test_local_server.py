@@ -25,6 +25,8 @@ from tests.support.servers import errors_in
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS, time_limit, until, wait_until
 
+pytestmark = pytest.mark.slow
+
 VERSIONS = "nothing 0.1.1.dev5+gabc 0.1.1.dev12 0.1.1rc1 0.1.1 0.2.dev1 0.2.0 0.2.1.dev1 0.10"
 """From the oldest to the newest."""
 
@@ -55,6 +57,7 @@ def outputs(programs: list[subprocess.Popen[str]]) -> list[str]:
     return sorted(process.communicate(timeout=WAIT_SECONDS)[0].strip() for process in programs)
 
 
+@pytest.mark.smoke
 def test_concurrent_programs_share_one_server(directory: Path) -> None:
     said = outputs([program(directory) for _ in range(4)])
     assert said == ["done already"] * 3 + ["reporting"]

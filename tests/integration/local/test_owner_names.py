@@ -68,6 +68,7 @@ def running(program: str, hosts: str) -> Iterator[tuple[subprocess.Popen[str], i
             process.stdin.close()
 
 
+@pytest.mark.slow
 async def test_a_stopped_process_is_named(directory: Path) -> None:
     hosts = f"local:{directory}"
     async with coord.connect(hosts) as zk:
@@ -76,6 +77,7 @@ async def test_a_stopped_process_is_named(directory: Path) -> None:
             assert await owner_names(zk, ["/lock"]) == [f"{socket.gethostname()}:{process.pid}"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [FORKS, HANDS_OVER], ids=["a new session", "a resumed session"])
 async def test_a_forked_child_is_named_instead_of_its_parent(directory: Path, program: str) -> None:
     hosts = f"local:{directory}"

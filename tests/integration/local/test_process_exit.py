@@ -141,6 +141,7 @@ async def survivors(server) -> set[str]:
         return set(await zk.children("/")) - {"zookeeper"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("api", "death"),
     [
@@ -166,6 +167,7 @@ async def test_a_dead_holder_frees_its_lock(tmp_path: Path, api: str, death: str
                 assert watched_pids() == [os.getpid()]
 
 
+@pytest.mark.slow
 async def test_sessions_that_opt_out_survive_their_process(tmp_path: Path) -> None:
     async with server_in(tmp_path) as server, program_for(tmp_path) as program:
         handle = await program.run("""
@@ -186,6 +188,7 @@ say([handle.id, handle.password.hex()])
             assert zk.session.id == (await zk.exists("/detached")).ephemeral_owner
 
 
+@pytest.mark.slow
 async def test_disconnects_and_restarts_change_nothing(tmp_path: Path) -> None:
     async with server_in(tmp_path) as server, program_for(tmp_path) as program:
         await program.run('all = [hold(f"/{n}") for n in ("control", "before", "during", "after")]; say()')
@@ -202,6 +205,7 @@ async def test_disconnects_and_restarts_change_nothing(tmp_path: Path) -> None:
         assert await survivors(server) == {"before", "during", "after"}
 
 
+@pytest.mark.slow
 async def test_an_exit_while_no_server_runs_is_noticed(tmp_path: Path) -> None:
     async with server_in(tmp_path) as server, program_for(tmp_path) as program:
         await program.run('control, kept = hold("/control"), hold("/kept"); say()')
@@ -213,6 +217,7 @@ async def test_an_exit_while_no_server_runs_is_noticed(tmp_path: Path) -> None:
         assert await survivors(server) == {"kept"}
 
 
+@pytest.mark.slow
 async def test_forked_children_neither_end_nor_keep_a_session(tmp_path: Path) -> None:
     """One child reads a handle and exits. Another one outlives the parent, and keeps its sockets open."""
     async with server_in(tmp_path) as server, program_for(tmp_path) as program:
@@ -263,6 +268,7 @@ async def test_files_from_other_namespaces_and_boots_are_ignored(tmp_path: Path)
         assert "notes.txt" in files_in(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command", [("lock", "/lock", "--", "cat"), pytest.param(("shell",), marks=pytest.mark.nightly)]
 )
@@ -345,6 +351,7 @@ async def test_only_unneeded_files_and_pidfds_are_cleaned_up(tmp_path: Path, mon
         await until(lambda: files_in(tmp_path) == watched_pids() == [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missing_in", ["Python", "kernel"])
 async def test_a_server_without_pidfds_keeps_the_timeout(tmp_path: Path, monkeypatch, missing_in) -> None:
     def refuse(pid: int) -> int:
@@ -362,6 +369,7 @@ async def test_a_server_without_pidfds_keeps_the_timeout(tmp_path: Path, monkeyp
             assert not (tmp_path / "coord" / PROCESSES).exists()
 
 
+@pytest.mark.slow
 async def test_an_ensemble_keeps_the_timeout(tmp_path: Path) -> None:
     async with embedded_ensemble(2, data_dir=tmp_path), coord.connect(f"local:{tmp_path}/1"):
         assert not (tmp_path / "1/coord" / PROCESSES).exists()

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import signal
 
+import pytest
+
 import coord
 from coord.storage.segments import scan_segment
 from recipes import Lock
@@ -12,6 +14,7 @@ from tests.integration.local.conftest import ask_until_answered, servers_of
 from tests.support.waiting import until
 
 
+@pytest.mark.slow
 async def test_an_unsynced_lock_survives_a_killed_server(directory):
     async with coord.connect(f"local:{directory}", timeout=40) as zk:
         await zk.create("/lock")

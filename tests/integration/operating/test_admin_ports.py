@@ -17,6 +17,7 @@ from tests.unit.operating.fake_view import FakeView
 from tests.unit.operating.test_admin_ports import ADMIN, opened
 
 
+@pytest.mark.slow
 async def test_the_console_of_a_server_reads_its_files(
     caplog: pytest.LogCaptureFixture, tmp_path: Path
 ) -> None:

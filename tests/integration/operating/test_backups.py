@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from pathlib import Path
 
+import pytest
 import trio
 import trio.testing
 
@@ -14,6 +15,7 @@ from tests.support.waiting import time_limit, until
 from tests.unit.operating.test_backups import pull, restored
 
 
+@pytest.mark.slow
 async def test_a_server_under_load(tmp_path: Path) -> None:
     """Every write up to the backup's zxid is in it, and none after."""
     written: dict[str, int] = {}

@@ -34,6 +34,7 @@ def test_the_directories_hold_an_ensemble(tmp_path: Path) -> None:
     assert connect_string(members) == ",".join(f"127.0.0.1:{config.client_port}" for config in configs)
 
 
+@pytest.mark.slow
 def test_ports_are_different_even_if_few_are_free(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ensembles, "NON_EPHEMERAL_PORTS", range(28_000, 28_040))
     for number in range(20):
@@ -89,6 +90,7 @@ class Command:
         }
 
 
+@pytest.mark.slow
 async def test_an_ensemble_starts_loses_its_leader_and_ends(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "coord", "ensemble", "3", "--dir", str(tmp_path)]
     process = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE)

@@ -89,6 +89,7 @@ def ask_all_at_once(ensemble: Ensemble, port: int, request: bytes) -> int:
         return most
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES)
 def test_a_page_holds_up_no_client(page: str, busy: tuple[Ensemble, int]) -> None:
     ensemble, admin = busy
@@ -97,6 +98,7 @@ def test_a_page_holds_up_no_client(page: str, busy: tuple[Ensemble, int]) -> Non
     assert most < CALLS_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("word", sorted(FOUR_LETTER_WORDS))
 def test_a_four_letter_word_holds_up_no_client(word: str, busy: tuple[Ensemble, int]) -> None:
     ensemble, _ = busy

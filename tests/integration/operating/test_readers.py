@@ -87,6 +87,7 @@ def resume(server: ServerProcess, lost: RawClient) -> RawClient:
     return wait_until(connect, "the session is resumed")
 
 
+@pytest.mark.slow
 def test_clients_of_different_processes_share_data_and_watches(server: ServerProcess) -> None:
     with clients_of(server) as (one, other):
         for writer, reader, path in ((one, other, "/a"), (other, one, "/b")):
@@ -121,6 +122,7 @@ def test_a_session_moves_to_another_process_when_its_own_is_killed(server: Serve
     wait_until(lambda: pid_of_reader(server) != killed)
 
 
+@pytest.mark.slow
 def test_readers_end_when_their_server_is_killed(tmp_path: Path) -> None:
     with with_reader(tmp_path) as server:
         server.kill()

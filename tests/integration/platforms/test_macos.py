@@ -24,6 +24,8 @@ from tests.support.rawclient import RawClient, four_letters
 from tests.support.servers import HOST, Flavour, ServerProcess, errors_in, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 IS_SIMULATED = sys.platform == "linux"
 only_simulated = pytest.mark.skipif(not IS_SIMULATED, reason="controls the simulation, which needs Linux")

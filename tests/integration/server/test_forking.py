@@ -37,6 +37,7 @@ def test_a_forked_server_reports_how_it_ended(tmp_path: Path) -> None:
         assert server.spawn().wait() == 2
 
 
+@pytest.mark.slow
 def test_a_changed_environment_gets_a_new_interpreter(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -54,6 +55,7 @@ def test_consecutive_forks_have_different_hash_seeds(tmp_path: Path) -> None:
     assert len(hashes) == (1 if "PYTHONHASHSEED" in os.environ else FORK_SERVERS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_forked_server_ends_with_the_test_process(tmp_path: Path, is_killed: bool) -> None:
     command = [sys.executable, "-c", STARTS_A_SERVER, str(tmp_path)]

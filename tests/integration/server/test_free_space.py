@@ -44,6 +44,7 @@ def namespaces() -> bool:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not namespaces(), reason="this system makes no namespaces for mounts")
 def test_a_burst_of_twice_the_volume(tmp_path: Path) -> None:
     """The segments are shortened, too: a single one of the default size would not fit."""

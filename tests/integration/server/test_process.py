@@ -29,6 +29,8 @@ from tests.support.rawclient import OPEN, Closed, RawClient
 from tests.support.servers import Flavour, ServerProcess
 from tests.support.waiting import WAIT_SECONDS
 
+pytestmark = pytest.mark.slow
+
 needs_prlimit = pytest.mark.skipif(
     sys.platform != "linux", reason="only Linux changes the limits of a running process"
 )

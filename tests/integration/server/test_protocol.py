@@ -266,6 +266,7 @@ def test_a_session_expires_with_its_ephemerals_and_is_then_refused(
         assert_refused(again, request)
 
 
+@pytest.mark.slow
 def test_pings_keep_a_session_alive(server: ServerProcess, zk: RawClient, root: str) -> None:
     """It outlives a younger session that is silent. Their timeout leaves room for a busy machine."""
     with RawClient.open(server.port, 4000) as pinging, RawClient.open(server.port, 4000) as silent:

@@ -21,6 +21,8 @@ from coord.storage.files import DirectoryInUse, lock_directory
 from coord.storage.log import MemoryLog
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 async def test_an_installed_snapshot_replaces_the_one_that_is_due(tmp_path: Path) -> None:
     machine = Machine()

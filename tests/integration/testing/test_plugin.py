@@ -41,6 +41,7 @@ def ini(pytester: pytest.Pytester) -> None:
     pytester.makefile(".ini", pytest=INI)
 
 
+@pytest.mark.smoke
 def test_each_test_has_a_new_empty_server(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         KAZOO
@@ -78,6 +79,7 @@ def test_it(coord_server_session, coord_chroot, number):
     pytester.runpytest().assert_outcomes(passed=3)
 
 
+@pytest.mark.slow
 def test_ensembles_have_both_scopes_too(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         KAZOO
@@ -105,6 +107,7 @@ def test_five(coord_ensemble):
     pytester.runpytest().assert_outcomes(passed=5)
 
 
+@pytest.mark.slow
 def test_faults_of_a_shared_server_are_undone_even_after_a_failure(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         KAZOO
@@ -224,6 +227,7 @@ def test_it_goes_well(coord_server, caplog):
     result.stdout.fnmatch_lines(["*coord.server*session expired session=0x1*"])
 
 
+@pytest.mark.slow
 def test_trio_tests_have_a_server_on_the_tests_own_clock(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -276,6 +280,7 @@ async def zk(coord_trio_server):
     pytester.runpytest().assert_outcomes(passed=5)
 
 
+@pytest.mark.slow
 def test_without_pytest_trio_its_fixtures_say_what_to_install(pytester: pytest.Pytester) -> None:
     names = ("coord_trio_server", "coord_trio_ensemble")
     pytester.makepyfile("\n".join(f"def test_{name}({name}): pass" for name in names))
@@ -311,6 +316,7 @@ def test_without(coord_server):
     pytester.runpytest().assert_outcomes(passed=2)
 
 
+@pytest.mark.slow
 def test_no_threads_or_sockets_are_left_after_a_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -337,6 +343,7 @@ def test_nothing_is_left():
     pytester.runpytest().assert_outcomes(passed=3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plugins", "unwanted"),
     [

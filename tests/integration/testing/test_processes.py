@@ -12,6 +12,8 @@ from coord.operating.commands.ensemble import prepare, start_process, status_of
 from coord.testing import local_ensemble
 from tests.support.waiting import time_limit, until
 
+pytestmark = pytest.mark.slow
+
 
 async def until_mode(port: int, mode: str) -> None:
     async def has_mode() -> bool:

@@ -73,6 +73,7 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield server.hosts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "file",
     [

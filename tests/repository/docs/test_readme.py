@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 from coord.local_directory import AUTOSTART_MARKER
 from tests.repository.docs.documents import blocks, run_python
 
@@ -13,6 +15,7 @@ TEXT = (ROOT / "README.md").read_text(encoding="utf-8")
 LINES_MAX = 150
 
 
+@pytest.mark.smoke
 def test_its_programs_run_more_than_once(tmp_path: Path) -> None:
     programs = [block.text for block in blocks(TEXT) if block.language == "python"]
     assert programs

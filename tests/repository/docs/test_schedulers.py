@@ -131,6 +131,7 @@ def test_fastapi_at_each_release(worker: Worker, capsys: pytest.CaptureFixture[s
 # -- a live configuration -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_django_view_follows_a_configuration(
     worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -162,6 +163,7 @@ def test_fastapi_follows_a_configuration(worker: Worker, coord_server: ServerHan
 # -- a web service --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_web_service_charges_an_order_once_at_a_time(
     worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -190,6 +192,7 @@ def test_a_web_service_charges_an_order_once_at_a_time(
             assert "no connection to" in gone.json()["detail"]
 
 
+@pytest.mark.slow
 def test_a_web_service_starts_and_ends_without_coord(worker: Worker, coord_server: ServerHandle) -> None:
     from fastapi.testclient import TestClient
 
@@ -200,6 +203,7 @@ def test_a_web_service_starts_and_ends_without_coord(worker: Worker, coord_serve
         wait_until(lambda: visitor.post("/orders/13/pay").status_code == 200)
 
 
+@pytest.mark.slow
 def test_flask_charges_an_order_once_at_a_time(
     worker: Worker,
     coord_server: ServerHandle,

@@ -44,6 +44,7 @@ class SecurePage(Page):
             super().run(block)
 
 
+@pytest.mark.slow
 def test_its_commands_make_a_secure_ensemble(tmp_path: Path) -> None:
     with SecurePage(TEXT, "secure", tmp_path, hosts="") as page:
         for block in page.blocks:

@@ -29,6 +29,7 @@ LINUX_ONLY = r"process_(open_fds|\w+_memory_bytes|memory_limit_bytes)|open_file_
 """The server reads these metrics from /proc."""
 
 
+@pytest.mark.slow
 def test_nothing_that_was_released_is_missing(tmp_path: Path) -> None:
     """The releases share one test, because listing the interface takes seconds."""
     assert {path.stem for path in RECORDS.glob("*.txt")} == {*RELEASES}
@@ -84,6 +85,7 @@ def test_a_record_has_one_line_for_a_name_that_several_modules_export(tmp_path: 
     assert read_record(tmp_path / "record") == lines
 
 
+@pytest.mark.slow
 def test_a_module_of_the_client_can_be_imported_first() -> None:
     """Its own imports must not ask `coord` for a name, which imports all public ones."""
     code = "import sys, coord.client.client; assert 'coord.public_names' not in sys.modules"

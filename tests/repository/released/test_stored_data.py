@@ -70,6 +70,7 @@ def local(samples: Path) -> Iterator[Opened]:
         yield Opened(hosts, zk, stored_data.znodes(zk))
 
 
+@pytest.mark.slow
 def test_a_local_directory_has_all_its_znodes(samples: Path, local: Opened) -> None:
     assert local.znodes == json.loads((samples / "znodes").read_text())
 
@@ -134,6 +135,7 @@ def take_all(queue: blocking.Queue) -> list[bytes]:
     return taken
 
 
+@pytest.mark.slow
 @since("4a14853c")
 def test_delayed_items_keep_their_due_times_and_order(own_samples: Path) -> None:
     def check(hosts: str, *, due: list[bytes], waiting: int) -> None:
@@ -180,6 +182,7 @@ def member_ids(zk: blocking.Client) -> list[str]:
     return sorted(re.findall(r"server\.(\d+)=", zk.get("/zookeeper/config")[0].decode()))
 
 
+@pytest.mark.slow
 def test_a_joined_member_keeps_its_id_and_data_at_a_new_address(samples: Path) -> None:
     ports = free_ports(3)
     with (
@@ -199,6 +202,7 @@ def test_a_joined_member_keeps_its_id_and_data_at_a_new_address(samples: Path) -
             assert sorted(zk.children("/zookeeper/disks")) == ["1", "2", "3"]
 
 
+@pytest.mark.slow
 @since("4a14853c")
 def test_a_member_continues_its_lineage(own_samples: Path) -> None:
     """The tags are stored nowhere else, and a server silently discards a lineage that it cannot read."""
@@ -220,6 +224,7 @@ def test_a_member_continues_its_lineage(own_samples: Path) -> None:
     assert later_watermark >= written > watermark
 
 
+@pytest.mark.slow
 def test_a_backup_is_restored_and_exports_are_imported(samples: Path, tmp_path: Path) -> None:
     config = tmp_path / "zoo.cfg"
     config.write_text(

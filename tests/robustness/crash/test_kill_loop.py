@@ -13,6 +13,7 @@ from tests.support.servers import skip_if_server_missing
 from tests.support.waiting import WAIT_SECONDS
 
 
+@pytest.mark.smoke
 def test_nothing_acknowledged_is_lost_in_some_kills(tmp_path: Path) -> None:
     skip_if_server_missing()
     loop = KillLoop(tmp_path, seed=1, limit=WAIT_SECONDS)

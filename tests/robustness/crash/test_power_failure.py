@@ -57,6 +57,7 @@ async def delete_holders(zk):
         await zk.delete(f"/lock/{name}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(extent(5)))
 async def test_power_failures_lose_only_ephemeral_state(tmp_path, monkeypatch, caplog, seed):
     monkeypatch.setattr(writer, "TRAILER_SECONDS", 3600)  # a busy machine must not shorten the tails

@@ -15,6 +15,7 @@ from tests.robustness.exploration.scenarios import SCENARIOS
 from tests.robustness.simulation.__main__ import main as simulate
 
 
+@pytest.mark.slow
 def test_a_small_scenario_is_explored_completely() -> None:
     outcome = Explorer(replace(SCENARIOS["lost link"], writes=1)).explore()
     assert outcome.failure is None, outcome.trace
@@ -28,6 +29,7 @@ def test_a_short_run_has_one_write(capsys: pytest.CaptureFixture[str]) -> None:
     assert f"crash: all {states:,} states" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_replies_to_a_client_match_the_log() -> None:
     outcome = Explorer(replace(SCENARIOS["client"], faults=0)).explore()
     assert outcome.failure is None, outcome.trace
@@ -44,6 +46,7 @@ def test_a_violation_comes_with_the_shortest_trace(monkeypatch: pytest.MonkeyPat
         list(Explorer(scenario).replay(outcome.trace))
 
 
+@pytest.mark.slow
 def test_members_that_follow_one_leader_need_no_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     explorer = Explorer(replace(SCENARIOS["lost link"], writes=1))
     monkeypatch.setattr(Learner, "send_commit", lambda learner, peer: None)

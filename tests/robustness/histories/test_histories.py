@@ -85,6 +85,7 @@ async def journal() -> Journal:
     return journal
 
 
+@pytest.mark.slow
 async def test_registers_are_linearizable_while_connections_are_dropped(journal: Journal) -> None:
     check(journal.operations, INITIAL)
     assert {seen.register for seen in journal.history()} == set(journal.all_registers)

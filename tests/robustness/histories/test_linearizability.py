@@ -178,6 +178,7 @@ registers = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(registers)
 def test_histories_of_a_register_are_accepted(register: Register) -> None:
     check_register(register.history, EMPTY)
@@ -226,6 +227,7 @@ def test_a_read_of_what_was_overwritten_before_is_rejected(register: Register, w
             check_register(history, EMPTY)
 
 
+@pytest.mark.slow
 @given(registers, st.integers(0, 1000))
 def test_a_forgotten_write_is_rejected(register: Register, which: int) -> None:
     """Acknowledged, and gone: it keeps its place in the history, and everything after it happens without."""
@@ -309,6 +311,7 @@ def _explains(order: Sequence[Operation]) -> bool:
     return True
 
 
+@pytest.mark.slow
 def test_a_long_history_is_within_reach() -> None:
     """A search through all orders would never end."""
     register = Register(Random(1), 10, 10_000, losses=0.01)

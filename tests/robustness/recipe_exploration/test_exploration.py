@@ -25,6 +25,7 @@ def test_all_schedules_are_tried_with_the_fewest_deviations_first() -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recipe", CONTENDERS)
 def test_contenders_without_faults(recipe: str) -> None:
     outcome = explore(recipe, changes=1, faults=0)

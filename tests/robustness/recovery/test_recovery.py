@@ -62,6 +62,7 @@ def history_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[bool, bool
     return history
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("joined", "fault", "order"), cells())
 def test_recovery(history_of, tmp_path: Path, joined: bool, fault: Fault, order: str) -> None:
     history = history_of(joined, fault.stop_for_copies)

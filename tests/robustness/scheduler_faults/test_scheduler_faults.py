@@ -194,6 +194,7 @@ def observe(deployment: Deployment) -> tuple[list[Attempt], list[Record]]:
     return attempts_in(notes, history), history
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scheduler", "fault"), CELLS)
 def test_the_history_matches_the_runs(scheduler: str, fault: Fault, tmp_path: Path) -> None:
     period = 2 if scheduler == ONCE or fault is new_schedule else 1

@@ -33,6 +33,7 @@ SEEDS = (3, 16, 38, 50, 76, 110)
 SESSION = 7
 
 
+@pytest.mark.slow
 def test_no_seed_fails() -> None:
     done: set[str] = set()
     for outcome in outcomes("members", SEEDS, processes=1):
@@ -45,6 +46,7 @@ def test_no_seed_fails() -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_seed_determines_the_run() -> None:
     first: list[str] = []
     second: list[str] = []
@@ -221,6 +223,7 @@ def ensemble() -> Ensemble:
     return ensemble
 
 
+@pytest.mark.slow
 def test_an_acknowledgement_of_what_is_not_there_is_noticed(ensemble: Ensemble) -> None:
     client = next(client for client in ensemble.clients if client.up)
     call = answered(Op.SET_DATA, set_root(b"x"), zxid=ensemble.state_checker.last_zxid + 1)
@@ -272,6 +275,7 @@ def test_a_disconnect_from_a_surviving_member_is_noticed() -> None:
         ensemble.check_disconnect(101, 1)
 
 
+@pytest.mark.slow
 def test_linearizability_and_sequence_numbers_are_checked() -> None:
     ensemble = Ensemble(8)
     ensemble.run()
@@ -284,6 +288,7 @@ def test_linearizability_and_sequence_numbers_are_checked() -> None:
         ensemble._run_final_checks()
 
 
+@pytest.mark.slow
 def test_a_log_that_gives_another_state_is_noticed() -> None:
     ensemble = next(
         candidate for candidate in map(Ensemble, range(100)) if candidate.config.snap_count > 1000

@@ -44,12 +44,14 @@ def test_names_must_be_unique(listed, capsys):
     assert "2 mutants have the name 'twin'" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_the_named_seed_needs_no_search(listed, capsys):
     listed.write_text(entry("late", 5000, "seed: 5000"))
     assert main(["--seeds=0"], [listed]) == 0
     assert "detected: late: peers, seed 5000: AssertionError: planted" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_shifted_seed_is_reported_and_only_recorded_on_request(listed, capsys):
     text = "Some prose.\n\n" + entry("kept", 1, "seed: 1") + "\n" + entry("shifted", 0, "seed: 1")
     listed.write_text(text)
@@ -60,12 +62,14 @@ def test_a_shifted_seed_is_reported_and_only_recorded_on_request(listed, capsys)
     assert listed.read_text() == text.removesuffix("1\n") + "0\n"
 
 
+@pytest.mark.slow
 def test_a_survivor_fails_the_command(listed, capsys):
     listed.write_text(entry("rare", 5000, "seed: 0"))
     assert main(["--seeds=1"], [listed]) == 1
     assert "SURVIVED: rare" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_test_that_always_fails_is_refused(listed, tmp_path, capsys):
     (tmp_path / "test_a.py").write_text("def test_a(): assert False\n")
     listed.write_text(entry("harmless", 0, f"test: {tmp_path}/test_a.py::test_a\nreason: it is an example"))
@@ -77,6 +81,7 @@ def test_a_test_that_always_fails_is_refused(listed, tmp_path, capsys):
     ("addition", "expected"),
     [("Disk.read = None", Result.DETECTED), ("", Result.SURVIVED), ("import missing", Result.BROKEN)],
 )
+@pytest.mark.slow
 def test_only_a_failing_test_detects_a_mutant(addition, expected):
     source = (ROOT / DISK).read_text()
     assert verdict(Mutant("example", "disk.py", source, source + addition, test=DISK_TEST)).result is expected

@@ -22,6 +22,7 @@ SEEDS = 10
 """`make sim` and `make nightly` run a thousand seeds."""
 
 
+@pytest.mark.slow
 def test_no_seed_fails() -> None:
     kinds: set[str] = set()
     for outcome in outcomes("peers", range(SEEDS), processes=1):
@@ -30,6 +31,7 @@ def test_no_seed_fails() -> None:
     assert {"Truncate", "Install", "AckNewLeader", "Commit"} <= kinds, "the runs are too calm"
 
 
+@pytest.mark.slow
 def test_no_seed_fails_with_stale_disks() -> None:
     counts: Counter[str] = Counter()
     for outcome in outcomes("stale", range(4), processes=1):
@@ -39,6 +41,7 @@ def test_no_seed_fails_with_stale_disks() -> None:
     assert counts["members that gave up their vote"]
 
 
+@pytest.mark.slow
 def test_a_seed_determines_the_run() -> None:
     first: list[str] = []
     second: list[str] = []
@@ -102,6 +105,7 @@ def test_an_outdated_mutant_is_reported(changes, expected, tmp_path):
     assert [expected in problem for problem in found] == ([True] if expected else []), found
 
 
+@pytest.mark.slow
 def test_a_mutant_survives_unless_its_checker_detects_it() -> None:
     """This mutant appends to a module, so that it does not depend on the module's text."""
     source = (ROOT / "coord/zab/leading.py").read_text()
@@ -113,6 +117,7 @@ def test_a_mutant_survives_unless_its_checker_detects_it() -> None:
     assert verdict(mutant, seeds=1).result is Result.SURVIVED
 
 
+@pytest.mark.slow
 def test_the_checker_reports_planted_violations() -> None:
     """After a complete run, plant several violations and expect the checker to report each."""
     cluster = Cluster(5)
@@ -131,6 +136,7 @@ def test_the_checker_reports_planted_violations() -> None:
         checker.disk_changed()
 
 
+@pytest.mark.slow
 def test_histories_that_differ_are_noticed() -> None:
     cluster = Cluster(5)
     cluster.run()

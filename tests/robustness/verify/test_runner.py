@@ -14,7 +14,10 @@ import pytest
 
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the runner needs Linux's subreapers")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(sys.platform != "linux", reason="the runner needs Linux's subreapers"),
+]
 
 ROOT = Path(__file__).parents[3]
 RUNNER = """

@@ -362,6 +362,7 @@ def test_a_cancelled_wait_leaves_nothing_behind(world: World) -> None:
     run_with_client(world, body)
 
 
+@pytest.mark.slow
 def test_a_cancellation_at_any_moment_leaves_nothing_behind(world: World) -> None:
     async def body(world: World, zk: Client) -> None:
         lock, chance, inside = Lock(zk, "/lock"), Random(7), []

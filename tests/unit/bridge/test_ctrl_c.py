@@ -87,6 +87,7 @@ def zk(world: World) -> Iterator[Client]:
         yield zk
 
 
+@pytest.mark.slow
 def test_a_block_is_left(zk: Client) -> None:
     """The very start of `__exit__` is spared, because Python does not exit a block that is interrupted
     there."""
@@ -97,6 +98,7 @@ def test_a_block_is_left(zk: Client) -> None:
         assert (lock._blocks, left_of(zk)) == ([], [])
 
 
+@pytest.mark.slow
 def test_what_was_acquired_can_be_released(zk: Client) -> None:
     """Otherwise, `release` reports that nothing is held."""
     for interruption in interruptions():
@@ -108,6 +110,7 @@ def test_what_was_acquired_can_be_released(zk: Client) -> None:
         assert (lock._held, left_of(zk)) == ({}, [])
 
 
+@pytest.mark.slow
 def test_a_client_is_closed(world: World) -> None:
     blocks = list(world.portal.blocks)
     for interruption in interruptions(spared=exit_innermost_block):

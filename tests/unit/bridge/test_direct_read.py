@@ -131,6 +131,7 @@ def test_a_blocked_loop_does_not_delay_other_callers(world: World, in_thread: In
     blocked(world, meanwhile)
 
 
+@pytest.mark.slow
 @with_and_without_direct_read
 def test_a_blocked_loop_keeps_its_connection(world: World) -> None:
     """The trio thread receives again when a ping is due."""
@@ -160,6 +161,7 @@ def test_a_connection_that_ends_is_noticed_by_the_loop(world: World) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 @with_and_without_direct_read
 def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
     handled = 0
@@ -225,6 +227,7 @@ def test_a_thread_is_woken_if_the_trio_thread_has_received_its_answer(
         join(alone)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, TimeoutError, KeyError, ValueError])
 @with_and_without_direct_read
 def test_an_error_of_a_signal_handler_passes_at_any_step(world: World, kind: type[BaseException]) -> None:

@@ -162,6 +162,7 @@ def test_requests_of_tasks_are_sent_in_their_order(world: World) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
     handled = 0
 

@@ -210,6 +210,7 @@ def test_if_trio_does_not_start_there_is_an_error() -> None:
     assert isinstance(caught.value.__cause__, trio.TrioInternalError)
 
 
+@pytest.mark.slow
 def test_a_test_may_set_the_date_while_it_holds_a_lock() -> None:
     with (
         Portal() as portal,

@@ -548,6 +548,7 @@ def test_an_exception_of_a_condition_goes_to_the_caller(world: World, zk: Client
 # -- threads ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_threads_share_a_client_and_a_lock(world: World, zk: Client) -> None:
     lock, inside = Lock(zk, "/lock"), []
 

@@ -155,6 +155,7 @@ async def test_a_leader_that_stays_keeps_its_data(clients: Clients, layout: Layo
     assert (await read_lock_status(clients.zk, "/x")).text().endswith("  (asked to release)")
 
 
+@pytest.mark.slow
 async def test_an_interrupted_request_restores_the_leaders_data(clients: Clients) -> None:
     await clients.contend("/x", lambda zk: Election(zk, "/x", b"host7:80", layout=CURATOR).lead())
     (holder,) = await find_holders(clients.zk, "/x")
@@ -229,6 +230,7 @@ async def test_a_successor_with_the_same_name_is_kept(clients: Clients) -> None:
     assert await zk.exists(znode)
 
 
+@pytest.mark.slow
 async def test_a_lost_connection_does_not_make_force_hit_the_successor(clients: Clients) -> None:
     zk = clients.zk
     await zk.create("/x")

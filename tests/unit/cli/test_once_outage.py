@@ -51,11 +51,13 @@ async def wait_during_an_outage() -> float:
     return waited.total_seconds()
 
 
+@pytest.mark.slow
 def test_it_gives_up_at_the_next_scheduled_time() -> None:
     waited = trio.run(wait_during_an_outage, clock=trio.testing.MockClock(autojump_threshold=0))
     assert 10 < waited < 60
 
 
+@pytest.mark.slow
 async def test_it_names_the_client_that_is_still_running_the_job(capsys: pytest.CaptureFixture[str]) -> None:
     began = trio.Event()
 

@@ -318,6 +318,7 @@ async def test_calls_made_without_a_connection_wait_for_one(autojump_clock: Mock
         assert server.ops() == [Op.SET_DATA], "the abandoned read never left"
 
 
+@pytest.mark.slow
 async def test_an_idle_client_pings_a_third_of_the_timeout_apart(
     autojump_clock: MockClock,
 ) -> None:
@@ -353,6 +354,7 @@ async def test_a_handle_that_has_expired_leads_to_a_new_session(autojump_clock: 
 # -- guards ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_guard_outlasts_any_number_of_timeouts(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with zk.session.guard() as guard:
@@ -614,6 +616,7 @@ async def test_a_persistent_watch_says_where_events_may_be_missing(autojump_cloc
         await server.wait_for_request(Op.REMOVE_WATCHES)
 
 
+@pytest.mark.slow
 async def test_a_reader_that_takes_all_events_misses_none() -> None:
     storm = 10 * EVENTS_MAX
     async with open_scripted() as server:

@@ -112,6 +112,7 @@ async def test_an_error_of_the_connection_is_left_to_the_trio_thread() -> None:
         assert received == [b"later"]
 
 
+@pytest.mark.slow
 async def test_each_byte_is_received_once_while_the_owner_changes(frequent_switches: None) -> None:
     """The trio thread reclaims the socket at any moment: before, during and after the caller's read."""
     read_by_caller: list[bytes] = []

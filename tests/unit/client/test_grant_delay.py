@@ -16,6 +16,8 @@ from coord.wire.records import ACK_PROBE_PATH, EventType
 from recipes import Lock
 from tests.unit.client.scripted import client_of, open_scripted
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT = 10.0
 PHASES = [step * TIMEOUT / 100 for step in range(150)]
 

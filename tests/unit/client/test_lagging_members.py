@@ -83,6 +83,7 @@ async def after_getting_the_session_back(zk, writer, server):
     return await zk.get("/a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["follower", "observer"])
 @pytest.mark.parametrize(
     "read", [after_an_event, after_detach, with_an_earlier_handle, after_getting_the_session_back]
@@ -104,6 +105,7 @@ async def test_a_lagging_member_catches_up_before_it_answers(role, read):
             assert data == b"new"
 
 
+@pytest.mark.slow
 async def test_a_read_only_server_refuses_a_client_that_has_seen_a_later_event():
     async with embedded_ensemble(read_only_mode_enabled=True) as ensemble:
         leader = await ensemble.wait_leader()

@@ -458,6 +458,7 @@ async def test_a_request_that_is_too_large_fails_alone(zk: Client) -> None:
     assert zk.session.generation == 1
 
 
+@pytest.mark.slow
 async def test_a_reply_larger_than_a_request_may_be(zk: Client) -> None:
     names = [f"{i:04}-{'x' * 180}" for i in range(7000)]
     await zk.create("/many")

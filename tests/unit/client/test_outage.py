@@ -70,6 +70,7 @@ def seed(first: str, names: tuple[str, ...]) -> Random:
 # -- words ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_first_warning_comes_at_once_and_later_ones_less_often() -> None:
     outage = Outage()
     said: list[tuple[int, str]] = []
@@ -102,6 +103,7 @@ async def test_a_name_that_cannot_be_resolved_is_skipped() -> None:
     assert "unknown" in resolver.asked
 
 
+@pytest.mark.slow
 async def test_a_client_warns_that_no_server_can_be_reached_and_why(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
@@ -198,6 +200,7 @@ def test_a_host_may_serve_only_one_address_family() -> None:
     assert rounds_until_lost(Outage(), {v4: 4}, v6, other) is None
 
 
+@pytest.mark.slow
 async def test_a_client_continues_when_its_servers_have_lost_their_data(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
@@ -224,6 +227,7 @@ async def test_a_client_continues_when_its_servers_have_lost_their_data(
     assert said[-1] == "session ended: EXPIRED"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other", ["has it", "has no quorum", "is down"])
 async def test_a_client_waits_for_a_server_that_may_have_the_data_it_has_seen(
     other: str, autojump_clock: MockClock

@@ -112,6 +112,7 @@ async def test_credentials_may_be_added_after_connecting_to_a_server_that_requir
         assert await owner_names(zk, ["/lock"]) == [f"a:{PID}"]
 
 
+@pytest.mark.slow
 async def test_a_client_that_pings_before_its_first_request_is_named():
     async with embedded_server() as server, client_on("a", server) as zk:
         await trio.sleep(20)
@@ -168,6 +169,7 @@ async def test_a_name_returns_when_its_client_reconnects_to_a_restarted_server()
 # -- an ensemble ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("local_sessions", [False, True], ids=["regular sessions", "local sessions"])
 async def test_each_member_names_the_clients_of_all_members_until_they_close(local_sessions):
     settings = {"local_sessions_enabled": local_sessions, "local_sessions_upgrading_enabled": True}
@@ -181,6 +183,7 @@ async def test_each_member_names_the_clients_of_all_members_until_they_close(loc
         await until(lambda: not any(len(member.server.replica.context.names) for member in ensemble.members))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_master", [False, True], ids=["at the leader", "at an observer master"])
 async def test_an_observer_sends_and_receives_names(has_master):
     roles = {1: "participant", 2: "participant", 3: "participant", 4: "observer"}
@@ -198,6 +201,7 @@ async def test_an_observer_sends_and_receives_names(has_master):
                 assert await names_at(member, "/a", "/b") == [f"a:{PID}", f"b:{PID}"]
 
 
+@pytest.mark.slow
 async def test_a_name_is_known_as_soon_as_its_znode_is_visible():
     async with embedded_ensemble() as ensemble:
         one, other = followers(ensemble)
@@ -217,6 +221,7 @@ async def test_a_name_is_known_as_soon_as_its_znode_is_visible():
             asked.set()
 
 
+@pytest.mark.slow
 async def test_the_name_of_a_silent_client_survives_the_crash_of_its_member_the_leader():
     async with embedded_ensemble() as ensemble:
         async with client_on("a", ensemble.leader) as holder:
@@ -230,6 +235,7 @@ async def test_the_name_of_a_silent_client_survives_the_crash_of_its_member_the_
         assert await names_at(crashed, "/lock") == [f"a:{PID}"]
 
 
+@pytest.mark.slow
 async def test_a_client_keeps_its_name_when_it_moves_and_when_all_members_restart():
     async with embedded_ensemble() as ensemble, client_on("a", ensemble.members[0]) as holder:
         await holder.create("/lock", ephemeral=True)
@@ -268,6 +274,7 @@ async def test_a_query_does_not_depend_on_the_holders_member():
                 assert await owner_names(zk, ["/lock"]) == [f"a:{PID}"]
 
 
+@pytest.mark.slow
 async def test_without_a_quorum_the_names_are_unknown_after_one_timeout():
     async with embedded_ensemble() as ensemble:
         member = followers(ensemble)[0]

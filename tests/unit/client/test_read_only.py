@@ -107,6 +107,7 @@ def test_what_a_server_without_a_quorum_acknowledges_never_extends_a_real_sessio
 # -- the client ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_the_client_moves_to_a_server_with_a_quorum(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST, SECOND}
@@ -168,6 +169,7 @@ async def test_a_guard_can_be_waited_for_while_nothing_is_guaranteed(autojump_cl
         assert await guard.wait_lost()  # it was entered in a read-only session
 
 
+@pytest.mark.slow
 async def test_the_search_for_a_quorum_backs_off(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST}

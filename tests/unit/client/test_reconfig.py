@@ -14,6 +14,8 @@ import coord
 from coord.testing import EmbeddedEnsemble, embedded_ensemble, embedded_server
 from tests.support.waiting import time_limit, until
 
+pytestmark = pytest.mark.slow
+
 CONFIG = "/zookeeper/config"
 SUPER = ("digest", "super:secret")
 DIGEST = f"super:{base64.b64encode(hashlib.sha1(SUPER[1].encode()).digest()).decode()}"

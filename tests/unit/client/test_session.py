@@ -718,6 +718,7 @@ def test_a_watch_is_disarmed_once_no_read_is_about_to_arm_it(end: str) -> None:
     assert [op for _, op, _ in sent(session)] == [Op.REMOVE_WATCHES]
 
 
+@pytest.mark.slow
 def test_requests_overtake_the_removal_of_many_watches() -> None:
     session = opened()
     ears = [RecordingReceiver() for _ in range(5000)]
@@ -736,6 +737,7 @@ def test_requests_overtake_the_removal_of_many_watches() -> None:
         reopen(session)
 
 
+@pytest.mark.slow
 def test_ending_one_of_many_watches_or_calls_costs_nothing_for_the_others() -> None:
     session = opened()
     ears = [RecordingReceiver() for _ in range(50_000)]

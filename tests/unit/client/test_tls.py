@@ -65,6 +65,7 @@ async def reason_of_no_connection(
     return reason.removesuffix(after)
 
 
+@pytest.mark.slow
 async def test_why_there_is_no_connection(
     plain: str, authority: Authority, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

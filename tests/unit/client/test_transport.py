@@ -73,6 +73,7 @@ async def test_small_sends_do_not_wait() -> None:
         assert await far.receive_some() == b"now"
 
 
+@pytest.mark.slow
 async def test_unsent_bytes_stay_in_order() -> None:
     pieces = [bytes([number]) * 1_000_000 for number in range(20)]
     async with plain() as (transport, far), trio.open_nursery() as nursery:
@@ -148,6 +149,7 @@ async def test_other_threads_do_not_send_into_the_middle_of_a_message() -> None:
         assert await everything(far, 4) == b"last"
 
 
+@pytest.mark.slow
 async def test_messages_of_two_threads_are_not_interleaved() -> None:
     messages, small = 200, b"[small]"
     large = b"<" + b"." * 100_000 + b">"

@@ -45,6 +45,7 @@ async def test_an_unreferenced_watch_is_removed(autojump_clock: MockClock) -> No
         assert armed(zk) == []
 
 
+@pytest.mark.slow
 async def test_a_watch_may_be_dropped_in_any_thread_and_after_its_client(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         async with client_of(server) as zk:

@@ -198,6 +198,7 @@ async def test_a_file_that_is_deleted_while_the_free_space_is_measured(tmp_path:
     assert await waiting.purgeable_zxid(3) == 0
 
 
+@pytest.mark.slow
 async def test_a_server_keeps_running_without_its_archive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

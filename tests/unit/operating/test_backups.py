@@ -141,6 +141,7 @@ async def test_permissions_are_checked_again_after_waiting() -> None:
         await zk.create("/a", acl=[coord.ACL(31, ANN)])
 
 
+@pytest.mark.slow
 async def test_a_disconnect_aborts_the_backup(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(online_backup, "CHUNK_BYTES", 1000)
     monkeypatch.setattr(online_backup, "READ_AHEAD_BYTES", 1000)

@@ -85,6 +85,7 @@ def test_a_time_may_be_written_with_a_dot() -> None:
     assert parse_restore_point("2026-12-20 10:30:05.250") != parse_restore_point("2026-12-20 10:30:05")
 
 
+@pytest.mark.slow
 async def test_a_new_ensemble_starts_from_a_backup(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -131,6 +132,7 @@ def test_each_token_makes_another_ensemble(tmp_path: Path) -> None:
     assert one == same != other
 
 
+@pytest.mark.slow
 async def test_point_in_time_restore(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The source is the data directory of a running server."""
     async with (

@@ -259,6 +259,7 @@ async def test_a_lost_reply_to_the_delete_leaves_nothing(hosts: str, zk: Client)
         assert await BrokerRegistry(zk).brokers() == {}
 
 
+@pytest.mark.slow
 async def test_cancelled_at_any_step_it_leaves_no_registration(
     autojump_clock: trio.testing.MockClock,
 ) -> None:

@@ -239,6 +239,7 @@ async def everything_is_as_it_should_be(cluster: Cluster) -> None:
 ACTIONS = ("create", "delete", "move", "cancel_moves", "elect", "leave", "boot", "boot")
 
 
+@pytest.mark.slow
 @stateful(*ACTIONS, *FAULTS, members=MEMBERS, steps=20, examples=14)
 async def test_the_cluster_recovers_from_any_faults(world: World, steps: list[Step]) -> None:
     cluster = await play(world, steps)
@@ -251,6 +252,7 @@ async def test_the_cluster_recovers_from_sessions_that_end_early(world: World, s
     await play(world, steps)
 
 
+@pytest.mark.slow
 async def test_the_observer_sees_the_steps(autojump_clock: trio.testing.MockClock) -> None:
     async with open_world(MEMBERS) as world:
         # The observer may combine two steps into one. There are so many that it sees some of them singly.

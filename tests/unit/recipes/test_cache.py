@@ -160,6 +160,7 @@ async def test_pitfall_47_a_missing_znode_is_an_empty_cache(zk: Client) -> None:
         assert replay(events, nodes) == ["+/s/t=", "+/s/t/a=", "-/s/t/a", "-/s/t", "+/s/t=again"]
 
 
+@pytest.mark.slow
 async def test_many_znodes_need_few_requests_and_a_burst_of_changes_one_read(hosts: str, zk: Client) -> None:
     await zk.create("/s")
     for begin in range(0, 1000, 200):
@@ -553,6 +554,7 @@ async def test_an_object_can_be_used_by_several_tasks(zk: Client) -> None:
     assert two.stale
 
 
+@pytest.mark.slow
 async def test_pitfall_51_cancelled_at_any_step_it_leaves_no_watch(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
         await zk.create("/s/a", make_parents=True)

@@ -215,6 +215,7 @@ def test_all_contenders_agree_on_the_order(offsets: list[int], start: int) -> No
     assert [len(ahead_of(contender, queue)) for contender in by_distance] == list(range(len(queue)))
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_any_name_can_be_parsed(name: str) -> None:
     contender = parse_contender(name)

@@ -472,6 +472,7 @@ class Forgetful:
             self._proxy.swallow_reply(Op.MULTI)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sessions", [False, True], ids=["session_kept", "session_lost"])
 async def test_no_reply_to_a_write_is_needed(
     hosts: str, zk: Client, sessions: bool, monkeypatch: pytest.MonkeyPatch

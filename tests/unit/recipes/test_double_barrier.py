@@ -106,6 +106,7 @@ async def test_they_start_together_and_finish_together(hosts: str, zk: Client) -
         assert await zk.children(PATH) == []
 
 
+@pytest.mark.slow
 async def test_many_rounds_on_one_path(hosts: str, zk: Client) -> None:
     """When a member is in its n-th block, all have entered n times; when it has left it, all have finished
     it."""
@@ -130,6 +131,7 @@ async def test_many_rounds_on_one_path(hosts: str, zk: Client) -> None:
     assert await zk.children(PATH) == []
 
 
+@pytest.mark.slow
 async def test_ready_is_not_created_for_too_few_members(hosts: str, zk: Client) -> None:
     """One member leaves at the moment when the other has counted it."""
     early = 0
@@ -732,6 +734,7 @@ async def test_a_reply_lost_on_leaving(hosts: str, zk: Client, op: Op, last: boo
 # -- cancelled at any step --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("late", [False, True])
 async def test_cancelled_at_any_step_it_leaves_no_member(autojump_clock: MockClock, late: bool) -> None:
     """In a new round (with two tasks), or joining a running one."""

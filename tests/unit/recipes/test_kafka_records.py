@@ -142,6 +142,7 @@ listeners = st.lists(
 features = st.dictionaries(st.text(max_size=5), st.tuples(st.integers(0, 9), st.integers(0, 9)), max_size=3)
 
 
+@pytest.mark.slow
 @given(
     st.builds(
         BrokerInfo, st.integers(0, 9999), listeners, st.none() | st.text(), features, st.integers(-1, 65535)

@@ -185,6 +185,7 @@ async def _end_session(hosts: str, client: Client, proxy: Proxy) -> None:
     proxy.reopen()
 
 
+@pytest.mark.slow
 async def test_cancelled_at_any_step_it_leaves_no_lock(autojump_clock: MockClock, clock: Clock) -> None:
     async with open_world(1) as world:
         zk = world.members[0].zk

@@ -66,6 +66,7 @@ async def traffic(hosts, recipe, others):
     return Counter(op for op in proxy.requests if op != Op.PING), proxy.reply_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recipe", RECIPES)
 async def test_requests_and_bytes_per_handover_do_not_grow_with_the_queue(hosts, recipe):
     short_requests, short_bytes = await traffic(hosts, recipe, 10)

@@ -178,6 +178,7 @@ async def test_a_cancellation_counts_only_before_the_end(zk: Client) -> None:
     assert await cancel_everywhere(attempt, nothing_stays) > 10
 
 
+@pytest.mark.slow
 async def test_no_turn_is_forgotten_before_its_time(zk: Client) -> None:
     names = [*range(SUMMARY_NAMES_MAX + 20), "a/b", "a%2Fb", "", "x" * 100_000, "ü", "\ud83d", ".."]
     for is_new in (True, False):
@@ -186,6 +187,7 @@ async def test_no_turn_is_forgotten_before_its_time(zk: Client) -> None:
                 assert (grant is not None) == is_new
 
 
+@pytest.mark.slow
 async def test_many_records_make_no_turn_larger(hosts: str, zk: Client) -> None:
     """It costs no more requests, and lists nothing but the buckets."""
 
@@ -270,6 +272,7 @@ async def test_a_serial_worker_excludes_all_others(hosts: str, neighbour: str) -
     assert sorted(did) == ["a", "b", "c", "d", "e"]
 
 
+@pytest.mark.slow
 async def test_neither_release_repeats_what_the_other_has_done(zk: Client) -> None:
     """Also when the list of the first one is full of later turns."""
     names = [f"R{number}" for number in range(SUMMARY_NAMES_MAX)]
@@ -307,6 +310,7 @@ async def test_both_releases_tell_turns_without_a_name_apart(zk: Client) -> None
             assert not is_due
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(chosen_flavour() is not Flavour.COORD, reason="needs a server whose clock can be set")
 async def test_a_program_that_runs_on_needs_no_clock_of_a_server() -> None:
     """Ann does the job each hour. Bob, who begins later, asks each hour, too."""

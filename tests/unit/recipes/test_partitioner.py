@@ -500,6 +500,7 @@ async def test_closing_the_client_ends_run(hosts: str) -> None:
         await partitioner(zk, "one").run(Floor().worker("one"))
 
 
+@pytest.mark.slow
 async def test_cancelled_at_any_step_it_leaves_nothing(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
 

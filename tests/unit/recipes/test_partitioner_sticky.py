@@ -120,6 +120,7 @@ async def test_a_newcomer_with_the_other_algorithm_is_rejected(autojump_clock, s
         assert (floor.of("x"), len(floor.calls)) == (LETTERS, len(LETTERS))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sticky", [False, True])
 async def test_every_item_has_an_owner_in_a_mixed_group(autojump_clock, caplog, sticky):
     """The second member joins while the first one's session has expired."""
@@ -139,6 +140,7 @@ async def test_every_item_has_an_owner_in_a_mixed_group(autojump_clock, caplog, 
         await floor.until(x=LETTERS)
 
 
+@pytest.mark.slow
 @stateful("join", "join", "leave", "set_items", "set_items", "compare", *FAULTS, steps=20, examples=10)
 async def test_the_allocation_matches_the_model(world: World, steps: list[Step]) -> None:
     floor = Floor()  # it fails if two workers have the same item

@@ -171,6 +171,7 @@ async def test_a_znode_left_in_a_resumed_session_is_replaced(zk: Client) -> None
         assert data_of(await party.members()) == [b"new"]
 
 
+@pytest.mark.slow
 async def test_a_name_belongs_to_one_live_member(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=10) as one:
         async with coord.connect(server.connect_string, timeout=10) as two:
@@ -670,6 +671,7 @@ async def test_data_in_the_name_cannot_be_changed(zk: Client) -> None:
         assert me.data == b"host7"
 
 
+@pytest.mark.slow
 async def test_a_refused_update_does_not_affect_others(autojump_clock: MockClock) -> None:
     """Neither the next update, nor the next session, nor the block."""
     async with open_world(1) as world:

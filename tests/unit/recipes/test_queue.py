@@ -831,6 +831,7 @@ async def test_cancelled_at_any_step_no_item_is_lost_or_doubled(
         assert await cancel_everywhere(attempt, check) > 20
 
 
+@pytest.mark.slow
 async def test_cancelled_while_it_waits_it_leaves_nothing(autojump_clock: MockClock) -> None:
     async with open_world(2) as world:
         zk = world.members[0].zk
@@ -863,6 +864,7 @@ async def test_cancelled_while_it_waits_it_leaves_nothing(autojump_clock: MockCl
         assert await cancel_everywhere(attempt, check) > 20
 
 
+@pytest.mark.slow
 async def test_cancelled_at_any_step_an_item_is_put_once_or_not_at_all(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         queue = Queue(world.members[0].zk, PATH)

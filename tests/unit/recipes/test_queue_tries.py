@@ -200,6 +200,7 @@ async def test_after_a_lost_reply_an_item_is_put_back_once(hosts: str, zk: Clien
     assert (await a_queue(zk).size(), await a_queue(zk).aside()) == (1, {})
 
 
+@pytest.mark.slow
 async def test_cancelled_at_any_step_an_item_is_in_one_place(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         zk = world.members[0].zk

@@ -185,6 +185,7 @@ async def test_a_time_in_the_future_does_not_block_short_lived_processes(world):
     assert await is_granted(RateLimiter(world.zk, PATH, 1, PERIOD))
 
 
+@pytest.mark.slow
 async def test_the_timestamps_of_two_leaders_are_not_compared(virtual):
     async with embedded_ensemble(3) as ensemble, coord.connect(ensemble.connect_string) as zk:
         leader = await ensemble.wait_leader()
@@ -232,6 +233,7 @@ async def test_a_dead_waiter_reserves_only_its_own_permits(world):
     await limiter.acquire(2, timeout=15)
 
 
+@pytest.mark.slow
 async def test_the_cost_of_a_grant_does_not_grow_with_the_queue(world):
     member, waiters = world.members[0], 30
     limiter = RateLimiter(member.zk, PATH, 1, 1)
@@ -297,6 +299,7 @@ async def test_a_cancelled_call_consumes_nothing(world, queued):
     assert await cancel_everywhere(attempt, check, stride=3 if queued else 1) > 5
 
 
+@pytest.mark.slow
 async def test_a_high_limit_has_a_short_log_and_cheap_grants(world):
     member = world.members[0]
     limiter = RateLimiter(member.zk, PATH, 1000, PERIOD)

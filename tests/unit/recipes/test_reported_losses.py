@@ -30,6 +30,7 @@ def losses(caplog):
 # -- the log --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recipe", RECIPES)
 @pytest.mark.parametrize(("fault", "lost_after"), [("deletion", 0), ("expiry", 0), ("partition", 10)])
 async def test_a_loss_is_logged_once_while_the_block_still_runs(
@@ -67,6 +68,7 @@ async def test_the_end_of_the_maximum_hold_time_is_logged_on_time(zk, caplog):
     assert "maximum hold time" in after[0]
 
 
+@pytest.mark.slow
 async def test_a_released_lock_logs_nothing_when_its_deadline_passes(caplog, autojump_clock):
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=TIMEOUT) as zk:
         async with Lock(zk, "/job"):

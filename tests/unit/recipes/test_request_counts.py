@@ -52,6 +52,7 @@ async def take_one(queue):
         return item.data
 
 
+@pytest.mark.slow
 @each_layout
 async def test_the_cost_of_an_item_does_not_grow_with_the_queue(layout):
     async with open_world(1) as world:
@@ -101,6 +102,7 @@ async def test_an_item_is_found_behind_unusable_children(is_complete, monkeypatc
         assert await queue.size() == 39 + 20 + 98
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_shared", [False, True], ids=["processes", "tasks"])
 async def test_ten_consumers_lose_few_races(is_shared):
     random.seed(1)
@@ -125,6 +127,7 @@ async def test_an_uncontended_permit_takes_six_requests():
         assert requests == {Op.CREATE2: 1, Op.GET_CHILDREN2: 2, Op.MULTI: 1, Op.EXISTS: 1, Op.DELETE: 1}
 
 
+@pytest.mark.slow
 async def test_the_cost_of_a_contended_permit_does_not_grow_with_the_waiters():
     async with open_world(10) as world:
         semaphores = [Semaphore(member.zk, PATH, 3) for member in world.members]

@@ -60,6 +60,7 @@ def days_around(schedule: Schedule, day: datetime) -> list[str]:
     return found
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(1000), deadline=None)
 @given(schedules, moments, st.integers(0, 3 * DAY))
 def test_due_times_do_not_depend_on_the_query_time(schedule: Schedule, moment: int, later: int) -> None:
@@ -69,6 +70,7 @@ def test_due_times_do_not_depend_on_the_query_time(schedule: Schedule, moment: i
     assert schedule.after(min(moment + later, due - 1)) == due
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(500), deadline=None)
 @given(minutes, zones, moments)
 def test_a_time_of_day_is_when_cron_does_it(at: time, zone: str, moment: int) -> None:
@@ -126,6 +128,7 @@ def test_intervals_that_do_not_divide_a_day_are_as_long_at_midnight() -> None:
     assert schedule.after(A_LEAP_YEAR) - A_LEAP_YEAR == 7 * 3600 - A_LEAP_YEAR % (7 * 3600)
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(500), deadline=None)
 @given(schedules, moments, st.integers(-10, 20000), st.integers(0, 5))
 def test_looking_back(schedule: Schedule, after: int, span: int, count: int) -> None:

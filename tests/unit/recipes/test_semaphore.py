@@ -86,6 +86,7 @@ class Crowd:
 # -- the number of holders -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @layouts
 async def test_the_limit_holds_with_many_contenders(hosts: str, layout: Layout) -> None:
     inside, most, tokens = 0, 0, []
@@ -592,6 +593,7 @@ async def test_cancelled_at_any_step_it_leaves_no_znode(autojump_clock: MockCloc
         assert await cancel_everywhere(lambda: attempt(zk), nothing_stays) > 15
 
 
+@pytest.mark.slow
 async def test_cancelled_while_it_waits_it_leaves_no_znode(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         async with coord.connect(server.connect_string) as other:

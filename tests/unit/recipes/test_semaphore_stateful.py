@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 
 from recipes import CURATOR, KAZOO, Layout, PermitLost, Semaphore
@@ -77,11 +78,13 @@ async def play(world: World, steps: list[Step], layout: Layout) -> None:
 ACTIONS = ("take", "take", "take two", "try", "leave", "leave", "set limit")
 
 
+@pytest.mark.slow
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=14)
 async def test_semaphores(world: World, steps: list[Step]) -> None:
     await play(world, steps, KAZOO)
 
 
+@pytest.mark.slow
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=8)
 async def test_semaphores_in_curators_layout(world: World, steps: list[Step]) -> None:
     await play(world, steps, CURATOR)

@@ -84,6 +84,7 @@ async def outcomes(zk: Client) -> list[tuple[str, str, int]]:
     return [(record.worker, record.outcome, record.attempt) for record in reversed(history)]
 
 
+@pytest.mark.slow
 async def test_several_workers_share_the_due_times(hosts: str) -> None:
     log = Log()
     async with trio.open_nursery() as nursery:
@@ -126,6 +127,7 @@ async def test_the_history_says_who_did_it_when_and_for_how_long(zk: Client) -> 
     assert status.run is None
 
 
+@pytest.mark.slow
 async def test_the_history_has_a_hundred_runs(zk: Client) -> None:
     log = Log()
     mine = timetable(zk, log.work("me"), every=1)
@@ -227,6 +229,7 @@ async def test_a_job_that_the_server_refuses_stops_no_other(
     assert "this worker cannot start /jobs/report: " in caplog.text
 
 
+@pytest.mark.slow
 async def test_wherever_it_is_cancelled_the_next_worker_does_it_at_once(zk: Client) -> None:
     log = Log()
 
@@ -450,6 +453,7 @@ async def test_a_stopped_worker_waits_briefly_to_record_its_run(outage: float, e
             assert [outcome for _, outcome, _ in await outcomes(reader)] == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outage", [5, 30])
 async def test_an_outage_at_the_end_of_a_run_neither_repeats_nor_skips_runs(outage: float) -> None:
     """The longer outage outlasts the worker's grant."""
@@ -513,6 +517,7 @@ async def test_a_job_can_be_added_while_the_timetable_runs(zk: Client) -> None:
 # -- time limits ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_run_that_exceeds_its_time_limit_fails(zk: Client, caplog: pytest.LogCaptureFixture) -> None:
     async def work(run: Run) -> None:
         await trio.sleep(61 if run.attempt == 1 else 59)
@@ -553,6 +558,7 @@ async def test_a_run_that_ignores_its_time_limit_does_not_block_other_workers(zk
 # -- by hand ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_manual_runs_and_commands(zk: Client) -> None:
     log = Log()
     mine, boss = timetable(zk, log.work("me")), Timetable(zk, PATH, identifier="boss")
@@ -636,6 +642,7 @@ async def test_a_job_is_removed(zk: Client) -> None:
     assert await zk.exists("/jobs/report") is None
 
 
+@pytest.mark.slow
 async def test_unsuccessful_runs_are_remembered_for_longer(zk: Client) -> None:
     log = Log()
 
@@ -667,6 +674,7 @@ async def test_the_due_time_is_in_the_zone_of_the_job(zk: Client) -> None:
 # -- clocks -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seconds", "says"), [(45, "45 s ahead of"), (-45, "45 s behind"), (20, ""), (-20, "")]
 )
@@ -689,6 +697,7 @@ async def test_a_worker_with_a_wrong_clock_starts_nothing_and_says_so(
             assert record.began >= record.due, "the server's clock decides"
 
 
+@pytest.mark.slow
 async def test_a_clock_that_is_set(zk: Client) -> None:
     log, ahead = Log(), timedelta()
     async with working(timetable(zk, log.work("me"), clock=lambda: time_of_day() + ahead)):
@@ -702,6 +711,7 @@ async def test_a_clock_that_is_set(zk: Client) -> None:
 # -- deployments ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_workers_with_an_old_and_a_new_schedule(zk: Client) -> None:
     log = Log()
     old, new = (
@@ -720,6 +730,7 @@ async def test_workers_with_an_old_and_a_new_schedule(zk: Client) -> None:
     assert [worker for worker, _ in log.done].count("second") in (1, 2)
 
 
+@pytest.mark.slow
 async def test_a_server_that_restarts() -> None:
     log = Log()
     async with (

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-import pytest
 import trio
 
 from coord.recipes import Timetable
@@ -12,7 +11,6 @@ from coord.recipes.timetables.worker import time_of_day
 from tests.unit.recipes.test_timetable import working
 
 
-@pytest.mark.trio
 async def test_a_clock_that_is_ahead_by_several_intervals_starts_no_run_early(zk):
     delays = []
 

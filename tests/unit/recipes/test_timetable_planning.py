@@ -540,6 +540,7 @@ def test_a_schedule_of_a_later_version_is_kept_for_an_hour() -> None:
 # -- whatever happens -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(500), deadline=None)
 @given(
     st.lists(st.tuples(st.sampled_from(["work", "work", "crash", "fail"]), st.integers(1, 400)), max_size=40),

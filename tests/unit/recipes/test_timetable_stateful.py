@@ -25,7 +25,7 @@ from tests.unit.recipes.faults import LOSABLE, Member, World, open_world
 
 DUE_TIMES = 2500
 SEEDS = [0, *map(nightly_only, range(1, extent(20)))]
-"""`make test` plays one seed. The nightly run plays 400, which are a million due times."""
+"""`make test-all` plays one seed. The nightly run plays 400, which are a million due times."""
 PATH = "/jobs"
 BEGINS = [datetime(2026, 3, 29, 0, 50, tzinfo=UTC), datetime(2026, 10, 25, 0, 50, tzinfo=UTC)]
 """ten minutes before the clocks in Berlin are put forward, and back"""
@@ -179,6 +179,7 @@ async def play(seed: int, due_times: int) -> None:
         assert effects & expected == {due for due in expected if due % 4 == 0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_due_time_is_done_once_whatever_happens(seed: int) -> None:
     trio.run(play, seed, DUE_TIMES, clock=trio.testing.MockClock(autojump_threshold=0))

@@ -47,6 +47,7 @@ async def test_a_topic_has_kafkas_format(zk: Client) -> None:
         await topics.create("orders", {0: [1]})
 
 
+@pytest.mark.slow
 async def test_data_that_are_too_large_are_refused(autojump_clock: trio.testing.MockClock) -> None:
     many = {number: [1] for number in range(100_000)}
     async with open_world(1) as world:

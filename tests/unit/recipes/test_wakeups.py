@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 
+import pytest
 import trio
 
 import coord
@@ -17,6 +18,8 @@ from tests.support.extent import NIGHTLY
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit, until
 from tests.unit.recipes.contenders import until_waiting
+
+pytestmark = pytest.mark.slow
 
 PATH = "/line"
 WAITERS, CLIENTS = 500 if NIGHTLY else 200, 5

@@ -163,6 +163,7 @@ def persistent_znodes(tree):
     }
 
 
+@pytest.mark.slow
 def test_qualifying_batches_change_no_persistent_znode():
     effective = 0
     for seed in range(extent(300)):

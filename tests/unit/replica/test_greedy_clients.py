@@ -198,6 +198,7 @@ def greedy_requests(op: Op) -> bytes:
     return frame * max(1, RECEIVE_BYTES_MAX // len(frame))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("op", GREEDY, ids=lambda op: op.title)
 def test_replies_that_nobody_reads_take_little_memory(op: Op) -> None:
     member = member_with_much()
@@ -212,6 +213,7 @@ def test_replies_that_nobody_reads_take_little_memory(op: Op) -> None:
     assert kept < MEMORY_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("op", GREEDY, ids=lambda op: op.title)
 def test_others_are_answered_soon(op: Op) -> None:
     member = member_with_much()

@@ -347,6 +347,7 @@ def test_too_many_unread_bytes_stop_the_reading_until_they_are_taken() -> None:
     assert not ann.connection.congested
 
 
+@pytest.mark.slow
 def test_a_few_bytes_cannot_ask_for_gigabytes_at_once() -> None:
     member = Member()
     ann = member.open_client()
@@ -391,6 +392,7 @@ def test_many_clients_share_an_iteration_and_each_is_answered_in_it() -> None:
     assert max(shares) <= ITERATION_BUDGET // 40, "from then on they have equal shares"
 
 
+@pytest.mark.slow
 def test_reads_behind_a_write_cannot_ask_for_gigabytes_either() -> None:
     member = Member()
     ann = member.open_client()
@@ -404,6 +406,7 @@ def test_reads_behind_a_write_cannot_ask_for_gigabytes_either() -> None:
     assert len(ann.receive()) == 51, "the others come when there is room"
 
 
+@pytest.mark.slow
 def test_nor_can_reads_between_two_writes_which_are_answered_in_one_go() -> None:
     member = Member()
     ann = member.open_client()
@@ -556,6 +559,7 @@ def test_authentication_does_not_count_for_the_writes_before_it_that_came_in_the
     ]
 
 
+@pytest.mark.slow
 def test_large_requests_that_gather_become_several_records() -> None:
     """One record with all of them would be too large for the log, and would end the server."""
     member = Member()
@@ -792,6 +796,7 @@ def test_a_segment_that_ends_where_a_snapshot_takes_its_place_holds_up_no_later_
     assert [zxid for zxid, _ in replica.log_rolling.fingerprints] == [later, later + 1]
 
 
+@pytest.mark.slow
 def test_recent_latencies_are_those_of_the_last_minutes() -> None:
     member = Member()
     ann, replica = member.open_client(timeout_ms=20_000), member.replica

@@ -374,6 +374,7 @@ def test_only_appends_share_a_sync() -> None:
     assert len(coalesce([large, large])) == 2, "each sync shows that the disk answers"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("alone", [False, True])
 async def test_a_hanging_disk_is_noticed_and_given_a_limited_amount_of_work(
     tmp_path: Path, log: Log, alone: bool

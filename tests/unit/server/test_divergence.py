@@ -22,6 +22,8 @@ from coord.storage import metadata_files
 from tests.support.servers import HOST, free_ports
 from tests.support.waiting import WAIT_SECONDS, until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def configs(tmp_path: Path) -> dict[int, Config]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import pytest
 import trio
 
 from coord.config import Config
@@ -103,6 +104,7 @@ def serve_somebody(port: int) -> None:
         silent.create("/left", b"", CreateMode.EPHEMERAL)
 
 
+@pytest.mark.slow
 async def test_serving_makes_no_cycles(tmp_path: Path) -> None:
     config = Config(
         client_port=0,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -82,6 +83,7 @@ def test_an_age_is_never_too_large_and_hardly_too_small(steps: list[tuple[int, i
         assert age * 15 / 16 - 2 * longest <= ages.age_ms(one) <= age
 
 
+@pytest.mark.slow
 def test_years_of_checkpoints_take_little_space() -> None:
     ages = LogAges()
     for minute in range(200_000):

@@ -110,6 +110,7 @@ async def test_an_observer_follows() -> None:
         assert payloads(ensemble.members[4]) == [b"x"]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
 async def test_observers_use_observer_masters_and_fail_over(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
@@ -195,6 +196,7 @@ async def test_links_survive_a_repeated_handshake() -> None:
         assert set(leader.network._links) == links
 
 
+@pytest.mark.slow
 async def test_another_leads_when_the_leader_ends_and_it_returns_as_a_follower() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         first = await ensemble.leader()
@@ -211,6 +213,7 @@ async def test_another_leads_when_the_leader_ends_and_it_returns_as_a_follower()
         assert ensemble.leaders() == [second], "a member that returns disturbs nobody"
 
 
+@pytest.mark.slow
 async def test_a_link_that_is_cut_is_opened_again() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()

@@ -55,6 +55,7 @@ async def agree(configs):
         await ensemble.until(lambda: ensemble.all_committed(last))
 
 
+@pytest.mark.slow
 async def test_members_reach_consensus_in_each_step_of_enabling_tls(certificates):
     tls = certificates()
     both = {"quorum_tls": tls, "port_unification": True}
@@ -252,6 +253,7 @@ class OpenLines(Environment):
         return Overheard(super().detach_link_socket(stream, sockets), self.overheard)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encrypted", [True, False])
 async def test_nothing_that_clients_write_can_be_overheard(certificates, nursery, encrypted):
     secret = b"the moon is made of cheese"

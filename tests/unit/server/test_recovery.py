@@ -273,6 +273,7 @@ def test_the_epochs_are_written_again_at_each_start(tmp_path: Path) -> None:
     assert (tmp_path / "coord" / "epochs").stat().st_ino != before
 
 
+@pytest.mark.slow
 def test_a_crash_during_the_repair_loses_nothing_more(tmp_path: Path) -> None:
     root = tmp_path / "root"
     write_history(root / "coord", range(1, 4))

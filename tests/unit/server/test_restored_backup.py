@@ -160,6 +160,7 @@ def test_a_member_that_crashes_before_recording_the_restore_detects_it_again(roo
         handshake_between(two, one)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("told_before", [True, False])
 def test_an_operator_can_start_an_ensemble_of_restored_disks(root: Path, told_before: bool) -> None:
     """Each copy was made while the others served, so each has later starts of the others than they know."""
@@ -181,6 +182,7 @@ def test_an_operator_can_start_an_ensemble_of_restored_disks(root: Path, told_be
             handshake_between(three, one)
 
 
+@pytest.mark.slow
 def test_a_wrong_clock_makes_a_member_recovering_at_most_once(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -82,6 +82,7 @@ async def create(server: Server, path: str) -> None:
         await zk.create(path)
 
 
+@pytest.mark.slow
 async def test_the_state_in_memory_replaces_damaged_files(tmp_path: Path) -> None:
     root = tmp_path / "coord"
     async with a_server(tmp_path) as server:
@@ -100,6 +101,7 @@ async def test_the_state_in_memory_replaces_damaged_files(tmp_path: Path) -> Non
         assert server.replica.machine.tree.nodes.keys() >= {"/a", "/b", "/c"}
 
 
+@pytest.mark.slow
 async def test_segments_that_are_not_archived_yet_are_kept(tmp_path: Path) -> None:
     (tmp_path / "archive").write_text("this is no directory")
     for _ in range(2):

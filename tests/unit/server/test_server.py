@@ -104,6 +104,7 @@ async def test_requests_beyond_the_budget_of_one_iteration_are_served_later() ->
             assert received == expected
 
 
+@pytest.mark.slow
 async def test_other_clients_are_served_before_a_large_backlog_is_written(tmp_path: Path) -> None:
     clients = 6 * BATCHES_PER_ITERATION * BATCH_REQUESTS_MAX // CONNECTION_SHARE
     writes = struct.pack(">iiii2sii", 22, 1, 5, 2, b"/a", 0, -1) * CONNECTION_SHARE
@@ -138,6 +139,7 @@ async def test_a_client_that_is_gone_before_it_is_served_ends_nothing() -> None:
             assert await zk.exists("/")
 
 
+@pytest.mark.slow
 async def test_a_client_that_reads_nothing_does_not_delay_others() -> None:
     """Its replies accumulate up to a limit, and then backpressure stops reading its requests."""
     async with a_server() as port, coord.connect(f"127.0.0.1:{port}") as zk:
@@ -163,6 +165,7 @@ async def send_until_it_stops_reading(sock: trio.socket.SocketType, data: bytes,
             await zk.exists("/")
 
 
+@pytest.mark.slow
 async def test_a_thousand_connections() -> None:
     async with a_server() as port:
         socks = [socket.create_connection(("127.0.0.1", port)) for _ in range(1000)]
@@ -205,6 +208,7 @@ async def test_settings_reach_the_server() -> None:
 # -- the end ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_no_write_fails_during_an_orderly_restart(tmp_path: Path) -> None:
     numbers: list[int] = []
 

@@ -25,6 +25,8 @@ from coord.storage.segments import PREALLOCATE_BYTES
 from tests.support.servers import HOST, free_port, free_ports
 from tests.support.waiting import WAIT_SECONDS, until
 
+pytestmark = pytest.mark.slow
+
 
 def member(directory: Path) -> Config:
     """One of two voters, whose vote alone decides, so it needs no other process here."""

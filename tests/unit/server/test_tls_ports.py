@@ -69,6 +69,7 @@ async def session(port, tls):
 # -- who is served ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_client_with_a_certificate_is_served(authority, nursery, caplog):
     caplog.set_level("INFO")
     server = await serve(nursery, client_port=-1, secure_client_port=0, tls=authority.settings())

@@ -140,6 +140,7 @@ def test_duplicates_collapse_and_order_stays() -> None:
     assert AccessLists().fixup([b, a, b, a], ()).entries == (b, a)
 
 
+@pytest.mark.slow
 def test_equal_lists_are_one_object_and_unused_ones_are_gone() -> None:
     lists = AccessLists()
     one, two = lists.fixup([ACL(1, ANN)], ()), lists.intern((ACL(1, ANN),))
@@ -171,6 +172,7 @@ def test_redaction_hides_hashes_only() -> None:
     assert acl.redacted() == [ACL(1, Id("digest", "ann:x")), ACL(2, HERE)]
 
 
+@pytest.mark.slow
 def test_large_lists_and_addresses_are_not_cached() -> None:
     """Otherwise a few thousand lists or addresses of 1 MB each would fill the memory."""
     lists = AccessLists()

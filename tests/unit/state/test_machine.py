@@ -305,6 +305,7 @@ def test_no_other_znodes_are_deleted() -> None:
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/"), 0) == E.BAD_ARGUMENTS
 
 
+@pytest.mark.slow
 def test_a_check_for_reapable_znodes_is_bounded() -> None:
     log = Applier()
     for number in range(CONTAINERS_PER_CHECK_MAX + 5):

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from operator import add
 from typing import Any
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -226,4 +227,4 @@ class MachineModel(RuleBasedStateMachine):
 
 
 MachineModel.TestCase.settings = settings(max_examples=extent(120), stateful_step_count=50)
-TestMachineModel = MachineModel.TestCase
+TestMachineModel = pytest.mark.slow(MachineModel.TestCase)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from coord.errors import ErrorCode
 from coord.state.machine import Machine
 from coord.state.pagination import LISTS_MAX
@@ -47,6 +49,7 @@ def disturb(log: Applier, random: Random) -> None:
                     log.apply(Op.DELETE, DeleteRequest(name, -1).encode())
 
 
+@pytest.mark.slow
 def test_each_child_that_stays_is_listed_once() -> None:
     for seed in range(300):
         list_all(Random(seed), Applier())

@@ -152,6 +152,7 @@ def test_multi_read_answers_each_by_itself_and_watches_nothing(log: Applier) -> 
     assert len(log.watches) == 0
 
 
+@pytest.mark.slow
 def test_a_multi_read_that_asks_for_gigabytes_is_refused(log: Applier) -> None:
     log.create("/big", bytes(1_000_000))
     fitting = encode_multi([(Op.GET_DATA, look("/big"))] * (MULTI_READ_REPLY_BYTES_MAX // 1_000_100))

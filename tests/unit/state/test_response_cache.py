@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
@@ -56,7 +57,7 @@ class ResponseCacheModel(MachineModel):
 
 
 ResponseCacheModel.TestCase.settings = settings(max_examples=extent(60), stateful_step_count=30)
-TestResponseCacheModel = ResponseCacheModel.TestCase
+TestResponseCacheModel = pytest.mark.slow(ResponseCacheModel.TestCase)
 
 
 def test_only_what_everybody_may_read_is_cached() -> None:

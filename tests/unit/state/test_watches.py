@@ -361,12 +361,13 @@ class WatchesModel(RuleBasedStateMachine):
 
 
 WatchesModel.TestCase.settings = settings(max_examples=extent(150), stateful_step_count=40)
-TestWatchesModel = WatchesModel.TestCase
+TestWatchesModel = pytest.mark.slow(WatchesModel.TestCase)
 
 
 # -- costs ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_dropping_one_of_many_watchers_costs_its_own_watches() -> None:
     """With 10,000 watchers of one path and one watcher of 100,000 paths, neither slows down the other."""
     watches: Watches[Caller] = Watches()

@@ -126,6 +126,7 @@ def test_an_older_segment_cut_anywhere_is_damage(tmp_path: Path) -> None:
         assert caught.value.offset <= size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "ends", [{"close": True}, {"close": False, "vouch": True}], ids=["closed", "vouched"]
 )
@@ -147,6 +148,7 @@ def test_every_bit_of_a_log_with_a_trailer(tmp_path: Path, ends: dict[str, bool]
             assert caught.value.offset <= position
 
 
+@pytest.mark.slow
 def test_every_bit_of_a_log_that_crashed(tmp_path: Path) -> None:
     """Only the last sync lacks a proof that it was durable."""
     ((name, data),) = write_log(tmp_path, close=False).items()

@@ -229,7 +229,7 @@ class MemoryLogModel(LogModel):
 _SETTINGS = settings(
     max_examples=extent(60), stateful_step_count=30, suppress_health_check=[HealthCheck.too_slow]
 )
-TestDiskLog = DiskLogModel.TestCase
+TestDiskLog = pytest.mark.slow(DiskLogModel.TestCase)
 TestDiskLog.settings = _SETTINGS
-TestMemoryLog = MemoryLogModel.TestCase
+TestMemoryLog = pytest.mark.slow(MemoryLogModel.TestCase)
 TestMemoryLog.settings = _SETTINGS

@@ -143,6 +143,7 @@ def with_snapshot() -> WriteBatch:
     return WriteBatch(2, install=install_of(NEW), proposals=[proposal(LATER)], epochs=Epochs(3, 3))
 
 
+@pytest.mark.slow
 def test_s04_a_crash_around_a_leaders_snapshot_leaves_no_hole(root: Path, tmp_path: Path) -> None:
     """A start finds the snapshot or the old history, whichever was synced. The epoch is not ahead of it."""
     with Crashes(root, tmp_path / "crashed") as crashes, disk(root) as do:
@@ -158,6 +159,7 @@ def test_s04_a_crash_around_a_leaders_snapshot_leaves_no_hole(root: Path, tmp_pa
     assert held(root) == [*NEW, LATER], "it was acknowledged"
 
 
+@pytest.mark.slow
 def test_s04_s06_a_member_recovers_from_a_crash_at_any_moment(root: Path, tmp_path: Path) -> None:
     """Some of the old log, which the snapshot replaces, may still be there. Nothing ever follows it, even if
     the entries after the snapshot are truncated."""
@@ -214,6 +216,7 @@ def test_s05_a_snapshot_with_the_label_of_another_state_is_refused(root: Path) -
     assert "0x100000002" in damage.reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_flight", [False, True], ids=["not begun", "on its way to the disk"])
 def test_s06_a_snapshot_that_was_not_acknowledged_does_not_stay_in_memory_alone(
     root: Path, tmp_path: Path, in_flight: bool
@@ -249,6 +252,7 @@ def test_s06_a_snapshot_that_was_not_acknowledged_does_not_stay_in_memory_alone(
     assert held(root) == [*NEW, LATER]
 
 
+@pytest.mark.slow
 def test_s15_s16_a_crash_during_a_truncation_leaves_one_history(tmp_path: Path) -> None:
     """Several files are deleted, one is cut, and other records follow. No old record comes after them."""
     root = tmp_path / "root"

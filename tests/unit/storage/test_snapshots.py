@@ -67,6 +67,7 @@ def test_a_snapshot_cut_anywhere_is_damaged(tmp_path: Path) -> None:
         read(path)
 
 
+@pytest.mark.slow
 def test_a_snapshot_with_any_bit_flipped_is_damaged(tmp_path: Path) -> None:
     path = save(tmp_path, 9, 7, CHUNKS)
     data = path.read_bytes()

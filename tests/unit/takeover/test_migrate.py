@@ -43,6 +43,7 @@ async def test_a_session_survives_the_migration(tmp_path: Path) -> None:
         assert new.czxid > max(znode["stat"][0] for znode in contents["znodes"].values())
 
 
+@pytest.mark.slow
 async def test_the_members_of_an_ensemble_need_the_same_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

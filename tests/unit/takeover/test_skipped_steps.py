@@ -60,6 +60,7 @@ def all_files(directory: Path) -> set[str]:
     return {str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()}
 
 
+@pytest.mark.slow
 async def test_seeded_members_serve_all_of_the_leaders_data(tmp_path: Path) -> None:
     """With the file `initialize` on both, which was a step of older versions."""
     leader = earlier(member(tmp_path, 1))

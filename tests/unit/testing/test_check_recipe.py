@@ -93,6 +93,7 @@ def test_a_broken_recipe_fails_its_check(use, options, check, message):
     assert failure.value.__notes__ == [f"check: {check}"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "use", [lambda zk, path: ContenderQueue(zk, path).acquire(), lambda zk, path: Counter(zk, path).add(1)]
 )

@@ -86,6 +86,7 @@ def test_the_session_id_of_different_clients() -> None:
         session_id_of(True)
 
 
+@pytest.mark.slow
 async def test_only_a_client_that_is_cut_off_for_its_timeout_expires(
     mock_clock: MockClock, server: EmbeddedServer, zk: coord.Client
 ) -> None:
@@ -190,6 +191,7 @@ async def test_a_stopping_server_does_not_wait_long_for_its_clients(
             await server.stop()
 
 
+@pytest.mark.slow
 async def test_time_to_live_uses_virtual_time(mock_clock: MockClock) -> None:
     async with (
         embedded_server(tick_time=10, container_check_interval_ms=10_000) as server,

@@ -88,6 +88,7 @@ async def test_a_leader_without_a_majority_does_not_count(
         assert await zk.exists("/meanwhile")
 
 
+@pytest.mark.slow
 async def test_a_partition_without_members_is_refused(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -124,6 +125,7 @@ async def test_a_leader_without_a_majority_cannot_expire_a_session(
             await leader.expire_session(zk)
 
 
+@pytest.mark.slow
 async def test_only_a_client_that_is_cut_off_expires(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -140,6 +142,7 @@ async def test_only_a_client_that_is_cut_off_expires(
             await zk.exists("/")
 
 
+@pytest.mark.slow
 async def test_an_ensemble_of_five_survives_two_failures(autojump_clock: MockClock) -> None:
     async with embedded_ensemble(5, tick_time=0.2) as ensemble:
         await ensemble.kill_leader()
@@ -148,6 +151,7 @@ async def test_an_ensemble_of_five_survives_two_failures(autojump_clock: MockClo
             await zk.create("/a")
 
 
+@pytest.mark.slow
 async def test_each_member_has_its_own_directory(tmp_path: Path) -> None:
     async with (
         embedded_ensemble(data_dir=tmp_path) as ensemble,

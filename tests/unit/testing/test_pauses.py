@@ -74,6 +74,7 @@ async def ensemble() -> AsyncIterator[EmbeddedEnsemble]:
         yield ensemble
 
 
+@pytest.mark.slow
 async def test_a_rolling_restart_delays_no_write_for_long(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:

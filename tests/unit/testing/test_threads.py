@@ -218,6 +218,7 @@ def test_a_program_with_asyncio_keeps_its_event_loop_to_itself() -> None:
     assert asyncio.run(main()) == b"imok"
 
 
+@pytest.mark.slow
 def test_clients_for_threads_share_the_servers_time(server: ServerHandle) -> None:
     with blocking.connect(server.connect_string, timeout=10) as zk:
         zk.create("/e", ephemeral=True)
@@ -249,6 +250,7 @@ def test_a_thread_loses_its_lock_before_its_session_expires(server: ServerHandle
         hold(zk)
 
 
+@pytest.mark.slow
 def test_clients_for_asyncio_share_the_servers_time(server: ServerHandle) -> None:
     async def main() -> None:
         async with aio.connect(server.connect_string, timeout=10) as zk:
@@ -299,6 +301,7 @@ def open_files() -> int:
     return len(os.listdir("/dev/fd"))
 
 
+@pytest.mark.slow
 def test_the_block_raises_the_error_of_a_failed_server(tmp_path: Path) -> None:
     def write_until_it_has_ended(server: ServerHandle) -> None:
         with blocking.connect(server.connect_string) as zk:

@@ -132,6 +132,7 @@ def test_other_encodings_of_a_message_are_accepted(message: Message) -> None:
     assert decoded(b"".join(frame(*items) for items in frames)) == [message]
 
 
+@pytest.mark.slow
 def test_the_largest_record_fits_into_a_frame() -> None:
     message = Append(Proposal(0x7FFFFFFF_FFFFFFFE, 0x7FFFFFFF_FFFFFFFF, bytes(RECORD_BYTES_MAX)))
     assert decoded(encoded(message)) == [message]

@@ -253,6 +253,7 @@ def decode_multi(body: bytes, allowed: frozenset[Op]) -> list[tuple[int, Any]]:
     return list(operations_of(body, allowed))
 
 
+@pytest.mark.slow
 @given(st.lists(OPERATIONS, max_size=5))
 def test_multi_round_trip(operations: list[tuple[Op, Record]]) -> None:
     encoded = encode_multi(list(operations))

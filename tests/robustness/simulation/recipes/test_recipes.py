@@ -16,6 +16,8 @@ from tests.robustness.simulation.mutants import verdict
 from tests.robustness.simulation.recipes.scenarios import SCENARIOS
 from tests.support.extent import extent, nightly_only
 
+pytestmark = pytest.mark.slow
+
 REGRESSION = "recipes: the client forgets the zxid of an event"
 PLANTED_BUGS = {mutant.name: mutant for mutant in mutants() if mutant.part == "recipes"}
 

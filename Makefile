@@ -60,7 +60,13 @@ SPECIAL := browser or java or nightly or site
 quick: lint  ## after each change: lint, types, and the fast unit tests with few examples
 	COORD_TEST_EXTENT=quick $(PYTEST) --quiet -m "not ($(SLOW) or $(SPECIAL))" tests/unit tests/repository/test_tidy.py
 
-test: lint  ## lint, types, the fast tests, and a smoke test of each main job (3 minutes)
+# mypy uses one core. The first time, another one compiles the tests, which each worker would do for itself.
+$(VENV)/.compiled: $(VENV)/.ready
+	@$(BIN)/python -m pytest --collect-only >/dev/null || true  # the test run reports any error
+	@touch $@
+
+test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each main job (3 minutes)
+	@$(MAKE) --no-print-directory --jobs 2 lint $(VENV)/.compiled
 	$(PYTEST) -m "not ($(SLOW) or $(SPECIAL))"
 
 test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (9 minutes)

@@ -41,7 +41,9 @@ from tests.support.servers import free_ports
 
 SERVICE_NAME = "zk.test"
 """Resolves to the addresses of all hosts."""
-CLIENT_PORT, PEER_PORT, ELECTION_PORT = 2181, 2888, 3888
+CLIENT_PORT = 2181
+PEER_PORT = 2888
+ELECTION_PORT = 3888
 LOOPBACK = "127.0.0.1"
 _WILDCARD = "0.0.0.0"
 _REAL_PREFIX = "127.0.2."

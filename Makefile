@@ -69,13 +69,13 @@ test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each m
 	@$(MAKE) --no-print-directory --jobs 2 lint $(VENV)/.compiled
 	$(PYTEST) -m "not ($(SLOW) or $(SPECIAL))"
 
-test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (9 minutes)
+test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (7 minutes)
 	$(PYTEST) -m "$(SLOW) and not ($(SPECIAL))"
 
 test-all: lint  ## before a pull request: everything in `make test` and `make test-slow`
 	$(PYTEST)
 
-verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (15 minutes; ONLY="NAME ..." for some)
+verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (12 minutes; ONLY="NAME ..." for some)
 	$(BIN)/python -m tests.robustness.verify $(ONLY)
 
 test-console: $(VENV)/.ready  ## the console in a browser (needs Chromium)

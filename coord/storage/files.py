@@ -3,6 +3,9 @@
 A file is replaced by writing a temporary file, syncing it, renaming it and syncing the directory, so a crash
 leaves either the old or the new contents. A file name is durable only after an fsync of its directory. The
 functions that create or delete files perform it, except for the lock file and `remove_temporary_files`.
+
+An operator or a cleanup job may delete old files at any time. A file that was to be deleted and is already
+gone is therefore no error. Code that needs a file's contents gets `FileGone` when it opens the file.
 """
 
 from __future__ import annotations
@@ -211,10 +214,11 @@ def truncate_in_steps(path: Path) -> None:
 
 
 def delete_files(paths: Sequence[Path]) -> None:
-    """Delete files of one directory, durably and in this order. Raises `StorageFailed`."""
+    """Delete files of one directory, durably and in this order, unless they are already gone. Raises
+    `StorageFailed`, also if the directory itself is missing."""
     for path in paths:
         with wrap_os_errors(path):
-            path.unlink()
+            path.unlink(missing_ok=True)
     if paths:
         with wrap_os_errors(paths[0].parent):
             fsync_directory(paths[0].parent)
@@ -225,14 +229,25 @@ def delete_large_files(paths: Sequence[Path]) -> None:
     early and that its name is gone. Raises `StorageFailed`."""
     temporaries = [path.with_name(path.name + TEMPORARY_SUFFIX) for path in paths]
     for path, temporary in zip(paths, temporaries, strict=True):
-        with wrap_os_errors(path):
+        with wrap_os_errors(path), contextlib.suppress(FileNotFoundError):
             path.rename(temporary)
     if paths:
         with wrap_os_errors(paths[0].parent):
             fsync_directory(paths[0].parent)
     for path in temporaries:
-        truncate_in_steps(path)
+        with contextlib.suppress(FileGone):
+            truncate_in_steps(path)
     delete_files(temporaries)
+
+
+def total_size(paths: Iterable[Path]) -> int:
+    """Return the sum of the files' sizes. A file that was deleted after it was listed counts as empty. Raises
+    `OSError`."""
+    size = 0
+    for path in paths:
+        with contextlib.suppress(FileNotFoundError):
+            size += path.stat().st_size
+    return size
 
 
 def remove_temporary_files(directory: Path) -> list[Path]:
@@ -283,4 +298,4 @@ def has_data(directory: Path) -> bool:
     pattern skips the metadata files, which every start writes directly in `directory`."""
     with wrap_os_errors(directory):
         files = [path for path in directory.glob("*/**/*") if path.is_file()]
-        return any(path.stat().st_size for path in files)
+        return total_size(files) > 0

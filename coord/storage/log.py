@@ -170,13 +170,13 @@ class Log:
         if self.last_zxid <= after_zxid:
             return
         self.roll()
-        base_zxid = self.base_zxid
-        if base_zxid > after_zxid:
-            raise ValueError(
-                f"the log begins after zxid {base_zxid:#x}: it cannot go back to {after_zxid:#x}"
-            )
         kept = [segment for segment in self._closed if segment.first_zxid <= after_zxid]
-        offset, last_zxid = find_end(kept[-1], after_zxid) if kept else (0, base_zxid)
+        # `base_zxid` reads the oldest segment, which may be obsolete and already deleted if others are kept.
+        offset, last_zxid = find_end(kept[-1], after_zxid) if kept else (0, self.base_zxid)
+        if last_zxid > after_zxid:
+            raise ValueError(
+                f"the log begins after zxid {last_zxid:#x}: it cannot go back to {after_zxid:#x}"
+            )
         with self._failing_permanently():
             self._delete_newest(len(self._closed) - len(kept))
             if kept and last_zxid < kept[-1].last_zxid:
@@ -220,7 +220,7 @@ class Log:
     def _delete_newest(self, count: int) -> None:
         # Make each deletion durable before the next: a crash must not leave a gap.
         for _ in range(count):
-            self._closed[-1].path.unlink()
+            self._closed[-1].path.unlink(missing_ok=True)
             fsync_directory(self.directory)
             del self._closed[-1]
 
@@ -257,7 +257,7 @@ def _recover_newest(paths: list[Path]) -> tuple[list[Segment], str | None]:
             _make_durable(scan)
             return [*_older_segments(paths), scan.segment], dropped
         path = paths.pop()
-        path.unlink()
+        path.unlink(missing_ok=True)
         fsync_directory(path.parent)
         sealed = True
     return [], dropped

@@ -42,7 +42,6 @@ from coord.storage.files import (
     StorageFailed,
     UnknownFormat,
     delete_files,
-    fsync_directory,
     replace_durably,
     sync_data,
     wrap_os_errors,
@@ -425,8 +424,7 @@ def unmark_seeded(snapshot_dir: Path) -> None:
     path = snapshot_dir / _SEEDED
     with wrap_os_errors(path):
         if path.exists():
-            path.unlink()
-            fsync_directory(snapshot_dir)
+            delete_files([path])
 
 
 _TAKEOVER_FORMAT = re.compile(r"zxid=([0-9a-f]{16}) epoch=(\d+)")

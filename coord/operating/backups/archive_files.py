@@ -31,6 +31,7 @@ from coord.storage.files import (
     make_directory,
     remove_temporary_files,
     replace_durably,
+    total_size,
     wrap_os_errors,
 )
 from coord.storage.segments import first_zxid_of, read_header, segment_paths
@@ -75,11 +76,9 @@ def _archive_snapshot(snapshot_dir: Path, directory: Path, *, is_needed: bool) -
     if not available:
         return 0
     with wrap_os_errors(directory):
-        log_bytes = sum(
-            path.stat().st_size for path in segment_paths(directory) if first_zxid_of(path) > last
-        )
+        log_bytes = total_size(path for path in segment_paths(directory) if first_zxid_of(path) > last)
     with wrap_os_errors(snapshot_dir):
-        if not is_needed and last and log_bytes < available[0].stat().st_size:
+        if not is_needed and last and log_bytes < total_size(available[:1]):
             return 0
     with snapshots.prevent_purge(snapshot_dir):
         newest = snapshots.newest_valid(snapshot_dir)

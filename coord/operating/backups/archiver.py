@@ -21,6 +21,7 @@ from coord.replica.replica import Replica
 from coord.server.disk import background_process
 from coord.server.disk.writer import Disk
 from coord.server.threads import in_thread
+from coord.storage.files import total_size
 from coord.storage.segments import Segment
 
 log = logging.getLogger("coord.storage")
@@ -116,7 +117,7 @@ class Archiver:
     def _can_retain(self, backlog: list[Segment]) -> bool:
         assert self._log_dir is not None
         try:
-            size = sum(segment.path.stat().st_size for segment in backlog)
+            size = total_size(segment.path for segment in backlog)
             return size < min(BACKLOG_BYTES_MAX, shutil.disk_usage(self._log_dir).free)
-        except OSError:  # A file may have just been deleted. The next snapshot checks again.
+        except OSError:  # The next snapshot checks again.
             return True

@@ -22,7 +22,7 @@ from coord.replica.audit import digest_names, names_of
 from coord.replica.request_parts import parts_of
 from coord.state.snapshot_codec import SnapshotScanner
 from coord.storage import backup_file, snapshots
-from coord.storage.files import FileGone, StorageDamaged
+from coord.storage.files import FileGone, StorageDamaged, total_size
 from coord.storage.metadata_files import add_version_hint
 from coord.storage.segments import first_zxid_of, read_valid_prefix, scan_segment
 from coord.wire.log_entry import Batch
@@ -170,14 +170,14 @@ class Inspector:
             self.report_damage(error)
 
     def _snapshot(self, path: Path) -> None:
-        snapshot, size = snapshots.verify(path), path.stat().st_size
+        snapshot, size = snapshots.verify(path), total_size([path])
         self._report(
             f"{path}: {format_size(size)}, state at zxid {in_hex(snapshot.zxid)}",
             {"file": str(path), "kind": "snapshot", "bytes": size, "zxid": in_hex(snapshot.zxid)},
         )
 
     def _segment(self, path: Path, has_successor: bool) -> None:
-        size, scan = path.stat().st_size, scan_segment(path, has_successor)
+        size, scan = total_size([path]), scan_segment(path, has_successor)
         first = last = None
         for first_zxid, last_zxid, payload in read_valid_prefix(path):
             first, last = first or (first_zxid, payload), (last_zxid, payload)

@@ -195,7 +195,11 @@ def _require_zookeeper_unchanged(config: Config) -> None:
     taken_over_at = (coord_dir / "owner").stat().st_mtime
     for directory in (config.data_dir, config.log_dir):
         for path in sorted((directory / DIRECTORY).glob("*")) if directory else ():
-            if path.stat().st_mtime > taken_over_at and _zookeeper_has_more(config):
+            try:
+                modified_at = path.stat().st_mtime
+            except FileNotFoundError:  # A cleanup job has just deleted it.
+                continue
+            if modified_at > taken_over_at and _zookeeper_has_more(config):
                 raise CannotTakeOver(
                     f"ZooKeeper has written {path} since the takeover; move {coord_dir} away to repeat the "
                     "takeover, or start without --take-over"

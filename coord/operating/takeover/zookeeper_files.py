@@ -18,7 +18,7 @@ from coord.operating.backups.new_ensemble import skip_epochs
 from coord.operating.takeover.replay import Replay, ZooKeeperHistory, ZooKeeperState
 from coord.state.machine import Machine
 from coord.state.tree import CONTAINER
-from coord.storage.files import StorageDamaged, make_directory, replace_durably, wrap_os_errors
+from coord.storage.files import StorageDamaged, make_directory, replace_durably, total_size, wrap_os_errors
 from coord.storage.zookeeper import snapshot as snapshot_file
 from coord.storage.zookeeper import transaction_log as log_file
 from coord.storage.zookeeper.data_directories import DIRECTORY, files_matching, zxid_of
@@ -177,7 +177,8 @@ class FileHistory(ZooKeeperHistory):
             raise StorageDamaged(
                 self._source, 0, f"replaying the log does not produce a valid tree: {error}"
             ) from None
-        empty = (f"{path} is empty" for path in self._offsets if not path.stat().st_size)
+        # ZooKeeper may have purged the older files since they were read.
+        empty = (f"{path} is empty" for path in self._offsets if not total_size([path]) and path.exists())
         state.warnings = [*self.warnings, *empty, *state.warnings]
         state.epoch = self._accepted_epoch()
         state.files = [self._source, *self._offsets]

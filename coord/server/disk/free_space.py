@@ -24,7 +24,7 @@ from coord.limits import SEGMENT_BYTES_TARGET
 from coord.logs import fields
 from coord.server.disk.disk_owner import lock_directories
 from coord.storage import snapshots as snapshot_files
-from coord.storage.files import StorageFailed, delete_large_files
+from coord.storage.files import StorageFailed, delete_large_files, total_size
 from coord.storage.log import Log
 from coord.storage.metadata_files import LOG_DIR, SNAPSHOT_DIR
 from coord.storage.segments import first_zxid_of, segment_paths
@@ -110,11 +110,11 @@ class FreeSpace:
         return self._free_bytes < self._needed + size
 
     def _estimate_snapshot_size(self) -> None:
-        with suppress(OSError, StorageFailed):  # files may be purged concurrently
+        with suppress(OSError, StorageFailed):  # the next write reports a failed disk
             last = snapshot_files.paths_after(self._snapshots, -1)[:1]
             saved = max(map(first_zxid_of, last), default=0)
             since = [path for path in segment_paths(self._segments) if first_zxid_of(path) > saved]
-            self._needed = sum(path.stat().st_size for path in (*last, *since))
+            self._needed = total_size([*last, *since])
 
 
 def reclaim_space(coord_dir: Path, coord_log_dir: Path, *, purge_log: bool) -> int:
@@ -129,6 +129,6 @@ def reclaim_space(coord_dir: Path, coord_log_dir: Path, *, purge_log: bool) -> i
         journal = Log.open(coord_log_dir / LOG_DIR)
         try:
             delete_large_files(journal.purge(saved) if purge_log else [])
-            return sum(segment.path.stat().st_size for segment in journal.closed_segments())
+            return total_size(segment.path for segment in journal.closed_segments())
         finally:
             journal.close()

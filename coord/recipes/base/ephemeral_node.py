@@ -216,15 +216,20 @@ class EphemeralNode:
             elif owner and owner in self.sessions:  # left by an earlier session of ours
                 await self._zk.delete(self.path)
                 return None
-        seconds = self.takeover_seconds
-        with trio.move_on_after(TAKEOVER_TIMEOUTS * self._zk.session.timeout if seconds is None else seconds):
-            long_wait = LongWait(f"session {in_hex(owner)} to give up the znode {self.path}")
-            await long_wait.wait(partial(self._wait_until_replaced, stat.czxid))
-            return None
-        latest = await self._zk.exists(self.path, linearizable=True)
-        if latest is not None and latest.czxid == stat.czxid:
+        if await self._outlives_takeover(self.path, stat):
             raise self._name_taken()
         return None
+
+    async def _outlives_takeover(self, path: str, stat: Stat) -> bool:
+        """Wait until another owner's znode is gone, for as long as a dead session needs to expire. Return
+        whether the znode still exists."""
+        seconds = self.takeover_seconds
+        with trio.move_on_after(TAKEOVER_TIMEOUTS * self._zk.session.timeout if seconds is None else seconds):
+            long_wait = LongWait(f"session {in_hex(stat.ephemeral_owner)} to give up the znode {path}")
+            await long_wait.wait(partial(self._wait_until_replaced, path, stat.czxid))
+            return False
+        latest = await self._zk.exists(path, linearizable=True)
+        return latest is not None and latest.czxid == stat.czxid
 
     async def _restore(self, znode: OwnZnode) -> None:
         while True:
@@ -242,7 +247,7 @@ class EphemeralNode:
         while session.id == znode.session_id:
             with await confirmed_guard(self._zk, Loss.DEADLINE) as guard:  # exits if the session may be lost
                 self.present.value = not guard.lost and session.id == znode.session_id
-                await self._wait_until_replaced(znode.czxid)
+                await self._wait_until_replaced(self.path, znode.czxid)
                 return
             self.present.value = False  # the session may have expired; the next server will tell
             await self._wait_until_writable()
@@ -253,11 +258,11 @@ class EphemeralNode:
     async def _wait_until_writable(self) -> None:
         await self._zk.session.state.wait_value(lambda state: state is not SessionState.CONNECTED_READ_ONLY)
 
-    async def _wait_until_replaced(self, czxid: int) -> None:
+    async def _wait_until_replaced(self, path: str, czxid: int) -> None:
         """Return when the znode with this czxid is gone. Changes to its data do not count."""
         while True:
             with self._zk.watch() as watch:
-                stat = await self._zk.exists(self.path, watch=watch)
+                stat = await self._zk.exists(path, watch=watch)
                 if stat is None or stat.czxid != czxid:
                     return
                 await watch.wait()

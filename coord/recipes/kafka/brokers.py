@@ -4,8 +4,10 @@
 
 - A broker's epoch is the czxid of its registration, so it reveals a restart that leaves the ids unchanged.
 - After a session expires, the broker registers again with a new epoch, for as long as its block runs.
-- If another client or task has our id, we wait long enough for a dead session to expire, and then raise
-  `BrokerIdTaken`. A registration from our own earlier session is deleted without waiting.
+- Each registration increments the version of `/brokers/ids`, which lets a write check that the brokers'
+  epochs are still those that it has read.
+- If another client or task has our id or endpoint, we wait long enough for a dead session to expire, and then
+  raise `BrokerIdTaken` or `EndpointTaken`. A registration from our own earlier session is deleted at once.
 - For a controlled shutdown, call `leave` first. The controller then elects other partition leaders.
 
 Synopsis::
@@ -21,7 +23,7 @@ Synopsis::
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -30,7 +32,7 @@ from typing import Final, TypeVar
 
 from trio_util import AsyncBool, AsyncValue
 
-from coord import Client, CoordError, Loss, NodeExists, NoNode, SessionExpired, Stat, States, Watch
+from coord import Client, CoordError, Loss, NoAuth, NodeExists, NoNode, SessionExpired, Stat, States, Watch
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt
@@ -41,10 +43,12 @@ from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BrokerIdTaken, ControllerMoved, EndpointTaken
 from coord.recipes.kafka.controller_term import Term, as_controller
 from coord.recipes.kafka.records import (
+    BROKERS,
     CONTROLLER,
     RESERVED_BROKER_ID_MAX,
     SEQUENCE_ID,
     BrokerInfo,
+    Listener,
     ShutdownRequest,
     broker_path,
     check_broker,
@@ -90,19 +94,49 @@ class _BrokerNode(EphemeralNode):
         self._info = info
 
     async def _create_znode(self) -> Stat:
+        await self._wait_for_endpoints()
+        with suppress(NoAuth):  # a registration needs only the permission to create
+            return await self._register(increment_parent=True)
+        return await self._register(increment_parent=False)
+
+    async def _register(self, *, increment_parent: bool) -> Stat:
         data = encode_broker(self._info, timestamp_ms=round(time.time() * 1000), attempt_id=self._attempt_id)
-        await self._registry._check_endpoints_free(self._info)
         transaction = self._zk.transaction()
+        if increment_parent:
+            parent = self._registry.chroot + BROKERS
+            parent_data, _ = await self._zk.get(parent)
+            transaction.set(parent, parent_data)
         # Create the znode empty and then fill it: only the reply to a set has the Stat with the epoch.
         transaction.create(self.path, None, ephemeral=True)
         transaction.set(self.path, data, version=0)
-        _, stat = await transaction.commit()
+        *_, stat = await transaction.commit()
         assert isinstance(stat, Stat)
         return stat
+
+    async def _wait_for_endpoints(self) -> None:
+        """Return when no other broker has one of our endpoints. Raises `EndpointTaken` if one stays alive."""
+        while conflict := _find_endpoint_conflict(self._info, (await self._registry.brokers()).values()):
+            other, endpoint = conflict
+            path = self._registry._path(other.id)
+            stat = await self._zk.exists(path)
+            if stat is not None and stat.czxid == other.epoch and await self._outlives_takeover(path, stat):
+                text = f"{endpoint.host}:{endpoint.port} is already used by broker {other.id}"
+                raise EndpointTaken(text, path=path)
 
     def _name_taken(self) -> CoordError:
         text = f"another client is already registered as broker {self._info.id}"
         return BrokerIdTaken(text, path=self.path)
+
+
+def _find_endpoint_conflict(info: BrokerInfo, brokers: Iterable[Broker]) -> tuple[Broker, Listener] | None:
+    ours = {(endpoint.host, endpoint.port) for endpoint in info.endpoints}
+    for other in brokers:
+        if other.id == info.id or other.info is None:
+            continue
+        for endpoint in other.info.endpoints:
+            if (endpoint.host, endpoint.port) in ours:
+                return other, endpoint
+    return None
 
 
 class BrokerRegistry:
@@ -120,9 +154,9 @@ class BrokerRegistry:
     ) -> AsyncIterator[Registration]:
         """Register the broker for the block, also in later sessions.
 
-        If `info` has no id, one is generated. Raises `EndpointTaken`, and `BrokerIdTaken` if another broker
-        has the id for longer than `takeover_seconds` (1.5 session timeouts if None). Raises ValueError for
-        an `info` that Kafka would refuse.
+        If `info` has no id, one is generated. Raises `BrokerIdTaken` or `EndpointTaken` if another broker has
+        the id or an endpoint for longer than `takeover_seconds` (1.5 session timeouts if None). Raises
+        ValueError for an `info` that Kafka would refuse.
         """
         check_broker(info)
         broker_id = await self._new_id() if info.id is None else info.id
@@ -161,18 +195,6 @@ class BrokerRegistry:
                 with suppress(NoNode):
                     return (await self._zk.set(path, b"")).version + RESERVED_BROKER_ID_MAX
                 await self._zk.ensure_path(path)
-
-    async def _check_endpoints_free(self, info: BrokerInfo) -> None:
-        ours = {(endpoint.host, endpoint.port) for endpoint in info.endpoints}
-        for other in (await self.brokers()).values():
-            if other.id == info.id or other.info is None:
-                continue
-            for endpoint in other.info.endpoints:
-                if (endpoint.host, endpoint.port) in ours:
-                    raise EndpointTaken(
-                        f"{endpoint.host}:{endpoint.port} is already used by broker {other.id}",
-                        path=self._path(other.id),
-                    )
 
     def _path(self, broker_id: int) -> str:
         return self.chroot + broker_path(broker_id)

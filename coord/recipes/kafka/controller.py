@@ -28,7 +28,7 @@ from typing import Final, NoReturn
 
 from coord import Client, NoNode, Watch, get_many, read_or_watch
 from coord.recipes.kafka import partition_leaders
-from coord.recipes.kafka.controller_term import Term
+from coord.recipes.kafka.controller_term import Term, check_chroot
 from coord.recipes.kafka.partition_rules import ClusterState
 from coord.recipes.kafka.records import (
     BROKERS,
@@ -76,7 +76,8 @@ class Controller:
     With `unclean`, an out-of-sync replica may lead if no other is left, which loses the data that it lacks.
     With `rebalance`, preferred leaders take over again as soon as they can, and otherwise only on request.
     With `assume_in_sync`, every live replica counts as in sync, which suits brokers that have no data to
-    replicate. Otherwise only a partition's leader adds in-sync replicas (`Topics.change_isr`).
+    replicate: a partition then has a leader whenever one of its replicas is registered. Otherwise only a
+    partition's leader adds in-sync replicas (`Topics.change_isr`).
     """
 
     def __init__(
@@ -96,7 +97,9 @@ class Controller:
         self._assume_in_sync = assume_in_sync
 
     async def run(self, term: Term) -> NoReturn:
-        """Act as the controller until cancelled. Raises `ControllerMoved` if another one has taken over."""
+        """Act as the controller until cancelled. Raises `ControllerMoved` if another one has taken over,
+        and ValueError if `term` belongs to another chroot."""
+        check_chroot(term, self._chroot)
         epochs: dict[int, int] = {}  # the brokers' epochs in the last round
         with self._zk.watch() as watch:
             while True:
@@ -129,7 +132,7 @@ class Controller:
         finished = await partition_leaders.begin_reassignments(self._topics, term, requests.reassignments)
         leaving = {request.broker_id for request in requests.shutdowns.values() if _is_current(request, live)}
         caught_up = live.keys() if self._assume_in_sync else ()
-        cluster = ClusterState(live.keys(), caught_up, leaving, self._unclean, live)
+        cluster = ClusterState(live.keys(), caught_up, leaving, self._unclean, live, self._assume_in_sync)
         preferred = self._rebalance or requests.elections
         await partition_leaders.elect_leaders(self._topics, term, cluster, preferred=preferred)
         await partition_leaders.end_reassignments(self._topics, term, live.keys() - leaving)

@@ -61,6 +61,15 @@ class Term(Grant):
         return FencedTransaction(self._client.transaction(), fence, self.zk_version, self._mark_lost)
 
 
+def check_chroot(term: Term, chroot: str) -> None:
+    """Raise ValueError unless `term` makes its holder the controller of the cluster below `chroot`."""
+    if term.chroot != chroot:
+        raise ValueError(
+            f"expected a term for the chroot {chroot or '/'!r}, but got one for {term.chroot or '/'!r}: pass "
+            "the same chroot to BrokerRegistry, Controller and Topics"
+        )
+
+
 async def campaign(client: Client, chroot: str, broker_id: int, attempt_id: bytes) -> ElectionResult:
     """Wait until there is no controller, and become the controller.
 

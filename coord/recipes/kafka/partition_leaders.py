@@ -18,6 +18,7 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 
 from coord import BadVersion, Client, NodeExists, NoNode, NotEmpty, RequestTooLarge, Stat, read_or_watch
 from coord.recipes.kafka.controller_term import Term
+from coord.recipes.kafka.decision_log import Decision, log_decisions
 from coord.recipes.kafka.partition_rules import (
     ClusterState,
     after_failure,
@@ -106,6 +107,8 @@ async def elect_leaders(
             with Retry(*CONFLICTS, new_session=False):  # suppresses conflicts and lost replies
                 await _write(topics, term, chunk)
                 destination = changed
+                decisions = (Decision(key, states.get(key, (None,))[0], new) for key, new, _, _ in chunk)
+                log_decisions(decisions, assume_in_sync=cluster.assume_in_sync)
             destination.update({change.key: change.state for change in chunk})
         if unconfirmed:
             batch = 1  # so that one conflict does not delay the other partitions

@@ -132,13 +132,21 @@ def end_reassignment(
     live: Collection[int],
     controller_epoch: int,
 ) -> tuple[TopicRecord, PartitionState] | None:
-    """Return the topic's record and the partition's state after the reassignment. Returns None if a target
-    replica is not in sync yet, or if none of them can lead."""
+    """Return the topic's record and the partition's state after the reassignment. Returns None if it
+    cannot end yet.
+
+    A move ends when all target replicas are in sync and one of them can lead. A cancelled move, whose target
+    is the original replicas, needs only one of them in sync, and may leave an offline partition offline.
+    """
     target = target_of(record, partition)
-    leader = state.leader if state.leader in target else first_eligible(target, state.isr, live)
-    if leader is None or not set(target) <= set(state.isr):
-        return None
     isr = tuple(broker for broker in state.isr if broker in target)
+    is_cancelled = set(target) == set(origin_of(record, partition))
+    if not isr or (len(isr) < len(target) and not is_cancelled):
+        return None
+    keeps_leader = state.leader in target or (is_cancelled and state.leader == NO_LEADER)
+    leader = state.leader if keeps_leader else first_eligible(target, isr, live)
+    if leader is None:
+        return None
     return _with_replicas(record, partition, target), _next_state(state, leader, isr, controller_epoch)
 
 
@@ -242,6 +250,8 @@ class ClusterState:
     """Whether an out-of-sync replica may lead if no other is left, which loses the data that it lacks."""
     epochs: Mapping[int, int] = field(default_factory=dict)
     """The epoch of each broker, which is the czxid of its registration."""
+    assume_in_sync: bool = False
+    """Whether the brokers have no data, so that any live replica can lead."""
 
 
 def restarted_replicas(state: PartitionState, mzxid: int, epochs: Mapping[int, int]) -> set[int]:
@@ -268,7 +278,8 @@ def decide_state(
         return first_state(replicas, staying, controller_epoch) or first_state(
             replicas, live, controller_epoch
         )
-    new = after_failure(replicas, state, live, controller_epoch, unclean=cluster.unclean)
+    any_may_lead = cluster.unclean or cluster.assume_in_sync
+    new = after_failure(replicas, state, live, controller_epoch, unclean=any_may_lead)
     new = after_return(replicas, new, staying & set(cluster.caught_up), controller_epoch)
     if preferred:
         new = to_preferred(replicas, new, staying, controller_epoch)

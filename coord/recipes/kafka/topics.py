@@ -5,9 +5,7 @@
 - No controller validates what it finds in the znodes, so Kafka's checks are applied here, before the write.
 - After a lost reply, a method checks whether its write was applied, or retries if that is harmless. The
   writes do not depend on a session, so a method continues in the next one.
-- A leader can change the in-sync replicas (ISR) only while it is registered and leads in the same leader
-  epoch. The same transaction notifies the controller. An added broker must be registered and not shutting
-  down.
+- `kafka.isr_changes` writes a leader's changes to the in-sync replicas (ISR).
 
 Synopsis::
 
@@ -22,42 +20,38 @@ Synopsis::
 from __future__ import annotations
 
 import base64
+import logging
 import random
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from typing import TypeVar
+from typing import Final, TypeVar
+from weakref import WeakSet
 
 from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, States, Watch, read_or_watch
 from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.names import stripped_path
-from coord.recipes.errors import NotLeader
 from coord.recipes.kafka import partition_leaders, views
-from coord.recipes.kafka.controller_term import Term
+from coord.recipes.kafka.controller_term import Term, check_chroot
+from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.partition_rules import (
     ClusterState,
     assign,
     origin_of,
-    restarted_replicas,
     target_of,
-    with_isr,
 )
 from coord.recipes.kafka.records import (
     ADMIN,
     CONTROLLER,
     DELETE_TOPICS,
-    ISR_CHANGE,
-    ISR_CHANGES,
     PREFERRED_ELECTION,
     REASSIGN_PARTITIONS,
-    SHUTDOWNS,
     TOPICS,
     PartitionState,
     Replicas,
     TopicPartition,
     TopicRecord,
-    broker_path,
     check_int,
     check_topic,
     checked_replicas,
@@ -67,15 +61,23 @@ from coord.recipes.kafka.records import (
     deletion_marker_path,
     encode_partitions,
     encode_reassignment,
-    encode_state,
     encode_topic,
     state_path,
     topic_path,
 )
 from coord.recipes.kafka.views import BrokerView, TopicsView
 from coord.retry import Retry
+from coord.urgent_warning import warn
 
 T = TypeVar("T")
+
+logger = logging.getLogger("recipes")
+
+_CAUGHT_UP_WARNING: Final = (
+    "Topics.settle() was called without caught_up, so every live broker counts as in sync, and an empty "
+    "replica can become the leader: pass caught_up=() if brokers hold data, or caught_up=live if they do not"
+)
+_warned_of_caught_up: Final[WeakSet[Client]] = WeakSet()
 
 
 class Topics:
@@ -84,6 +86,7 @@ class Topics:
     def __init__(self, zk: Client, chroot: str = "") -> None:
         self.zk = zk
         self.chroot = stripped_path(chroot or "/")
+        self._isr_writer = IsrWriter(zk, self.chroot)
 
     # -- changes, and requests to the controller ------------------------------------------------------
 
@@ -286,47 +289,25 @@ class Topics:
         leader_epoch: int,
         add: Collection[int] = (),
         remove: Collection[int] = (),
+        broker_epochs: Mapping[int, int] | None = None,
     ) -> PartitionState:
         """As the partition's leader, add and remove in-sync replicas; returns the new state.
 
-        Brokers in `add` that are not registered, are shutting down or have no replica are ignored. Raises
-        `NotLeader` unless broker `leader` leads the partition in `leader_epoch` and has stayed registered,
-        and `SessionExpired`, because a broker's leadership ends with its session.
+        Pass `broker_epochs` if brokers hold data. It maps each broker in `add` to the epoch of the
+        registration in which it has caught up, so that a broker that has restarted since then is not added
+        (Kafka's KIP-903). It may also have the leader's own epoch.
+
+        Brokers in `add` that are not registered, are shutting down or have no replica are not added either.
+        Raises `NotLeader` unless broker `leader` leads the partition in `leader_epoch` and has stayed
+        registered, and `SessionExpired`, because a broker's leadership ends with its session.
         """
-        add, remove, path = set(add), set(remove), self.chroot + state_path(*which)
-        while True:
-            node = await read_or_watch(self.zk, self.zk.get, path, None, linearizable=True)
-            current = None if node is None else decode_state(*which, node[0])
-            if (
-                node is None
-                or current is None
-                or (current.leader, current.leader_epoch) != (leader, leader_epoch)
-            ):
-                text = f"broker {leader} is not the leader of {which} in epoch {leader_epoch}"
-                raise NotLeader(f"{text}; the current state is {current}", path=path)
-            epochs = await views.read_epochs(self.zk, self.chroot)
-            stale = restarted_replicas(current, node[1].mzxid, epochs)
-            if leader not in epochs or leader in stale:
-                what = "has restarted since it became the leader" if leader in stale else "is not registered"
-                raise NotLeader(f"broker {leader} {what}", path=self.chroot + broker_path(leader))
-            stored = await self._record(which.topic)
-            replicas = () if stored is None else stored[0].replicas.get(which.partition, ())
-            leaving = {name.partition("-")[0] for name in await self._names(SHUTDOWNS)} if add else set()
-            eligible = {broker for broker in add if broker in epochs and str(broker) not in leaving}
-            if with_isr(replicas, current, eligible, remove) is current:
-                return current
-            # Remove restarted followers now: this write's newer mzxid hides the restart from the controller.
-            new = with_isr(replicas, current, eligible, remove | stale)
-            with Retry(BadVersion, new_session=False):
-                transaction = self.zk.transaction()
-                transaction.set(path, encode_state(new), version=node[1].version)
-                for broker in {leader, *eligible}:
-                    transaction.check(self.chroot + broker_path(broker))
-                transaction.create(self.chroot + ISR_CHANGE, encode_partitions([which]), sequential=True)
-                with suppress(NoNode):  # a broker is gone, or the parent of the notification is missing
-                    await transaction.commit()
-                    return new
-                await self.zk.ensure_path(self.chroot + ISR_CHANGES)
+        added, epochs = frozenset(add), dict(broker_epochs or {})
+        if broker_epochs is not None and (missing := sorted(added - epochs.keys())):
+            raise ValueError(
+                f"broker_epochs needs an epoch for each broker in add, but has none for {missing}"
+            )
+        change = IsrChange(TopicPartition(*which), leader, leader_epoch, added, frozenset(remove), epochs)
+        return await self._isr_writer.apply(change)
 
     # -- reading --------------------------------------------------------------------------------------
 
@@ -402,9 +383,16 @@ class Topics:
         what changed.
 
         In this order: leaders that are down or have restarted are replaced, brokers in `caught_up` become in
-        sync again (None means all live ones), preferred leaders lead again where possible, and brokers in
-        `leaving` give up their leadership.
+        sync again, preferred leaders lead again where possible, and brokers in `leaving` give up their
+        leadership.
+
+        Always pass `caught_up`: ``()`` if brokers hold data, and `live` if they do not. None means `live`,
+        and logs a warning once for each client. Raises ValueError if `term` belongs to another chroot.
         """
+        check_chroot(term, self.chroot)
+        if caught_up is None and self.zk not in _warned_of_caught_up:
+            _warned_of_caught_up.add(self.zk)
+            warn(logger, _CAUGHT_UP_WARNING)
         live, epochs = set(live), await views.read_epochs(self.zk, self.chroot)
         cluster = ClusterState(
             live, live if caught_up is None else set(caught_up), set(leaving), unclean, epochs

@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from coord import Client, Stat, Watch, get_many, read_or_watch
+from coord import Client, Stat, Transaction, Watch, get_many, read_or_watch
+from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.records import (
     BROKERS,
@@ -122,6 +123,28 @@ async def read_brokers(zk: Client, chroot: str, watch: Watch | None = None) -> d
 
 async def read_epochs(zk: Client, chroot: str) -> dict[int, int]:
     return {broker.id: broker.epoch for broker in (await read_brokers(zk, chroot)).values()}
+
+
+@dataclass(frozen=True)
+class Registrations:
+    """The epochs of registered brokers, and the version that their parent `path` had before the read."""
+
+    epochs: dict[int, int]
+    path: str
+    version: int | None
+
+    def check_unchanged(self, transaction: Transaction | FencedTransaction) -> None:
+        """Make `transaction` fail with `BadVersion` if any broker has registered since the read."""
+        if self.version is not None:
+            transaction.check(self.path, self.version)
+
+
+async def read_registrations(zk: Client, chroot: str, brokers: Iterable[int]) -> Registrations:
+    """The epochs of those `brokers` that are registered."""
+    ids, path = list(brokers), chroot + BROKERS
+    parent, *nodes = await get_many(zk, [path, *(chroot + broker_path(broker) for broker in ids)])
+    epochs = {broker: node.stat.czxid for broker, node in zip(ids, nodes, strict=True) if node is not None}
+    return Registrations(epochs, path, None if parent is None else parent.stat.version)
 
 
 async def read_topics(

@@ -111,7 +111,7 @@ async def test_two_brokers_cannot_have_the_same_endpoint(zk: Client) -> None:
     registry = BrokerRegistry(zk)
     async with registry.register(info(1, 9000)):
         with pytest.raises(EndpointTaken, match="broker 1"):
-            async with registry.register(info(2, 9000)):
+            async with registry.register(info(2, 9000), takeover_seconds=0.1):
                 pytest.fail("registered")
 
 

@@ -80,9 +80,7 @@ async def test_leaders_follow_the_brokers(zk: Client) -> None:
             assert await until_led(topics, 2) == PartitionState(2, 2, 1, (2,))
         assert await until_led(topics, NO_LEADER) == PartitionState(NO_LEADER, 3, 1, (2,))
         async with broker(zk, 1):
-            await topics.create("other", {0: [1]})
-            await until_led(topics, 1, TopicPartition("other", 0))
-            assert await topics.state(ORDERS) == PartitionState(NO_LEADER, 3, 1, (2,))  # it was not in sync
+            assert await until_led(topics, 1) == PartitionState(1, 4, 1, (1,))
 
 
 async def test_a_replica_is_in_sync_when_its_leader_reports_it(zk: Client) -> None:

@@ -1,0 +1,48 @@
+"""Logs the controller's changes to partition states.
+
+Warnings name every partition that is offline or has had an unclean election, so that an operator can find out
+later which data was at risk. All other changes are only counted.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Iterable
+from typing import Final, NamedTuple
+
+from coord.recipes.kafka.records import NO_LEADER, PartitionState, TopicPartition
+
+logger = logging.getLogger("recipes")
+
+_UNCLEAN: Final = "unclean election for %s: broker %d leads, and loses any data that only the brokers %s have"
+
+
+class Decision(NamedTuple):
+    key: TopicPartition
+    old: PartitionState | None
+    new: PartitionState
+
+
+def log_decisions(decisions: Iterable[Decision], *, assume_in_sync: bool) -> None:
+    """Log states that were written. With `assume_in_sync`, no election counts as unclean."""
+    offline: list[TopicPartition] = []
+    new_leaders = new_isrs = 0
+    for key, old, new in decisions:
+        if old is not None and old.leader == new.leader:
+            new_isrs += 1
+        elif new.leader == NO_LEADER:
+            offline.append(key)
+        else:
+            new_leaders += 1
+            if old is not None and new.leader not in old.isr and not assume_in_sync:
+                logger.warning(_UNCLEAN, key, new.leader, list(old.isr))
+    log_offline(offline)
+    if new_leaders or new_isrs:
+        text = "the controller updated partitions: %d with a new leader, %d with only a new ISR"
+        logger.info(text, new_leaders, new_isrs)
+
+
+def log_offline(partitions: Collection[TopicPartition]) -> None:
+    if partitions:
+        names = ", ".join(map(str, partitions))
+        logger.warning("partitions are offline because no in-sync replica is registered: %s", names)

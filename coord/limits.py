@@ -261,6 +261,10 @@ REPORT_INTERVAL_TICKS = 2
 """Expiry ticks between a follower's reports of its active sessions to the leader."""
 
 # -- storage ------------------------------------------------------------------------------------------
+HUNG_DISK_SECONDS = 10
+"""A disk hangs if an operation on it makes no progress for this long. A leader does not rely on a follower
+that has acknowledged nothing for this long."""
+
 SNAPSHOT_ENTRIES = 100_000
 """`snapCount`: after this many log entries a new segment begins and a snapshot is made."""
 

@@ -33,6 +33,15 @@ groups:
       summary: "One more failure stops the ensemble of {{ $labels.instance }}"
       description: "{{ $labels.instance }} leads with the least possible majority: if one more voter fails, no client is served."
 
+  - alert: a disk hangs
+    expr: disk_unresponsive_time > 0
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: "The disk of {{ $labels.instance }} is not responding"
+      description: "The disk of {{ $labels.instance }} has not responded for {{ $value }} ms, so this server cannot store writes. Do not restart another member until the disk is repaired."
+
   - alert: a member is protected less than others
     expr: missing_guards > 0
     for: 1h

@@ -80,6 +80,8 @@ class OperatorHooks(ServerHooks):
             self._nursery.start_soon(SecurityMonitor(self._replica.members).run)
 
     def on_storage_opened(self, disk: Disk, snapshots: Path) -> PurgeLimit | None:
+        assert self.view is not None
+        self.view.disk_monitor = disk.monitor
         config = self._replica.config
         if config.archive_dir is None:
             return None

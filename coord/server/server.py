@@ -145,7 +145,10 @@ class Server:
         """
         environment = self._environment
         loaded, environment.preloaded_state = environment.preloaded_state, None  # a restart reads the disk
-        with recover(self.config, environment.memory_disk, environment.seconds, loaded) as recovered:
+        with (
+            recover(self.config, environment.memory_disk, environment.seconds, loaded) as recovered,
+            recovered.disk.monitor.running() if self.config.data_dir else nullcontext(),
+        ):
             await self._serve(recovered, task_status)
 
     async def _serve(self, recovered: Recovered, task_status: trio.TaskStatus[Server]) -> None:
@@ -225,7 +228,8 @@ class Server:
             run_snapshots, self._snapshots_due, disk, directory, keep, replica.totals, on_failure, purge_limit
         )
         if config.is_ensemble:
-            nursery.start_soon(save_watermark_periodically, replica.peer, directory.parent)
+            writes = disk.monitor.watermark_writes
+            nursery.start_soon(save_watermark_periodically, replica.peer, directory.parent, writes)
 
     async def _start_member_network(self, nursery: trio.Nursery, sockets: SocketSelector) -> None:
         """Start the connections to the other members. Every iteration updates them from now on."""

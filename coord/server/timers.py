@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +17,7 @@ import trio
 from coord.replica.iteration import IoLayer
 from coord.replica.replica import Replica
 from coord.server import log_ages
+from coord.server.disk.disk_monitor import DiskActivity
 from coord.server.log_ages import LogAges
 from coord.server.threads import in_thread
 from coord.state.tree import CONTAINER
@@ -79,20 +79,23 @@ async def run_zab_timer(io_layer: IoLayer) -> None:
 WATERMARK_SAVE_SECONDS: Final = 0.1
 WATERMARK_SYNC_SECONDS: Final = 1.0
 """The interval between syncs of the watermark, and the timeout for the last one at shutdown."""
+WATERMARK_IDLE_SECONDS: Final = 10.0
+"""The interval at which an unchanged watermark is saved again, so that an idle member notices a hung disk."""
 
 
-async def save_watermark_periodically(peer: Peer, directory: Path) -> None:
+async def save_watermark_periodically(peer: Peer, directory: Path, activity: DiskActivity) -> None:
     """Save the commit watermark (the highest zxid known to be committed) in the background, so that no write
-    waits for it. Save it once more on cancellation."""
+    waits for it. Save it once more on cancellation. `activity` tracks the writes."""
     saved = synced = 0
     sync_at = trio.current_time()
     try:
         while True:
             await trio.sleep(WATERMARK_SAVE_SECONDS)
             zxid = peer.status().durable_watermark or saved
-            sync = zxid != synced and trio.current_time() >= sync_at
+            due_at = sync_at if zxid != synced else sync_at + WATERMARK_IDLE_SECONDS - WATERMARK_SYNC_SECONDS
+            sync = zxid > 0 and trio.current_time() >= due_at
             if sync or zxid != saved:
-                await _save_watermark(directory, zxid, sync=sync)
+                await _save_watermark(directory, zxid, activity, sync=sync)
                 saved = zxid
             if sync:
                 synced, sync_at = zxid, trio.current_time() + WATERMARK_SYNC_SECONDS
@@ -101,9 +104,13 @@ async def save_watermark_periodically(peer: Peer, directory: Path) -> None:
         if zxid != synced:
             with trio.move_on_after(WATERMARK_SYNC_SECONDS) as scope:
                 scope.shield = True
-                await _save_watermark(directory, zxid, sync=True)
+                await _save_watermark(directory, zxid, activity, sync=True)
 
 
-async def _save_watermark(directory: Path, zxid: int, *, sync: bool) -> None:
+async def _save_watermark(directory: Path, zxid: int, activity: DiskActivity, *, sync: bool) -> None:
+    def save() -> None:
+        with activity:
+            save_watermark(directory, zxid, sync=sync)
+
     with suppress(StorageFailed):  # the saved commit point may lag; log writes report a failing disk
-        await in_thread(partial(save_watermark, directory, zxid, sync=sync), abandon_on_cancel=True)
+        await in_thread(save, abandon_on_cancel=True)

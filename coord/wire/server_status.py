@@ -38,7 +38,7 @@ class ServerStatus:
     version: str | None = None
     """The version, with its build date."""
     reason: str | None = None
-    """The reason why the server is not serving; None if it is."""
+    """The reason why the server is not serving, or is serving with a hung disk. None if it is healthy."""
     ensemble: str | None = None
     """The id of the ensemble. Only coord reports it."""
     voters: int | None = None
@@ -63,9 +63,12 @@ def parse_status(srvr: str, mntr: str = "", error: str = "") -> ServerStatus:
     metrics = parse_mntr(mntr)
     mode = _text(fields.get("Mode") or metrics.get("zk_server_state"))
     voters, ensemble = _number(metrics.get("zk_quorum_size")), _text(metrics.get("zk_ensemble_id"))
+    hung_seconds = _number(fields.get("Disk unresponsive seconds"))
+    disk_problem = f"its disk has not responded for {hung_seconds} s" if hung_seconds else None
     if mode is None:
         reason = (
-            _text(metrics.get("zk_waiting_reason"), REASON_CHARACTERS_MAX)
+            disk_problem
+            or _text(metrics.get("zk_waiting_reason"), REASON_CHARACTERS_MAX)
             or "it has no leader, or is still synchronizing with it"
         )
         if not srvr and not mntr:
@@ -85,6 +88,7 @@ def parse_status(srvr: str, mntr: str = "", error: str = "") -> ServerStatus:
         sent=_number(fields.get("Sent") or metrics.get("zk_packets_sent")),
         uptime_ms=_number(metrics.get("zk_uptime")),
         version=_text(fields.get("Zookeeper version") or metrics.get("zk_version")),
+        reason=disk_problem,
         ensemble=ensemble,
         voters=voters,
         spare_voters=_spare_voters(metrics),

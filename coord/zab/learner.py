@@ -83,6 +83,8 @@ class Learner:
         self.sent = 0
         """The last zxid that the follower has, or that is in flight to it."""
         self.idle_ticks = 0
+        self.unacknowledged_ticks = 0
+        """How long proposals have been in flight without the follower acknowledging any of them."""
         self.last_pong = 0
         self._in_flight: deque[tuple[int, int]] = deque()  # (last zxid, size) of unacknowledged proposals
         self._in_flight_bytes = 0
@@ -122,6 +124,8 @@ class Learner:
     def tick(self, timing: Timing) -> bool:
         """Count a tick. Return True if the follower has timed out."""
         self.idle_ticks += 1
+        if self._in_flight:
+            self.unacknowledged_ticks += 1
         return self.idle_ticks > (
             timing.peer_timeout if self.phase is LearnerPhase.ACTIVE else timing.join_timeout
         )
@@ -171,6 +175,7 @@ class Learner:
         self.acknowledged_zxid = zxid
         while self._in_flight and self._in_flight[0][0] <= zxid:
             self._in_flight_bytes -= self._in_flight.popleft()[1]
+            self.unacknowledged_ticks = 0
         if self.sent == peer.history.logged or self._in_flight_bytes > peer.in_flight_bytes // 2:
             return True
         if self.sent < peer.history.recent_after:

@@ -177,8 +177,14 @@ def render_table(overview: Overview, options: TopOptions, width: int) -> Rendera
     for name in list(COLUMNS)[:count]:
         table.add_column(name, justify="left" if name in LEFT_ALIGNED else "right", no_wrap=True)
     for (sample, _), row in zip(overview.sorted(options.order), rows[1:], strict=True):
-        table.add_row(*map(Text, row[:count]), style=COLORS.get(sample.status.mode, ""))
+        table.add_row(*map(Text, row[:count]), style=_row_style(sample.status))
     hint = f"{HINT}{options.order}   every {options.interval:g} s"
     warnings = [Text(line, "yellow") for line in overview.warnings()]
     below = [Text(), *warnings, *([Text()] if warnings else []), Text(hint, "dim")]
     return Group(Text(overview.headline(), "bold"), Text(), table, *below)
+
+
+def _row_style(status: ServerStatus) -> str:
+    if status.is_serving and status.reason:
+        return "bold red"  # it serves, but is not healthy
+    return COLORS.get(status.mode, "")

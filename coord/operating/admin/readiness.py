@@ -14,6 +14,8 @@ def why_not_ready(view: ServerView | None) -> str:
         return "the server is loading its data or waiting for its disk"
     if view.is_draining:
         return "the server is shutting down"
+    if view.disk_hung_seconds:
+        return "the disk is not responding"
     if view.diverged_leader is not None:
         return f"this member's history has diverged from that of leader {view.diverged_leader}; see its log"
     if view.is_read_only:

@@ -1,9 +1,9 @@
 """The responses to four-letter words, the client port's text commands such as `srvr`. Sans-I/O.
 
 A client sends four bytes, receives a text, and is disconnected. The texts follow Apache ZooKeeper 3.8
-exactly, because monitoring tools parse them; coord adds only the word `ydld` and some `mntr` lines. All
-values come from a `ServerView`. Only `crst` and `srst` (reset counters), `stmk` (trace mask) and `ydld`
-(transfer the leadership) change anything.
+exactly, because monitoring tools parse them; coord adds only the word `ydld`, some `mntr` lines, and a last
+line of `srvr` while the disk hangs. All values come from a `ServerView`. Only `crst` and `srst` (reset
+counters), `stmk` (trace mask) and `ydld` (transfer the leadership) change anything.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.operating.monitoring.metric_formats import java_number, mntr_text
-from coord.operating.monitoring.metrics import metrics_of
+from coord.operating.monitoring.metrics import disk_metric_of, metrics_of
 from coord.wire.frames import FOUR_LETTER_WORDS
 from coord.wire.records import Op, in_hex
 
@@ -32,7 +32,7 @@ def respond_to(word: str, view: ServerView) -> str:
     if not view.config.allows_four_letter(word):
         return f"{word} is not executed because it is not in the whitelist.\n"
     if not view.is_serving and word not in _ALWAYS_AVAILABLE:
-        return _NOT_SERVING + (_mntr_while_waiting(view) if word == "mntr" else "")
+        return _NOT_SERVING + (_WHILE_WAITING[word](view) if word in _WHILE_WAITING else "")
     if trace_mask:
         view.trace_mask = int(trace_mask)
     return _ANSWERS[word](view)
@@ -42,7 +42,13 @@ def respond_to(word: str, view: ServerView) -> str:
 
 
 def _srvr(view: ServerView) -> str:
-    return _version_line(view) + _summary(view)
+    return _version_line(view) + _summary(view) + _disk_line(view)
+
+
+def _disk_line(view: ServerView) -> str:
+    """Report a hung disk. This line is part of `srvr`, because no other word is enabled by default."""
+    seconds = view.disk_hung_seconds
+    return f"Disk unresponsive seconds: {seconds}\n" if seconds else ""
 
 
 def _stat(view: ServerView) -> str:
@@ -81,7 +87,12 @@ def _mntr(view: ServerView) -> str:
 def _mntr_while_waiting(view: ServerView) -> str:
     """Return the `mntr` lines that coord, unlike ZooKeeper, appends to the "not serving" response."""
     reason = {"waiting_reason": view.waiting_reason} if view.waiting_reason else {}
-    return mntr_text({**_ensemble_fields(view), **reason}, view.role_metrics)
+    disk = [disk_metric_of(view)] if view.disk_hung_seconds else []
+    return mntr_text({**_ensemble_fields(view), **reason}, [*view.role_metrics, *disk])
+
+
+_WHILE_WAITING: Final = {"mntr": _mntr_while_waiting, "srvr": _disk_line}
+"""The additions to the "not serving" response."""
 
 
 def _ensemble_fields(view: ServerView) -> dict[str, str]:

@@ -25,6 +25,7 @@ def metrics_of(view: ServerView) -> Iterator[Metric]:
         yield gauge(name, description, total(stats))
     for name, (description, value) in _GAUGES.items():
         yield gauge(name, description, value(view))
+    yield disk_metric_of(view)
     yield from view.role_metrics
     yield from _quota_metrics(view.quotas)
     for name, description in _ALWAYS_ZERO.items():
@@ -33,6 +34,11 @@ def metrics_of(view: ServerView) -> Iterator[Metric]:
         measured = getattr(stats, name)
         kind = MetricKind.SUMMARY if isinstance(measured, Distribution) else MetricKind.COUNTER
         yield Metric(name, kind, description, {"": measured}, is_detailed=name in _DETAILED)
+
+
+def disk_metric_of(view: ServerView) -> Metric:
+    description = "time for which the disk has not responded, in ms; 0 unless it hangs"
+    return gauge("disk_unresponsive_time", description, 1000 * view.disk_hung_seconds)
 
 
 _TOTALS: Final[Mapping[str, tuple[str, Callable[[ServerStats], int | float]]]] = {

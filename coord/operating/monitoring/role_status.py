@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from coord.operating.monitoring.metric_formats import Metric, gauge
-from coord.replica.members.membership_changes import spare_voters
+from coord.replica.members.membership_changes import spare_voters, stalled_members
 from coord.replica.replica import Replica
 from coord.zab.following import Following
 from coord.zab.leading import Leading
@@ -37,9 +37,9 @@ def observers_of(peer: Peer) -> dict[int, int]:
     }
 
 
-def role_metrics_of(replica: Replica, now_ms: int) -> list[Metric]:
+def role_metrics_of(replica: Replica, now_ms: int, *, disk_hangs: bool = False) -> list[Metric]:
     """Return the metrics of an ensemble member, under ZooKeeper's names where it has them. A leader has
-    additional ones. `now_ms` is on the replica's monotonic clock."""
+    additional ones. `now_ms` is on the replica's monotonic clock. `disk_hangs` is about its own disk."""
     peer, change = replica.peer, replica.leader_change
     leaderless_ms = change.times.leaderless_ms(now_ms)
     metrics = [
@@ -56,7 +56,8 @@ def role_metrics_of(replica: Replica, now_ms: int) -> list[Metric]:
     if isinstance(peer.role, Following):
         # An observer master is a follower that relays the leader's proposals to observers.
         if peer.role.observer_master is not None:
-            observers = len(observers_of(peer))
+            stalled = stalled_members(peer.role.observer_master, replica.config)
+            observers = len(observers_of(peer).keys() - stalled)
             metrics.append(
                 gauge("synced_observers", "observers that replicate from this follower", observers)
             )
@@ -64,13 +65,18 @@ def role_metrics_of(replica: Replica, now_ms: int) -> list[Metric]:
             master = peer.role.link.member
             metrics.append(gauge("observer_master_id", "id of this observer's upstream follower", master))
     if isinstance(peer.role, Leading):
-        metrics += _leader_metrics(replica, peer.role, now_ms)
+        metrics += _leader_metrics(replica, peer.role, now_ms, disk_hangs=disk_hangs)
     return metrics
 
 
-def _leader_metrics(replica: Replica, role: Leading, now_ms: int) -> list[Metric]:
+def _leader_metrics(replica: Replica, role: Leading, now_ms: int, *, disk_hangs: bool) -> list[Metric]:
     peer = replica.peer
-    active = [learner for learner in role.learners.values() if learner.phase is LearnerPhase.ACTIVE]
+    stalled = stalled_members(role, replica.config)
+    active = [
+        learner
+        for learner in role.learners.values()
+        if learner.phase is LearnerPhase.ACTIVE and learner.member not in stalled
+    ]
     followers = {
         learner.member
         for learner in active
@@ -84,7 +90,7 @@ def _leader_metrics(replica: Replica, role: Leading, now_ms: int) -> list[Metric
         gauge(
             "spare_voters",
             "number of voters that can fail without a loss of quorum",
-            spare_voters(peer.quorum, followers | {peer.my_id}),
+            spare_voters(peer.quorum, followers if disk_hangs else followers | {peer.my_id}),
         ),
         # Non-voting followers count as observers, and so do voters that are recovering from an empty disk.
         gauge("synced_non_voting_followers", "followers without a vote: see synced_observers", 0),

@@ -26,6 +26,7 @@ from coord.replica.clients.connection import Connection
 from coord.replica.replica import Replica
 from coord.replica.stats import ServerStats
 from coord.server.disk.code_version import installed_version
+from coord.server.disk.disk_monitor import DiskMonitor
 from coord.state.quotas import Quota
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR
 
@@ -41,6 +42,8 @@ class ServerView:
 
     certificate_monitor: CertificateMonitor | None = None
     """None if no port uses TLS."""
+    disk_monitor: DiskMonitor | None = None
+    """None if the server has no data directory."""
     unreachable: Callable[[], Mapping[int, str]] = dict
     """Returns, by member id, why this member cannot connect to another one."""
 
@@ -99,6 +102,11 @@ class ServerView:
         """The id of the leader that this member refuses to follow because their histories have diverged."""
         refusal = self._replica.peer.status().refusal
         return refusal and refusal.leader
+
+    @property
+    def disk_hung_seconds(self) -> int:
+        """How long the disk has not responded, or 0 if it does not hang."""
+        return 0 if self.disk_monitor is None else self.disk_monitor.hung_seconds
 
     @property
     def is_draining(self) -> bool:
@@ -254,7 +262,9 @@ class ServerView:
     @property
     def role_metrics(self) -> Collection[Metric]:
         """The metrics that depend on this member's role. A standalone server has none."""
-        return role_metrics_of(self._replica, self._replica.now_ms) if self.config.is_ensemble else ()
+        if not self.config.is_ensemble:
+            return ()
+        return role_metrics_of(self._replica, self._replica.now_ms, disk_hangs=self.disk_hung_seconds > 0)
 
     @property
     def quotas(self) -> Mapping[str, Quota]:

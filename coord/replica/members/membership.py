@@ -27,6 +27,7 @@ from coord.replica.members.membership_changes import (
     changes_in,
     is_served_at,
     membership_in,
+    stalled_members,
     validate_reconfig,
     with_reachable_address,
 )
@@ -301,7 +302,9 @@ class Members:
         machine = self._machine
         if session_id not in machine.sessions and not is_local(session_id):
             raise Refused(ErrorCode.SESSION_EXPIRED)
-        wanted = validate_reconfig(body, identities, machine, self._config, self.current, self._up_to_date())
+        stalled = stalled_members(self._peer.as_leader(), self._config)
+        available = [member for member in self._up_to_date() if member not in stalled]
+        wanted = validate_reconfig(body, identities, machine, self._config, self.current, available)
         if not self.are_in_log:
             # The change raises the feature level, so all remaining members must support it. A member that is
             # permanently gone can be removed by this change.

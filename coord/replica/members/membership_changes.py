@@ -11,12 +11,15 @@ from coord.config import Config, Member
 from coord.config.membership import MEMBER_ID_MAX, READ_REPLICA_ID_STEP, Membership
 from coord.config.security_keys import is_loopback, is_stricter
 from coord.errors import ConfigError, ErrorCode, ProtocolError
+from coord.limits import HUNG_DISK_SECONDS
 from coord.state.machine import Machine, Refused, members_in
 from coord.state.tree import CONFIG
 from coord.wire.log_entry import FEATURE_LEVEL_MARKER, Batch, Identities
 from coord.wire.peer_messages import Install, Proposal
 from coord.wire.records import Op, Perms, ReconfigRequest
 from coord.zab.configuration import Configuration, Hierarchical, Majority, Quorum
+from coord.zab.leading import Leading
+from coord.zab.observer_master import ObserverMaster
 
 
 def configuration_of(membership: Membership) -> Configuration:
@@ -25,6 +28,15 @@ def configuration_of(membership: Membership) -> Configuration:
     if membership.groups:
         quorum = Hierarchical(membership.groups, membership.weights)
     return Configuration(quorum, frozenset(membership.members) - quorum.voters)
+
+
+def stalled_members(upstream: Leading | ObserverMaster, config: Config) -> set[int]:
+    """Return the members that are connected to `upstream`, but have stopped acknowledging its proposals. A
+    member whose disk hangs still answers pings, but it cannot take another member's place in a quorum."""
+    ticks_max = HUNG_DISK_SECONDS * 1000 / config.zab_tick_ms
+    return {
+        learner.member for learner in upstream.learners.values() if learner.unacknowledged_ticks >= ticks_max
+    }
 
 
 def spare_voters(quorum: Quorum, active: Collection[int]) -> int:

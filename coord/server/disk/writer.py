@@ -41,13 +41,14 @@ import trio
 
 from coord.replica import iteration
 from coord.replica.stats import ServerStats
+from coord.server.disk.disk_monitor import DiskActivity, DiskMonitor
 from coord.server.disk.free_space import FreeSpace
 from coord.server.threads import in_thread, start_in_thread
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
 from coord.storage.log import Log, MemoryLog
 from coord.storage.segments import Segment
-from coord.wire.peer_messages import Proposal
+from coord.wire.peer_messages import Install, Proposal
 from coord.zab.interfaces import Epochs, Fetch, WriteBatch
 
 T = TypeVar("T")
@@ -102,12 +103,14 @@ def write_task(
     directory: Path | None,
     task: WriteTask,
     save_members: Callable[[str], None] | None = None,
+    activity: DiskActivity | None = None,
 ) -> None:
     """Write the batch's parts in the order in which they must survive a crash, and sync them.
 
     A snapshot from the leader is also decoded into `WriteBatch.restored`. `save_members` saves the member
     list outside the data directory. The *extent* is the zxid up to which recovery must find data, and the
-    *lineage* is a summary of past epochs that reveals diverged histories.
+    *lineage* is a summary of past epochs that reveals diverged histories. `activity` is told of the progress
+    with a snapshot, which may take long on a healthy disk.
     """
     work = task.work
     if not task.only_appends:
@@ -119,14 +122,7 @@ def write_task(
             metadata_files.lower_extent(directory, work.truncate)
         log.truncate(work.truncate)
     if work.install is not None:
-        machine = work.restored = Machine.restore(work.install.chunks)
-        # The snapshot must be durable before the log that it replaces is cleared (ZOOKEEPER-2872).
-        if directory is not None:
-            snapshots.save(
-                directory / metadata_files.SNAPSHOT_DIR, machine.zxid, machine.digest, work.install.chunks
-            )
-            metadata_files.lower_extent(directory, machine.zxid)
-        log.clear(work.install.zxid)
+        machine = work.restored = _install(log, directory, work.install, activity or DiskActivity())
         work.members = work.members or machine.members
     if work.proposals:
         for proposal in work.proposals:
@@ -146,6 +142,20 @@ def write_task(
         metadata_files.save_epochs(directory, saved, seeded=work.epochs.seeded)
     if task.roll:
         log.roll()
+
+
+def _install(
+    log: Log | MemoryLog, directory: Path | None, snapshot: Install, activity: DiskActivity
+) -> Machine:
+    """Replace the log with the leader's snapshot, and return the snapshot's state."""
+    machine = Machine.restore(activity.with_progress(snapshot.chunks))
+    # The snapshot must be durable before the log that it replaces is cleared (ZOOKEEPER-2872).
+    if directory is not None:
+        chunks = activity.with_progress(snapshot.chunks)
+        snapshots.save(directory / metadata_files.SNAPSHOT_DIR, machine.zxid, machine.digest, chunks)
+        metadata_files.lower_extent(directory, machine.zxid)
+    log.clear(snapshot.zxid)
+    return machine
 
 
 def coalesce(tasks: Sequence[WriteTask]) -> Sequence[WriteTask]:
@@ -177,6 +187,8 @@ class Disk(iteration.Disk, Protocol):
     """Called from a worker thread when `take_completed` has a result. If None, `run` reports such writes."""
     has_only_writers: Callable[[], bool]
     """Returns whether all clients of this standalone server are writers, which wait for the disk anyway."""
+    monitor: DiskMonitor
+    """Detects that the disk hangs, once the server runs it."""
 
     @property
     def is_responsive(self) -> bool:
@@ -220,6 +232,7 @@ class MemoryDisk:
         self.has_capacity = True
         self.is_responsive = True
         self.free_space = None
+        self.monitor = DiskMonitor()
         self.wake_loop: Callable[[], object] | None = None
         self.has_only_writers: Callable[[], bool] = lambda: False
         self.epochs: Epochs | None = None
@@ -304,6 +317,7 @@ class ThreadedDisk:
         self._trailer_zxid = 0
         self._sync_deadline = 0.0  # for the deferred sync, if there is one
         self._stats = stats or ServerStats()
+        self.monitor = DiskMonitor()
         self.free_space = FreeSpace(directory / metadata_files.SNAPSHOT_DIR, log.directory)
 
     @property
@@ -356,7 +370,7 @@ class ThreadedDisk:
         """Write the only queued task in this thread. `_can_write_inline` has checked that the log is idle."""
         task = self._queued[0]
         try:
-            write_task(self._log, self._directory, task, self._save_members)
+            self._write_task(task)
         except Exception as failure:
             writing = self._take_queued(began)
             writing.failure = failure  # `run` raises it
@@ -432,7 +446,7 @@ class ThreadedDisk:
         with self._in_use:
             try:
                 for task in coalesce(writing.tasks):
-                    write_task(self._log, self._directory, task, self._save_members)
+                    self._write_task(task)
                     writing.written(task, self._clock())
                     if task.roll:
                         self.free_space.snapshot_due()
@@ -441,6 +455,11 @@ class ThreadedDisk:
                 return
             finally:
                 writing.ended()
+
+    def _write_task(self, task: WriteTask) -> None:
+        activity = self.monitor.log_writes
+        with activity:
+            write_task(self._log, self._directory, task, self._save_members, activity)
 
     def _write_and_wake(self, writing: _InFlightWrite, wake: Callable[[], object]) -> None:
         self._write(writing)
@@ -510,7 +529,7 @@ class ThreadedDisk:
             self._slow_operations -= 1
 
     def _exclusively(self, operation: Callable[[], T]) -> T:
-        with self._in_use:
+        with self._in_use, self.monitor.log_writes:
             return operation()
 
 

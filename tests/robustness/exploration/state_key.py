@@ -157,7 +157,7 @@ def renumber(member: Member | Client) -> None:
     if isinstance(role, Leading):
         role._ticks = role._transfer_ticks = role._next_transfer_tick = 0
         for learner in role.learners.values():
-            learner.idle_ticks = learner._late_ticks = 0
+            learner.idle_ticks = learner.unacknowledged_ticks = learner._late_ticks = 0
     elif isinstance(role, Following):
         role._ticks_left = 1
 

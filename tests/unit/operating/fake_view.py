@@ -33,6 +33,7 @@ class FakeView:
     awaits_vote: bool = False
     is_read_only: bool = False
     is_draining: bool = False
+    disk_hung_seconds: int = 0
     diverged_leader: int | None = None
     mode: str = "standalone"
     leader: int | None = None

@@ -8,12 +8,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.config import Member as ServerLine
+from coord.limits import HUNG_DISK_SECONDS
 from coord.operating.monitoring.four_letter_words import respond_to
 from coord.operating.monitoring.metric_formats import Value
 from coord.operating.monitoring.role_status import peer_state_of, role_metrics_of
 from coord.operating.monitoring.server_view import ServerView
 from coord.replica.members.membership_changes import spare_voters
-from coord.wire.peer_messages import AckEpoch, AckNewLeader, Hello
+from coord.wire.peer_messages import Ack, AckEpoch, AckNewLeader, Hello
 from coord.wire.records import Op, SetDataRequest
 from coord.wire.server_status import parse_mntr
 from coord.zab.configuration import Hierarchical, Majority, Quorum
@@ -73,6 +74,45 @@ def test_a_leader_counts_its_followers() -> None:
         "missing_guards": 0,
     }
     assert metrics["quorum_size"] == 3
+
+
+def test_a_member_that_stops_acknowledging_is_not_counted_but_a_slow_or_idle_one_is() -> None:
+    member = a_member()
+    peer = member.replica.peer
+    ann = member.open_client()
+    force_voters(peer, {1, 2, 3})
+    join(member, 2)
+    join(member, 3)
+    join(member, 4, observer=True)
+
+    def counts_after(seconds: float) -> list[Value]:
+        for _ in range(round(seconds * 1000 / member.replica.config.zab_tick_ms)):
+            peer.tick()
+            for other in (2, 3, 4):
+                peer.link_active(Link(other, other))
+        metrics = numbers(member)
+        return [metrics["synced_followers"], metrics["spare_voters"], metrics["synced_observers"]]
+
+    def write() -> int:
+        ann.send(Op.SET_DATA, SetDataRequest("/", b"x", -1))
+        member.run_iteration()
+        peer.receive(Link(2, 2), Ack(peer.history.logged))
+        return peer.history.logged
+
+    def acknowledge(zxid: int) -> None:
+        for other in (3, 4):
+            peer.receive(Link(other, other), Ack(zxid))
+
+    assert counts_after(2 * HUNG_DISK_SECONDS) == [2, 1, 1], "they are idle"
+    zxids = [write() for _ in range(3)]
+    for zxid in zxids[:2]:
+        assert counts_after(HUNG_DISK_SECONDS - 1) == [2, 1, 1], "they are slow"
+        acknowledge(zxid)
+    assert counts_after(HUNG_DISK_SECONDS) == [1, 0, 0]
+    acknowledge(zxids[2])
+    assert counts_after(0) == [2, 1, 1]
+    own_disk_hangs = role_metrics_of(member.replica, 0, disk_hangs=True)
+    assert [metric.values[""] for metric in own_disk_hangs if metric.name == "spare_voters"] == [0]
 
 
 def test_a_sync_pends_until_the_quorum_has_answered() -> None:

@@ -117,3 +117,11 @@ def test_values_that_no_server_would_send_are_dropped() -> None:
     assert status.mode.startswith("le[2Jader!")
     assert len(status.mode) < 200
     assert (status.zxid, status.latency, status.uptime_ms, status.version) == (None, None, None, "[31m3.8")
+
+
+def test_a_hung_disk_is_the_reason_even_without_mntr() -> None:
+    line, reason = "Disk unresponsive seconds: 12\n", "its disk has not responded for 12 s"
+    serving = parse_status(SRVR + line)
+    assert (serving.is_serving, serving.reason) == (True, reason)
+    waiting = parse_status("This ZooKeeper instance is not currently serving requests\n" + line)
+    assert (waiting.is_serving, waiting.reason) == (False, reason)

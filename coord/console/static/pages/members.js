@@ -85,7 +85,9 @@ export class MembersPage {
             "div",
             { class: "card-head" },
             element("h2", { class: "mono" }, server.server),
-            element("span", { class: `badge ${badgeClass}` }, role),
+            isUnhealthy(server)
+                ? element("span", { class: "badge badge-bad" }, `${role}, unhealthy`)
+                : element("span", { class: `badge ${badgeClass}` }, role),
         );
         if (server.mode === "silent")
             return element(
@@ -130,6 +132,11 @@ export class MembersPage {
     }
 }
 
+/** Whether the server accepts clients although it reports a problem, such as a hung disk. */
+function isUnhealthy(server) {
+    return Boolean(server.reason) && server.mode !== "silent" && server.mode !== "waiting";
+}
+
 /** A follower or observer serves clients only while it has a leader, even if the console cannot see that one. */
 function hasUnseenLeader(servers) {
     const modes = servers.map((server) => server.mode);
@@ -141,6 +148,8 @@ function headline(servers) {
     const unreachable = servers.filter((server) => server.mode === "silent").length;
     const parts = [count(servers.length, "server")];
     if (unreachable) parts.push(`${unreachable} unreachable`);
+    const unhealthy = servers.filter(isUnhealthy).length;
+    if (unhealthy) parts.push(`${unhealthy} unhealthy`);
     if (leader) parts.push(`leader: ${leader.server}`);
     else if (hasUnseenLeader(servers)) parts.push("the leader is another member");
     else if (unreachable === servers.length) parts.push("leader unknown");

@@ -1,11 +1,12 @@
 """The controller of a Kafka-style cluster: a reconciliation loop that elects leaders and handles requests.
 
-Each *round* reads the brokers, topics and requests, acts on them, and waits for a change. `controller_term`
-elects the controller, `partition_rules` chooses the leaders, and `partition_leaders` writes the results.
+Each *round* reads the requests, brokers and topics that have changed, and then takes one *step*, which is a
+batch of work. `controller_term` elects the controller, and `topic_cache` follows the topics. The steps are in
+`partition_leaders`, `reassignments`, `topic_deletion` and `controller_requests`.
 
-- Between rounds, the controller keeps only the brokers' epochs (the czxids of their registrations). Rounds
-  are therefore idempotent: one may be interrupted, and another controller may run the next.
-- Watches are set before reading, so no change is missed and nothing is polled.
+- Failed brokers are replaced first. All other tasks take turns, so an election waits for one step at most.
+- The queues of work can be rebuilt from the znodes, so another controller may run the next round.
+- Watches are set before reading, so no change is missed.
 - Writes are fenced: once another controller is elected, they raise `ControllerMoved`, which ends the loop.
 - A broker that has registered again (*bounced*) is treated as having failed and returned: other brokers take
   over its partitions before it can lead again. A new controller detects a bounce by comparing zxids.
@@ -21,15 +22,20 @@ Synopsis::
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from contextlib import suppress
+from collections import deque
 from dataclasses import dataclass
-from typing import Final, NoReturn
+from typing import Final, NoReturn, Protocol
 
-from coord import Client, NoNode, Watch, get_many, read_or_watch
-from coord.recipes.kafka import partition_leaders
+import trio
+
+from coord import Client, Node, NoNode, Resynced, Watch, WatchEvent, get_many, read_or_watch
+from coord.recipes.base.background_task import background_task
+from coord.recipes.base.names import stripped_path
+from coord.recipes.kafka.controller_requests import IsrNotifications, PreferredElection, Shutdowns
 from coord.recipes.kafka.controller_term import Term, check_chroot
+from coord.recipes.kafka.partition_leaders import CONFLICTS, LeaderElector
 from coord.recipes.kafka.partition_rules import ClusterState
+from coord.recipes.kafka.reassignments import Reassignments
 from coord.recipes.kafka.records import (
     BROKERS,
     DELETE_TOPICS,
@@ -38,35 +44,25 @@ from coord.recipes.kafka.records import (
     REASSIGN_PARTITIONS,
     SHUTDOWNS,
     TOPICS,
-    Replicas,
-    ShutdownRequest,
-    TopicPartition,
-    decode_partitions,
-    decode_reassignment,
     decode_shutdown,
-    encode_reassignment,
-    encode_shutdown,
 )
-from coord.recipes.kafka.topics import Topics
-from coord.recipes.kafka.views import decode_or_none, read_epochs, read_replicated
+from coord.recipes.kafka.topic_cache import TopicCache, watch_topics
+from coord.recipes.kafka.topic_deletion import TopicDeletions
+from coord.recipes.kafka.views import decode_or_none, read_all_registrations
 from coord.retry import Retry
 
 WATCHED_PARENTS: Final = (BROKERS, TOPICS, DELETE_TOPICS, SHUTDOWNS, ISR_CHANGES)
 """The znodes whose children the controller watches. It creates them if they are missing."""
 
+_INPUTS: Final = (BROKERS, SHUTDOWNS, REASSIGN_PARTITIONS, PREFERRED_ELECTION, DELETE_TOPICS, ISR_CHANGES)
+"""The znodes that the controller reads in addition to the topics."""
+
 
 @dataclass(frozen=True)
-class _Requests:
-    """All requests to the controller, as read in one round."""
-
-    deletions: frozenset[str]
-    isr_changes: tuple[str, ...]
-    shutdowns: dict[str, ShutdownRequest]
-    reassignments: dict[TopicPartition, Replicas]
-    reassignments_version: int | None
-    """The version of the request's znode, or None if there is no request."""
-    elections: frozenset[TopicPartition]
-    elections_version: int | None
+class _Options:
+    unclean: bool
+    rebalance: bool
+    assume_in_sync: bool
 
 
 class Controller:
@@ -90,133 +86,170 @@ class Controller:
         assume_in_sync: bool = False,
     ) -> None:
         self._zk = zk
-        self._topics = Topics(zk, chroot)
-        self._chroot = self._topics.chroot
-        self._unclean = unclean
-        self._rebalance = rebalance
-        self._assume_in_sync = assume_in_sync
+        self._chroot = stripped_path(chroot or "/")
+        self._options = _Options(unclean, rebalance, assume_in_sync)
 
     async def run(self, term: Term) -> NoReturn:
         """Act as the controller until cancelled. Raises `ControllerMoved` if another one has taken over,
         and ValueError if `term` belongs to another chroot."""
         check_chroot(term, self._chroot)
-        epochs: dict[int, int] = {}  # the brokers' epochs in the last round
-        with self._zk.watch() as watch:
-            while True:
-                watch.clear()
-                # `Retry` suppresses conflicts and lost replies, so the round is repeated.
-                with Retry(*partition_leaders.CONFLICTS, new_session=False):
-                    try:
-                        await self._round(term, watch, epochs)
-                    except NoNode:  # perhaps one of the znodes that every round reads
-                        for path in WATCHED_PARENTS:
-                            await self._zk.ensure_path(self._chroot + path)
-                    else:
-                        await watch.wait()
+        inputs = _OutdatedInputs(self._chroot)
+        async with watch_topics(self._zk, self._chroot, inputs.note_event) as cache:
+            with self._zk.watch() as watch:
+                await _ControlLoop(cache, term, watch, inputs, self._options).run()
 
-    async def _round(self, term: Term, watch: Watch, epochs: dict[int, int]) -> None:
-        requests = await self._read_requests(watch)
-        await self._names(BROKERS, watch)
-        live = await read_epochs(self._zk, self._chroot)
-        await self._topics.records(watch)
 
-        for topic in sorted(requests.deletions):
-            await partition_leaders.delete_topic(self._topics, term, topic)
-        bounced = {broker for broker, epoch in live.items() if epochs.get(broker, epoch) != epoch}
-        if bounced:
-            # Comparing zxids would miss a restart between the last round's read and its writes.
-            without_bounced = ClusterState(live.keys() - bounced, epochs=live)
-            await partition_leaders.elect_leaders(self._topics, term, without_bounced, preferred=False)
-        epochs.clear()
-        epochs.update(live)
-        finished = await partition_leaders.begin_reassignments(self._topics, term, requests.reassignments)
-        leaving = {request.broker_id for request in requests.shutdowns.values() if _is_current(request, live)}
-        caught_up = live.keys() if self._assume_in_sync else ()
-        cluster = ClusterState(live.keys(), caught_up, leaving, self._unclean, live, self._assume_in_sync)
-        preferred = self._rebalance or requests.elections
-        await partition_leaders.elect_leaders(self._topics, term, cluster, preferred=preferred)
-        await partition_leaders.end_reassignments(self._topics, term, live.keys() - leaving)
-        await self._answer_shutdowns(term, requests.shutdowns, live)
-        await self._delete_fulfilled(term, requests, finished)
+class _OutdatedInputs:
+    """Records which of the `_INPUTS` must be read again."""
 
-    # -- requests ---------------------------------------------------------------------------------------
+    def __init__(self, chroot: str) -> None:
+        self._chroot = chroot
+        self._paths = set(_INPUTS)
 
-    async def _read_requests(self, watch: Watch) -> _Requests:
-        """Read all requests. As in Kafka, an invalid reassignment or election is ignored and deleted."""
-        reassignment = await read_or_watch(self._zk, self._zk.get, self._chroot + REASSIGN_PARTITIONS, watch)
-        elections = await read_or_watch(self._zk, self._zk.get, self._chroot + PREFERRED_ELECTION, watch)
-        chosen = elections and decode_or_none(decode_partitions, PREFERRED_ELECTION, elections[0])
-        return _Requests(
-            deletions=frozenset(await self._names(DELETE_TOPICS, watch)),
-            isr_changes=tuple(await self._names(ISR_CHANGES, watch)),
-            shutdowns=await self._read_shutdowns(watch),
-            reassignments=(reassignment and decode_or_none(decode_reassignment, reassignment[0])) or {},
-            reassignments_version=None if reassignment is None else reassignment[1].version,
-            elections=chosen or frozenset(),
-            elections_version=None if elections is None else elections[1].version,
-        )
+    def __contains__(self, path: str) -> bool:
+        return path in self._paths
 
-    async def _names(self, path: str, watch: Watch) -> list[str]:
-        return await self._zk.children(self._chroot + path, watch=watch)
+    def note_event(self, event: WatchEvent | Resynced) -> None:
+        if isinstance(event, Resynced):
+            self.add_all()
+        else:
+            self._paths.update(path for path in _INPUTS if event.path.startswith(self._chroot + path))
 
-    async def _read_shutdowns(self, watch: Watch) -> dict[str, ShutdownRequest]:
-        paths = [f"{self._chroot}{SHUTDOWNS}/{name}" for name in await self._names(SHUTDOWNS, watch)]
-        nodes = zip(paths, await get_many(self._zk, paths), strict=True)
-        return {
+    def add_all(self) -> None:
+        self._paths.update(_INPUTS)
+
+    def take(self, *paths: str) -> bool:
+        """Return whether any of `paths` is outdated. The caller then reads all of them."""
+        is_outdated = not self._paths.isdisjoint(paths)
+        self._paths.difference_update(paths)
+        return is_outdated
+
+
+class _Task(Protocol):
+    @property
+    def has_work(self) -> bool: ...
+
+    async def step(self) -> None: ...
+
+
+class _ControlLoop:
+    """The controller's state and rounds during one term."""
+
+    def __init__(
+        self, cache: TopicCache, term: Term, watch: Watch, outdated: _OutdatedInputs, options: _Options
+    ) -> None:
+        self._zk, self._chroot = cache.zk, cache.chroot
+        self._cache = cache
+        self._watch = watch
+        self._outdated = outdated
+        self._options = options
+        self._deletions = TopicDeletions(cache, term, self._resume_topic)
+        self._elector = LeaderElector(cache, term, rebalance=options.rebalance, doomed=self._deletions.topics)
+        self._shutdowns = Shutdowns(cache, term)
+        self._reassignments = Reassignments(cache, term, self._elector)
+        self._election = PreferredElection(cache.chroot, term, self._elector)
+        self._notifications = IsrNotifications(cache.chroot, term)
+        self._tasks = deque[_Task]([self._shutdowns, self._elector, self._election])
+        self._tasks += [self._reassignments, self._deletions, self._notifications]
+
+    async def run(self) -> NoReturn:
+        await self._create_parents()
+        while True:
+            with Retry(*CONFLICTS, new_session=False):  # suppresses conflicts and lost replies
+                while True:
+                    await self._round()
+            self._outdated.add_all()
+
+    async def _create_parents(self) -> None:
+        paths = [self._chroot + path for path in WATCHED_PARENTS]
+        for path, node in zip(paths, await get_many(self._zk, paths), strict=True):
+            if node is None:
+                await self._zk.ensure_path(path)
+
+    async def _round(self) -> None:
+        await self._take_events()
+        await self._read_inputs()
+        changed = await self._cache.refresh()
+        self._elector.enqueue(changed)
+        self._reassignments.note_changes(changed)
+        await self._take_events()
+        if BROKERS in self._outdated:
+            return  # the states may name a broker that we do not know yet
+        if (task := self._next_task()) is not None:
+            await task.step()
+        elif not any(path in self._outdated for path in _INPUTS):
+            await self._wait()
+
+    def _next_task(self) -> _Task | None:
+        if self._elector.has_urgent_work:
+            return self._elector
+        for _ in range(len(self._tasks)):
+            task = self._tasks[0]
+            self._tasks.rotate(-1)
+            if task.has_work:
+                return task
+        return None
+
+    def _resume_topic(self, topic: str) -> None:
+        self._elector.enqueue(self._cache.partitions(topic))
+
+    # -- waiting ----------------------------------------------------------------------------------------
+
+    async def _take_events(self) -> None:
+        while self._watch.ready:
+            self._outdated.note_event(await self._watch.wait())
+
+    async def _wait(self) -> None:
+        """Wait for an event of the one-shot watch or of the cache."""
+
+        async def wait_for_cache() -> None:
+            await self._cache.wait()
+            waiting.cancel()
+
+        waiting = trio.CancelScope()
+        async with background_task(wait_for_cache):
+            with waiting:
+                self._outdated.note_event(await self._watch.wait())
+
+    # -- reading ----------------------------------------------------------------------------------------
+
+    async def _read_inputs(self) -> None:
+        if self._outdated.take(SHUTDOWNS, BROKERS):
+            await self._read_brokers()
+        if self._outdated.take(REASSIGN_PARTITIONS):
+            self._reassignments.set_request(await self._read_request(REASSIGN_PARTITIONS))
+        if self._outdated.take(PREFERRED_ELECTION):
+            self._election.set_request(await self._read_request(PREFERRED_ELECTION))
+        # Listing these again after every step would take quadratic time.
+        if not self._deletions.has_work and self._outdated.take(DELETE_TOPICS):
+            self._deletions.add(await self._names(DELETE_TOPICS))
+        if not self._notifications.has_work and self._outdated.take(ISR_CHANGES):
+            self._notifications.add(await self._names(ISR_CHANGES))
+
+    async def _read_brokers(self) -> None:
+        paths = [f"{self._chroot}{SHUTDOWNS}/{name}" for name in await self._names(SHUTDOWNS)]
+        requests = {
             path: request
-            for path, node in nodes
+            for path, node in zip(paths, await get_many(self._zk, paths), strict=True)
             if node and (request := decode_or_none(decode_shutdown, path, node.data))
         }
+        registrations = await read_all_registrations(self._zk, self._chroot, self._watch)
+        epochs, options = registrations.epochs, self._options
+        self._shutdowns.set_requests(requests, epochs)
+        caught_up = epochs.keys() if options.assume_in_sync else ()
+        leaving = self._shutdowns.leaving
+        cluster = ClusterState(
+            epochs.keys(), caught_up, leaving, options.unclean, epochs, options.assume_in_sync
+        )
+        self._reassignments.note_changes(self._elector.set_cluster(cluster, registrations))
 
-    # -- answers ----------------------------------------------------------------------------------------
+    async def _read_request(self, path: str) -> Node | None:
+        node = await read_or_watch(self._zk, self._zk.get, self._chroot + path, self._watch)
+        return None if node is None else Node(*node)
 
-    async def _answer_shutdowns(
-        self, term: Term, shutdowns: dict[str, ShutdownRequest], epochs: dict[int, int]
-    ) -> None:
-        """Grant the shutdown of brokers that have left all ISRs, and reject outdated requests."""
-        if not shutdowns:
-            return
-        states = await read_replicated(self._zk, self._chroot)
-        in_sync = {broker for state in states.values() for broker in state.isr}
-        for path, request in shutdowns.items():
-            transaction = term.transaction()
-            if not _is_current(request, epochs):
-                transaction.delete(path)
-            elif request.granted_by is None and request.broker_id not in in_sync:
-                granted = ShutdownRequest(request.broker_id, request.broker_epoch, term.epoch)
-                transaction.set(path, encode_shutdown(granted), version=0)
-            else:
-                continue
-            with suppress(NoNode):  # withdrawn
-                await transaction.commit()
-
-    async def _delete_fulfilled(
-        self, term: Term, requests: _Requests, finished: Collection[TopicPartition]
-    ) -> None:
-        for names in partition_leaders.batches(requests.isr_changes, partition_leaders.BATCH):
-            async with term.transaction() as transaction:
-                for name in names:
-                    transaction.delete(f"{self._chroot}{ISR_CHANGES}/{name}")
-        if requests.elections_version is not None:
-            transaction = term.transaction()
-            transaction.delete(self._chroot + PREFERRED_ELECTION, version=requests.elections_version)
-            await transaction.commit()
-        if requests.reassignments_version is None:
-            return
-        remaining = {
-            partition: target
-            for partition, target in requests.reassignments.items()
-            if partition not in finished
-        }
-        transaction, path = term.transaction(), self._chroot + REASSIGN_PARTITIONS
-        if not remaining:
-            transaction.delete(path, version=requests.reassignments_version)
-        elif len(remaining) < len(requests.reassignments):
-            transaction.set(path, encode_reassignment(remaining), version=requests.reassignments_version)
-        else:
-            return
-        await transaction.commit()
-
-
-def _is_current(request: ShutdownRequest, epochs: dict[int, int]) -> bool:
-    return epochs.get(request.broker_id) == request.broker_epoch
+    async def _names(self, path: str) -> list[str]:
+        while True:
+            try:
+                return await self._zk.children(self._chroot + path, watch=self._watch)
+            except NoNode:
+                await self._zk.ensure_path(self._chroot + path)

@@ -25,18 +25,14 @@ class Decision(NamedTuple):
 
 def log_decisions(decisions: Iterable[Decision], *, assume_in_sync: bool) -> None:
     """Log states that were written. With `assume_in_sync`, no election counts as unclean."""
-    offline: list[TopicPartition] = []
     new_leaders = new_isrs = 0
     for key, old, new in decisions:
         if old is not None and old.leader == new.leader:
             new_isrs += 1
-        elif new.leader == NO_LEADER:
-            offline.append(key)
-        else:
+        elif new.leader != NO_LEADER:
             new_leaders += 1
             if old is not None and new.leader not in old.isr and not assume_in_sync:
                 logger.warning(_UNCLEAN, key, new.leader, list(old.isr))
-    log_offline(offline)
     if new_leaders or new_isrs:
         text = "the controller updated partitions: %d with a new leader, %d with only a new ISR"
         logger.info(text, new_leaders, new_isrs)

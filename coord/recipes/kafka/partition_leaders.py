@@ -1,249 +1,292 @@
-"""The Kafka controller's writes to topics: leader elections, reassignments and topic deletion.
+"""Elects partition leaders in batches, the most urgent first, for the controller and for `Topics.settle`.
 
 `partition_rules` decides what to write, and `controller` decides when.
 
-- Every write is fenced by the controller's `Term`: it fails once another controller is elected.
-- Partition states and assignments are written with compare-and-set. After a conflict or a lost reply, they
-  are read and decided again.
+- Every write is fenced by the controller's `Term`: it fails once another controller is elected. It also fails
+  if a broker has registered since the epochs were read.
+- States are written with compare-and-set. After a conflict or a lost reply, they are read and decided again.
 - A state that a later controller has written is never overwritten, and ends our term with `ControllerMoved`.
-- Transactions are limited in size. Only two changes must be atomic: the end of a reassignment, which changes
-  the assignment and the state, and the deletion of a topic's root, config znode and deletion marker.
+- A broker that has registered again is first removed as if it had failed. A second write may elect it again.
 """
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, Protocol, TypeVar
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import replace
+from enum import IntEnum
+from itertools import islice
+from typing import Final
 
-from coord import BadVersion, Client, NodeExists, NoNode, NotEmpty, RequestTooLarge, Stat, read_or_watch
+from coord import BadVersion, Client, NodeExists, NoNode, NotEmpty, Stat, get_many
+from coord.recipes.base.fence import FencedTransaction
+from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller_term import Term
-from coord.recipes.kafka.decision_log import Decision, log_decisions
-from coord.recipes.kafka.partition_rules import (
-    ClusterState,
-    after_failure,
-    begin_reassignment,
-    decide_state,
-    end_reassignment,
-    restarted_replicas,
-    target_of,
-)
+from coord.recipes.kafka.decision_log import Decision, log_decisions, log_offline
+from coord.recipes.kafka.partition_rules import ClusterState, after_failure, decide_state, restarted_replicas
 from coord.recipes.kafka.records import (
-    TOPIC_CONFIGS,
+    NO_LEADER,
     PartitionState,
     Replicas,
     TopicPartition,
-    TopicRecord,
-    deletion_marker_path,
     encode_state,
-    encode_topic,
     partition_path,
     partitions_path,
     state_path,
-    topic_path,
 )
-from coord.recipes.kafka.views import read_states
+from coord.recipes.kafka.topic_cache import StoredState, TopicCache
+from coord.recipes.kafka.views import Registrations, read_all_registrations
 from coord.retry import Retry
-
-T = TypeVar("T")
-
-logger = logging.getLogger("recipes")
-
-BATCH: Final = 100
-"""How many partitions, or znodes, one transaction changes."""
 
 CONFLICTS: Final = (BadVersion, NodeExists, NoNode, NotEmpty)
 
 
-class TopicReader(Protocol):
-    """The part of `Topics` that this module uses."""
-
-    zk: Client
-    chroot: str
-
-    async def assignments(self) -> dict[TopicPartition, Replicas]: ...
-
-    async def records(self) -> dict[str, tuple[TopicRecord, int]]: ...
-
-    async def states(
-        self, partitions: Iterable[TopicPartition]
-    ) -> dict[TopicPartition, tuple[PartitionState | None, int]]: ...
+class _Priority(IntEnum):
+    LEADER = 0  # the leader has failed, has restarted or is leaving
+    FOLLOWER = 1  # the same for another member of the ISR
+    NEW = 2  # the partition has no state yet
+    OTHER = 3
 
 
-class _Change(NamedTuple):
-    key: TopicPartition
-    state: PartitionState
-    version: int
-    """The version of the state's znode, or -1 if it is missing (which here does not mean "any version")."""
-    is_final: bool = True
-    """False if a restarted broker is first removed as if it had failed. The next pass decides again."""
+class LeaderElector:
+    """Decides the states of queued partitions. Call `set_cluster` first, and refresh the cache before each
+    `step`. `on_written` is called with the decisions that have been applied."""
+
+    def __init__(
+        self,
+        cache: TopicCache,
+        term: Term,
+        *,
+        rebalance: bool = True,
+        doomed: Collection[str] = (),
+        on_written: Callable[[Sequence[Decision]], object] = lambda decisions: None,
+    ) -> None:
+        """Partitions of the topics in `doomed`, which the caller may update, get no first state."""
+        self.cluster = ClusterState(())
+        self.registrations = Registrations({}, "", None)
+        self.preferred: Final[set[TopicPartition]] = set()
+        """The partitions whose requested election of the preferred leader is still to be decided."""
+        self._cache = cache
+        self._term = term
+        self._rebalance = rebalance
+        self._doomed = doomed
+        self._on_written = on_written
+        self._queues: list[dict[TopicPartition, None]] = [{} for _ in _Priority]  # ordered sets
+        self._batch = batches.WRITE_BATCH
+        self._bounced: dict[TopicPartition, frozenset[int]] = {}
+        """The restarts that we have seen. Comparing zxids would miss one between our read and our write."""
+        self._unconfirmed: dict[TopicPartition, Decision] = {}  # the write failed, or its reply was lost
+        self._offline: set[TopicPartition] = set()  # the partitions that have been logged as offline
+
+    @property
+    def has_work(self) -> bool:
+        return any(self._queues)
+
+    @property
+    def has_urgent_work(self) -> bool:
+        """Whether a state may still depend on a broker that has failed, has restarted or is leaving."""
+        return bool(self._queues[_Priority.LEADER] or self._queues[_Priority.FOLLOWER])
+
+    # -- queueing -----------------------------------------------------------------------------------
+
+    def set_cluster(self, cluster: ClusterState, registrations: Registrations) -> set[TopicPartition]:
+        """Queue the partitions of the brokers that differ from the last call, and return them."""
+        old, self.cluster, self.registrations = self.cluster, cluster, registrations
+        bounced = frozenset(
+            broker for broker, epoch in cluster.epochs.items() if old.epochs.get(broker, epoch) != epoch
+        )
+        changed = bounced | (set(old.live) ^ set(cluster.live)) | (old.staying ^ cluster.staying)
+        affected = self._partitions_on(changed) if changed else set()
+        for key in affected if bounced else ():
+            self._bounced[key] = bounced.union(self._bounced.get(key, ()))
+        self.enqueue(affected)
+        return affected
+
+    def _partitions_on(self, brokers: frozenset[int]) -> set[TopicPartition]:
+        assigned = {
+            TopicPartition(topic, number)
+            for topic, stored in self._cache.topics.items()
+            for number, replicas in stored.record.replicas.items()
+            if not brokers.isdisjoint(replicas)
+        }
+        return assigned.union(
+            key
+            for key, (state, _, _, _) in self._cache.states.items()
+            if state is not None and (state.leader in brokers or not brokers.isdisjoint(state.isr))
+        )
+
+    def enqueue(self, keys: Iterable[TopicPartition]) -> None:
+        for key in sorted(keys):
+            self._queues[self._priority(key)][key] = None
+
+    def request_preferred(self, keys: Collection[TopicPartition]) -> None:
+        self.preferred.update(keys)
+        self.enqueue(keys)
+
+    def _priority(self, key: TopicPartition) -> _Priority:
+        stored = self._cache.states.get(key)
+        if stored is None or stored.state is None:
+            return _Priority.NEW
+        state, staying = stored.state, self.cluster.staying
+        restarted = self._restarted(key, state, stored.mzxid)
+        if state.leader not in staying or state.leader in restarted:
+            return _Priority.LEADER
+        return _Priority.FOLLOWER if restarted or not staying.issuperset(state.isr) else _Priority.OTHER
+
+    def _restarted(self, key: TopicPartition, state: PartitionState, mzxid: int) -> set[int]:
+        restarted = restarted_replicas(state, mzxid, self.cluster.epochs)
+        if key in self._bounced:
+            restarted |= self._bounced[key].intersection(state.isr)
+        return restarted
+
+    # -- deciding -----------------------------------------------------------------------------------
+
+    async def step(self) -> None:
+        """Decide and write one batch of the most urgent partitions. After one of the `CONFLICTS` or a lost
+        reply, the batch is queued again, and the caller must read the brokers again."""
+        self._term.ensure()
+        queue = next(queue for queue in self._queues if queue)
+        keys = batches.first_batch(islice(queue, self._batch), self._path_bytes)
+        self._confirm_earlier_writes(keys)
+        decisions: list[Decision] = []
+        interim: set[TopicPartition] = set()
+        for key in keys:
+            del queue[key]
+            decision, is_final = self._decide(key)
+            if decision is not None:
+                decisions.append(decision)
+            if not is_final:
+                interim.add(key)
+        try:
+            await self._write(decisions)
+        except BaseException:
+            self._retry_later(keys, decisions)
+            raise
+        self._batch = min(2 * self._batch, batches.WRITE_BATCH)
+        self._report(decisions)
+        self._log_offline(keys)
+        for key in keys:
+            self._bounced.pop(key, None)
+        self.preferred.difference_update(key for key in keys if key not in interim)
+
+    def _path_bytes(self, key: TopicPartition) -> int:
+        paths = 1 if key in self._cache.states else 3  # a first state may need both of its parents
+        return paths * (len(self._cache.chroot) + len(key.topic))
+
+    def _decide(self, key: TopicPartition) -> tuple[Decision | None, bool]:
+        """Return the change that the partition needs, if any, and whether that is the final one."""
+        replicas, stored = self._cache.replicas(key), self._cache.states.get(key)
+        if replicas is None or (stored is None and key.topic in self._doomed):
+            return None, True
+        old = None
+        if stored is not None:
+            if (old := stored.state) is None:
+                return None, True  # the state cannot be parsed, so it is not overwritten
+            if old.controller_epoch > self._term.epoch:
+                raise self._term.loss(
+                    f"{key} was updated by a newer controller (epoch {old.controller_epoch})"
+                )
+            if (interim := self._without_restarted(key, replicas, old, stored.mzxid)) is not old:
+                return Decision(key, old, interim), False
+        preferred = self._rebalance or key in self.preferred
+        new = decide_state(replicas, old, self.cluster, self._term.epoch, preferred=preferred)
+        return None if new is None or new is old else Decision(key, old, new), True
+
+    def _without_restarted(
+        self, key: TopicPartition, replicas: Replicas, state: PartitionState, mzxid: int
+    ) -> PartitionState:
+        if not (restarted := self._restarted(key, state, mzxid)):
+            return state
+        # No unclean election is needed: if the broker was the only one in sync, it is already back.
+        return after_failure(replicas, state, set(self.cluster.live) - restarted, self._term.epoch)
+
+    # -- writing ------------------------------------------------------------------------------------
+
+    async def _write(self, decisions: Sequence[Decision]) -> None:
+        if not decisions:
+            return
+        cache, transaction = self._cache, self._term.transaction()
+        updates = [decision for decision in decisions if decision.old is not None]
+        creations = [decision for decision in decisions if decision.old is None]
+        for key, _, new in updates:
+            transaction.set(
+                cache.chroot + state_path(*key), encode_state(new), version=cache.states[key].version
+            )
+        await self._add_creations(transaction, creations)
+        self.registrations.check_unchanged(transaction)
+        results = await transaction.commit()
+        for (key, _, new), stat in zip(updates, results, strict=False):
+            assert isinstance(stat, Stat)
+            cache.store(key, StoredState(new, stat.version, stat.czxid, stat.mzxid))
+        cache.invalidate_states(decision.key for decision in creations)  # a create returns no Stat
+
+    async def _add_creations(self, transaction: FencedTransaction, creations: Sequence[Decision]) -> None:
+        """The parents are created in the same transaction, so nothing reappears below a deleted topic."""
+        chroot, keys = self._cache.chroot, [decision.key for decision in creations]
+        parents = [chroot + partitions_path(topic) for topic in dict.fromkeys(key.topic for key in keys)]
+        parents += [chroot + partition_path(*key) for key in keys]
+        for path, node in zip(parents, await get_many(self._cache.zk, parents), strict=True):
+            if node is None:
+                transaction.create(path)
+        for key, _, new in creations:
+            transaction.create(chroot + state_path(*key), encode_state(new))
+
+    def _retry_later(self, keys: Sequence[TopicPartition], decisions: Sequence[Decision]) -> None:
+        self._batch = max(1, len(keys) // 2)  # so that one busy partition does not delay the others
+        self._unconfirmed.update((decision.key, decision) for decision in decisions)
+        self._cache.invalidate_states(decision.key for decision in decisions)
+        for decision in decisions:
+            self._cache.invalidate_topic(decision.key.topic)
+        self.enqueue(keys)
+
+    # -- reporting ----------------------------------------------------------------------------------
+
+    def _confirm_earlier_writes(self, keys: Iterable[TopicPartition]) -> None:
+        """Report the writes that were applied although their reply was lost."""
+        applied = []
+        for key in keys:
+            decision, stored = self._unconfirmed.pop(key, None), self._cache.states.get(key)
+            if decision is not None and stored is not None and stored.state == decision.new:
+                applied.append(decision)
+        self._report(applied)
+
+    def _report(self, decisions: Sequence[Decision]) -> None:
+        log_decisions(decisions, assume_in_sync=self.cluster.assume_in_sync)
+        self._on_written(decisions)
+
+    def _log_offline(self, keys: Sequence[TopicPartition]) -> None:
+        """Log each partition once when we find it without a leader, also if it has never had one."""
+        offline = [key for key in keys if self._is_offline(key)]
+        log_offline([key for key in offline if key not in self._offline])
+        self._offline.difference_update(keys)
+        self._offline.update(offline)
+
+    def _is_offline(self, key: TopicPartition) -> bool:
+        replicas, stored = self._cache.replicas(key), self._cache.states.get(key)
+        if replicas is None or key.topic in self._doomed:
+            return False
+        if stored is None:
+            return not any(broker in self.cluster.live for broker in replicas)
+        return stored.state is not None and stored.state.leader == NO_LEADER
 
 
 async def elect_leaders(
-    topics: TopicReader,
-    term: Term,
-    cluster: ClusterState,
-    *,
-    preferred: bool | Collection[TopicPartition] = True,
+    zk: Client, chroot: str, term: Term, cluster: ClusterState
 ) -> dict[TopicPartition, PartitionState]:
-    """Give every partition the leader that it should have, and return the states that changed.
-
-    `preferred` says whether, or for which partitions, the preferred leader replaces a working leader.
-    """
+    """Read all partitions, give each the leader that it should have, and return the states that changed."""
     changed: dict[TopicPartition, PartitionState] = {}
-    unconfirmed: dict[TopicPartition, PartitionState] = {}  # the write conflicted, or its reply was lost
-    batch = BATCH
+
+    def collect(decisions: Sequence[Decision]) -> None:
+        changed.update((decision.key, decision.new) for decision in decisions)
+
+    cache = TopicCache(zk, chroot)
+    elector = LeaderElector(cache, term, on_written=collect)
     while True:
         term.ensure()
-        replicas = await topics.assignments()
-        states = await read_states(topics.zk, topics.chroot, replicas)
-        for key, (state, _) in states.items():
-            if state is not None and unconfirmed.get(key) == state:  # applied, and only the reply was lost
-                changed[key] = state
-        unconfirmed = {}
-        changes = list(_changes(term, cluster, replicas, states, preferred))
-        for chunk in batches(changes, batch):
-            destination = unconfirmed
-            with Retry(*CONFLICTS, new_session=False):  # suppresses conflicts and lost replies
-                await _write(topics, term, chunk)
-                destination = changed
-                decisions = (Decision(key, states.get(key, (None,))[0], new) for key, new, _, _ in chunk)
-                log_decisions(decisions, assume_in_sync=cluster.assume_in_sync)
-            destination.update({change.key: change.state for change in chunk})
-        if unconfirmed:
-            batch = 1  # so that one conflict does not delay the other partitions
-        elif all(change.is_final for change in changes):
-            return changed
-
-
-def _changes(
-    term: Term,
-    cluster: ClusterState,
-    replicas: Mapping[TopicPartition, Replicas],
-    states: Mapping[TopicPartition, tuple[PartitionState | None, Stat]],
-    preferred: bool | Collection[TopicPartition],
-) -> Iterator[_Change]:
-    for key, ids in replicas.items():
-        old, stat = states.get(key, (None, None))
-        if stat is not None:
-            if old is None:
-                continue  # the state cannot be parsed, so it is not overwritten
-            if old.controller_epoch > term.epoch:
-                raise term.loss(f"{key} was updated by a newer controller (epoch {old.controller_epoch})")
-            if failed := restarted_replicas(old, stat.mzxid, cluster.epochs):
-                # No unclean election is needed: if the broker was the only one in sync, it is already back.
-                interim = after_failure(ids, old, set(cluster.live) - failed, term.epoch)
-                if interim is not old:
-                    yield _Change(key, interim, stat.version, is_final=False)
-                    continue
-        may_prefer = preferred if isinstance(preferred, bool) else key in preferred
-        new = decide_state(ids, old, cluster, term.epoch, preferred=may_prefer)
-        if new is not None and new is not old:
-            yield _Change(key, new, -1 if stat is None else stat.version)
-
-
-def batches(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
-    return (items[start : start + size] for start in range(0, len(items), size))
-
-
-async def _write(topics: TopicReader, term: Term, changes: Sequence[_Change]) -> None:
-    transaction = term.transaction()
-    new_topics = {change.key.topic for change in changes if change.version < 0}
-    existing = {
-        topic: await _children(topics, topics.chroot + partitions_path(topic)) for topic in new_topics
-    }
-    for key, state, version, _ in changes:
-        if version >= 0:
-            transaction.set(topics.chroot + state_path(*key), encode_state(state), version=version)
-            continue
-        # The parents are created in the same transaction, so that nothing reappears below a deleted topic.
-        if (known := existing[key.topic]) is None:
-            known = existing[key.topic] = []
-            transaction.create(topics.chroot + partitions_path(key.topic))
-        if str(key.partition) not in known:
-            transaction.create(topics.chroot + partition_path(*key))
-        transaction.create(topics.chroot + state_path(*key), encode_state(state))
-    await transaction.commit()
-
-
-async def _children(topics: TopicReader, path: str) -> list[str] | None:
-    return await read_or_watch(topics.zk, topics.zk.children, path, None)
-
-
-# -- reassignments --------------------------------------------------------------------------------------
-
-
-async def begin_reassignments(
-    topics: TopicReader, term: Term, targets: Mapping[TopicPartition, Replicas]
-) -> set[TopicPartition]:
-    """Start reassigning partitions. Returns those that need no more work, because they have reached their
-    target, do not exist or have an invalid target."""
-    finished: set[TopicPartition] = set()
-    records = await topics.records()
-    changed: dict[str, TopicRecord] = {}
-    for key, target in targets.items():
-        topic, number = key
-        record = changed[topic] if topic in changed else records.get(topic, (TopicRecord({}), -1))[0]
-        if number not in record.replicas or not target or len(set(target)) < len(target):
-            finished.add(key)
-        elif target_of(record, number) != target:
-            changed[topic] = begin_reassignment(record, number, target)
-        elif number not in record.reassigning:
-            finished.add(key)
-    for topic, record in changed.items():
-        transaction = term.transaction()
-        transaction.set(topics.chroot + topic_path(topic), encode_topic(record), version=records[topic][1])
-        try:
-            await transaction.commit()
-        except RequestTooLarge as error:  # every later controller would fail in the same way
-            logger.warning("dropping the reassignment of the topic %s: %s", topic, error)
-            finished.update(key for key in targets if key.topic == topic)
-    return finished
-
-
-async def end_reassignments(topics: TopicReader, term: Term, live: Collection[int]) -> None:
-    """Complete the reassignments whose target replicas are all in sync. One transaction writes the new
-    assignment, and removes the old replicas from the leadership and the in-sync replicas."""
-    for topic, (record, version) in (await topics.records()).items():
-        states = await topics.states(TopicPartition(topic, number) for number in sorted(record.reassigning))
-        new, transaction, budget = record, term.transaction(), BATCH
-        for key, (state, state_version) in states.items():
-            if budget and state and (ended := end_reassignment(new, key.partition, state, live, term.epoch)):
-                new, after = ended
-                transaction.set(topics.chroot + state_path(*key), encode_state(after), version=state_version)
-                budget -= 1  # the topic's write wakes the controller, which ends the other reassignments
-        if new is not record:
-            transaction.set(topics.chroot + topic_path(topic), encode_topic(new), version=version)
-            await transaction.commit()
-
-
-# -- deleting a topic -----------------------------------------------------------------------------------
-
-
-async def delete_topic(topics: TopicReader, term: Term, topic: str) -> None:
-    """Delete all znodes of a topic while its deletion marker exists. The marker is deleted last."""
-    root, marker = topics.chroot + topic_path(topic), topics.chroot + deletion_marker_path(topic)
-    config = f"{topics.chroot}{TOPIC_CONFIGS}/{topic}"
-    while await topics.zk.exists(marker, linearizable=True) is not None:
-        term.ensure()
-        with Retry(*CONFLICTS, new_session=False):
-            paths = [*await _subtree(topics, root), *await _subtree(topics, config)]
-            last = [path for path in paths if path in (root, config)]
-            for chunk in batches([path for path in paths if path not in last], BATCH):
-                await _delete(term, marker, chunk)
-            await _delete(term, marker, [*last, marker])
-
-
-async def _delete(term: Term, marker: str, paths: Sequence[str]) -> None:
-    transaction = term.transaction()
-    transaction.check(marker)
-    for path in paths:
-        transaction.delete(path)
-    await transaction.commit()
-
-
-async def _subtree(topics: TopicReader, path: str) -> list[str]:
-    """A znode and everything below it, children before their parents; empty if it does not exist."""
-    if (names := await _children(topics, path)) is None:
-        return []
-    return [*[descendant for name in names for descendant in await _subtree(topics, f"{path}/{name}")], path]
+        with Retry(*CONFLICTS, new_session=False):  # suppresses conflicts and lost replies
+            registrations = await read_all_registrations(zk, chroot)
+            elector.set_cluster(replace(cluster, epochs=registrations.epochs), registrations)
+            while True:
+                elector.enqueue(await cache.refresh())
+                if not elector.has_work:
+                    return changed
+                await elector.step()

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from operator import itemgetter
 
 from coord.recipes.kafka.records import NO_LEADER, PartitionState, Replicas, TopicRecord, check_int
@@ -140,7 +141,7 @@ def end_reassignment(
     """
     target = target_of(record, partition)
     isr = tuple(broker for broker in state.isr if broker in target)
-    is_cancelled = set(target) == set(origin_of(record, partition))
+    is_cancelled = _is_cancelled(record, partition)
     if not isr or (len(isr) < len(target) and not is_cancelled):
         return None
     keeps_leader = state.leader in target or (is_cancelled and state.leader == NO_LEADER)
@@ -150,14 +151,49 @@ def end_reassignment(
     return _with_replicas(record, partition, target), _next_state(state, leader, isr, controller_epoch)
 
 
+def end_unstarted_reassignment(record: TopicRecord, partition: int) -> TopicRecord | None:
+    """Like `end_reassignment` for a partition without a state, whose move can end only if it is cancelled."""
+    if not _is_cancelled(record, partition):
+        return None
+    return _with_replicas(record, partition, target_of(record, partition))
+
+
+def _is_cancelled(record: TopicRecord, partition: int) -> bool:
+    return set(target_of(record, partition)) == set(origin_of(record, partition))
+
+
+def is_reassigning(record: TopicRecord, partition: int) -> bool:
+    return partition in record.adding or partition in record.removing
+
+
+def select_partition(record: TopicRecord, partition: int) -> TopicRecord:
+    """Return a record with only one partition. Beginning or ending a move copies the record, so many moves
+    take linear time only if each is made on such a record, and `merge_partitions` combines the results."""
+    adding, removing = record.adding.get(partition, ()), record.removing.get(partition, ())
+    return _with_replicas(TopicRecord({}), partition, record.replicas[partition], adding, removing)
+
+
+def merge_partitions(record: TopicRecord, parts: Iterable[TopicRecord]) -> TopicRecord:
+    """Return `record` with the partitions of `parts` in place of its own."""
+    replicas, adding, removing = dict(record.replicas), dict(record.adding), dict(record.removing)
+    for part in parts:
+        for partition in part.replicas:
+            adding.pop(partition, None)
+            removing.pop(partition, None)
+        replicas.update(part.replicas)
+        adding.update(part.adding)
+        removing.update(part.removing)
+    return TopicRecord(replicas, adding, removing, record.topic_id)
+
+
 def _with_replicas(
     record: TopicRecord, partition: int, replicas: Replicas, adding: Replicas = (), removing: Replicas = ()
 ) -> TopicRecord:
-    return replace(
-        record,
-        replicas={**record.replicas, partition: replicas},
-        adding=_with_partition(record.adding, partition, adding),
-        removing=_with_partition(record.removing, partition, removing),
+    return TopicRecord(
+        {**record.replicas, partition: replicas},
+        _with_partition(record.adding, partition, adding),
+        _with_partition(record.removing, partition, removing),
+        record.topic_id,
     )
 
 
@@ -233,7 +269,8 @@ def before_shutdown(
 ) -> PartitionState:
     """Return the state before the brokers in `leaving` stop. They give up their leadership if another replica
     can lead, and leave the ISR unless they still lead."""
-    successor = first_eligible(replicas, state.isr, set(live) - set(leaving))
+    staying = [broker for broker in replicas if broker in live and broker not in leaving]
+    successor = first_eligible(replicas, state.isr, staying)
     leader = successor if state.leader in leaving and successor is not None else state.leader
     isr = tuple(broker for broker in state.isr if broker not in leaving or broker == leader)
     return _next_state(state, leader, isr or state.isr, controller_epoch)
@@ -252,6 +289,11 @@ class ClusterState:
     """The epoch of each broker, which is the czxid of its registration."""
     assume_in_sync: bool = False
     """Whether the brokers have no data, so that any live replica can lead."""
+
+    @cached_property
+    def staying(self) -> frozenset[int]:
+        """The live brokers that are not shutting down."""
+        return frozenset(self.live).difference(self.leaving)
 
 
 def restarted_replicas(state: PartitionState, mzxid: int, epochs: Mapping[int, int]) -> set[int]:
@@ -272,15 +314,15 @@ def decide_state(
     In this order: a failed leader is replaced, replicas that have caught up are in sync again, the preferred
     leader leads again if it can (and `preferred` is true), and leaving brokers give up their leadership.
     """
-    live, leaving = cluster.live, cluster.leaving
-    staying = set(live) - set(leaving)
+    live, leaving, staying = cluster.live, cluster.leaving, cluster.staying
     if state is None:
         return first_state(replicas, staying, controller_epoch) or first_state(
             replicas, live, controller_epoch
         )
     any_may_lead = cluster.unclean or cluster.assume_in_sync
     new = after_failure(replicas, state, live, controller_epoch, unclean=any_may_lead)
-    new = after_return(replicas, new, staying & set(cluster.caught_up), controller_epoch)
+    if caught_up := [broker for broker in replicas if broker in cluster.caught_up and broker in staying]:
+        new = after_return(replicas, new, caught_up, controller_epoch)
     if preferred:
         new = to_preferred(replicas, new, staying, controller_epoch)
     if leaving:
@@ -302,6 +344,4 @@ def _next_state(
 ) -> PartitionState:
     if leader == state.leader and isr == state.isr:
         return state
-    return replace(
-        state, leader=leader, isr=isr, leader_epoch=state.leader_epoch + 1, controller_epoch=controller_epoch
-    )
+    return PartitionState(leader, state.leader_epoch + 1, controller_epoch, isr)

@@ -18,7 +18,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Self
 
 from coord.recipes.base.json_data import parse_json
@@ -36,6 +36,8 @@ NO_LEADER: Final = -1
 
 PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 INT_MAX: Final = 2**31 - 1
+
+_ENCODER: Final = json.JSONEncoder(separators=(",", ":"))
 
 _ENDPOINT: Final = re.compile(
     r"(?P<name>[^:/]+)://(?:\[(?P<v6>[^\]]*)\]|(?P<host>[^:\[\]]*)):(?P<port>-?[0-9]+)\Z"
@@ -292,7 +294,15 @@ class PartitionState:
 
 
 def encode_state(state: PartitionState) -> bytes:
-    return encode_record({"version": 1} | asdict(state))
+    return encode_record(
+        {
+            "version": 1,
+            "leader": state.leader,
+            "leader_epoch": state.leader_epoch,
+            "controller_epoch": state.controller_epoch,
+            "isr": state.isr,
+        }
+    )
 
 
 def decode_state(topic: str, partition: int, data: bytes) -> PartitionState:
@@ -323,7 +333,7 @@ def decode_epoch(data: bytes) -> int:
 
 def encode_record(record: Mapping[str, Any]) -> bytes:
     """Encode a record as Kafka does: JSON without spaces."""
-    return json.dumps(record, separators=(",", ":")).encode()
+    return _ENCODER.encode(record).encode()
 
 
 @contextmanager

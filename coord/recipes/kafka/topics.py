@@ -23,21 +23,36 @@ import base64
 import logging
 import random
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final, TypeVar
 from weakref import WeakSet
 
-from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, States, Watch, read_or_watch
+import trio
+
+from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestTooLarge, Watch, read_or_watch
 from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.names import stripped_path
+from coord.recipes.base.timeouts import LongWait
 from coord.recipes.kafka import partition_leaders, views
+from coord.recipes.kafka.batches import REQUEST_BYTES
 from coord.recipes.kafka.controller_term import Term, check_chroot
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.partition_rules import (
     ClusterState,
     assign,
+    is_reassigning,
     origin_of,
     target_of,
 )
@@ -65,6 +80,8 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
+from coord.recipes.kafka.topic_cache import watch_topics
+from coord.recipes.kafka.topic_views import TopicViews
 from coord.recipes.kafka.views import BrokerView, TopicsView
 from coord.retry import Retry
 from coord.urgent_warning import warn
@@ -78,6 +95,9 @@ _CAUGHT_UP_WARNING: Final = (
     "replica can become the leader: pass caught_up=() if brokers hold data, or caught_up=live if they do not"
 )
 _warned_of_caught_up: Final[WeakSet[Client]] = WeakSet()
+
+_INLINE_ASSIGNMENT_MAX: Final = 200_000
+"""Above this product of partitions and brokers, an assignment can take seconds, so a thread computes it."""
 
 
 class Topics:
@@ -104,15 +124,13 @@ class Topics:
         racks, starting at a random broker. Otherwise `assignment` lists the brokers of each partition.
 
         Raises `NodeExists` if the topic exists or is being deleted, and ValueError for a name or an
-        assignment that Kafka would refuse.
+        assignment that Kafka would refuse. Raises `RequestTooLarge` if the assignment does not fit into a
+        znode.
         """
         check_topic(topic)
         if assignment is None and partitions is not None and replication is not None:
             racks = BrokerView(await self._read_synced(views.read_brokers)).racks
-            start = random.getrandbits(32)
-            assignment = assign(
-                racks, partitions=partitions, replication=replication, racks=racks, start=start
-            )
+            assignment = await _assign_randomly(racks, partitions, replication)
         elif assignment is None or partitions is not None or replication is not None:
             raise TypeError("create() needs either an assignment, or both partitions= and replication=")
         record = TopicRecord(_checked_assignment(assignment), topic_id=_new_topic_id())
@@ -124,15 +142,18 @@ class Topics:
                 if stored is None or stored[0].topic_id != record.topic_id:
                     await self._check_name_is_free(topic)
                     path = self.chroot + topic_path(topic)
-                    await self.zk.create(path, encode_topic(record), make_parents=True)
+                    with _explain_size(_topic_too_large(record)):
+                        await self.zk.create(path, encode_topic(record), make_parents=True)
                 return
 
     async def _check_name_is_free(self, topic: str) -> None:
         if await self._node(deletion_marker_path(topic)) is not None:
             raise NodeExists("the topic is being deleted", path=self.chroot + topic_path(topic))
         names = await self._names(TOPICS) if "." in topic or "_" in topic else []
+        if topic in names:
+            return
         for other in names:  # Kafka's metrics do not distinguish the two characters
-            if topic not in names and other.replace(".", "_") == topic.replace(".", "_"):
+            if other.replace(".", "_") == topic.replace(".", "_"):
                 raise ValueError(f"the topic {topic!r} collides with {other!r}: '.' and '_' count as equal")
 
     async def add_partitions(self, topic: str, assignment: Mapping[int, Sequence[int]]) -> None:
@@ -162,7 +183,8 @@ class Topics:
                     set().union(*added.values()).difference(*record.replicas.values())
                 )
                 new = replace(record, replicas={**record.replicas, **added})
-                await self.zk.set(path, encode_topic(new), version=version)
+                with _explain_size(_topic_too_large(new)):
+                    await self.zk.set(path, encode_topic(new), version=version)
                 return
 
     async def _check_registered(self, brokers: set[int]) -> None:
@@ -196,12 +218,13 @@ class Topics:
 
         Raises `NoNode` for an unknown partition, and ValueError for invalid replicas or a new replica on a
         broker that is not registered. Kafka's own controller accepts one request at a time; this raises
-        `NodeExists` while it has one.
+        `NodeExists` while it has one. Raises `RequestTooLarge` if the pending moves do not fit into a znode.
         """
         reassignments = {
             TopicPartition(*key): checked_replicas(str(key), ids) for key, ids in targets.items()
         }
-        records, adding = await self._read_synced(views.read_topics), set[int]()
+        records = await self._records_of(reassignments)
+        adding: set[int] = set()
         for moved, target in reassignments.items():
             if moved.topic not in records or moved.partition not in records[moved.topic][0].replicas:
                 raise NoNode(f"there is no partition {moved}", path=self.chroot + topic_path(moved.topic))
@@ -218,13 +241,20 @@ class Topics:
         requested = _requested_reassignments(await self._node(REASSIGN_PARTITIONS))
         reassignments = {
             key: origin_of(record, key.partition)
-            for topic, (record, _) in (await self._read_synced(views.read_topics)).items()
+            for topic, (record, _) in (await self._records_of(selected)).items()
             for key, replicas in views.assignments_of({topic: record}).items()
             if selected is None or key in selected
-            if key.partition in record.reassigning or requested.get(key, replicas) != replicas
+            if is_reassigning(record, key.partition) or requested.get(key, replicas) != replicas
         }
         await self._request_reassignments(reassignments)
         return sorted(reassignments)
+
+    async def _records_of(
+        self, partitions: Iterable[TopicPartition] | None
+    ) -> dict[str, tuple[TopicRecord, int]]:
+        """The records of the topics to which `partitions` belong, or of all topics if None."""
+        names = None if partitions is None else {key.topic for key in partitions if _is_znode_name(key.topic)}
+        return await self._read_synced(partial(views.read_topics, only=names))
 
     async def _request_reassignments(self, reassignments: Mapping[TopicPartition, Replicas]) -> None:
         """Merge `reassignments` into the pending request."""
@@ -242,9 +272,10 @@ class Topics:
                     return
                 if request is not None and await self._kafka_is_controller():
                     raise NodeExists("Kafka's controller ignores changes to a pending request", path=path)
-                data = encode_reassignment({**pending, **reassignments})
+                merged = {**pending, **reassignments}
+                data = encode_reassignment(merged)
                 try:
-                    with suppress(BadVersion, NodeExists, NoNode):
+                    with _explain_size(_request_too_large(merged)), suppress(BadVersion, NodeExists, NoNode):
                         async with self.zk.transaction() as transaction:
                             transaction.set(self.chroot + ADMIN, parent.data, version=parent.stat.version)
                             if request is None:
@@ -267,17 +298,36 @@ class Topics:
     async def elect_preferred(self, partitions: Collection[TopicPartition] | None = None) -> None:
         """Request that preferred leaders lead, where possible: for every partition if None.
 
-        Raises `NodeExists` while an earlier request is in progress.
+        Raises `NodeExists` while an earlier request is in progress. A request that does not fit into a znode
+        is split, and the call then waits for the controller to complete every part but the last.
         """
         if partitions is None:
-            partitions = views.assignments_of((await self._read_synced(views.read_view)).topics)
-        data, retry = encode_partitions(TopicPartition(*key) for key in partitions), Retry()
+            records = await self._records_of(None)
+            partitions = views.assignments_of({topic: record for topic, (record, _) in records.items()})
+        first, *others = _split_election(sorted(TopicPartition(*key) for key in partitions))
+        await self._request_election(first)
+        for part in others:
+            while True:
+                with Retry(NodeExists):  # another client's request may come first
+                    await self._wait_for_election()
+                    await self._request_election(part)
+                    break
+
+    async def _request_election(self, partitions: Iterable[TopicPartition]) -> None:
+        data, retry = encode_partitions(partitions), Retry()
         while True:
             with retry:  # a second, equal request does no harm
                 request = await self._node(PREFERRED_ELECTION) if retry.maybe_applied else None
                 if request is None or request.data != data:
                     await self.zk.create(self.chroot + PREFERRED_ELECTION, data, make_parents=True)
                 return
+
+    async def _wait_for_election(self) -> None:
+        path = self.chroot + PREFERRED_ELECTION
+        long_wait = LongWait(f"the controller to complete the election in {path}")
+        with self.zk.watch() as watch:
+            while await self.zk.exists(path, watch=watch) is not None:
+                await long_wait.wait(watch.wait)
 
     # -- for the leader of a partition ----------------------------------------------------------------
 
@@ -343,10 +393,11 @@ class Topics:
     async def watch(self) -> AsyncIterator[AsyncIterator[TopicsView]]:
         """Yield views of all topics: first the current one, then each different one.
 
-        The views are states, not events. Each one summarizes all changes since the previous view.
+        The views are states, not events. Each one summarizes all changes since the previous view. Only
+        the znodes that have changed are read.
         """
-        async with self.zk.add_watch(self.chroot + TOPICS, recursive=True) as events:
-            yield States(events, lambda _: self.view())
+        async with watch_topics(self.zk, self.chroot) as cache:
+            yield TopicViews(cache)
 
     async def _read_synced(self, read: Callable[[Client, str], Awaitable[T]]) -> T:
         """Sync, and return the result of `read`. Retries in the next session if this one expires."""
@@ -393,11 +444,62 @@ class Topics:
         if caught_up is None and self.zk not in _warned_of_caught_up:
             _warned_of_caught_up.add(self.zk)
             warn(logger, _CAUGHT_UP_WARNING)
-        live, epochs = set(live), await views.read_epochs(self.zk, self.chroot)
-        cluster = ClusterState(
-            live, live if caught_up is None else set(caught_up), set(leaving), unclean, epochs
-        )
-        return await partition_leaders.elect_leaders(self, term, cluster)
+        live = set(live)
+        cluster = ClusterState(live, live if caught_up is None else set(caught_up), set(leaving), unclean)
+        return await partition_leaders.elect_leaders(self.zk, self.chroot, term, cluster)
+
+
+async def _assign_randomly(
+    racks: Mapping[int, str | None], partitions: int, replication: int
+) -> dict[int, Replicas]:
+    check_int("the number of partitions", partitions, 1)
+    start = random.getrandbits(32)
+    compute = partial(assign, racks, partitions=partitions, replication=replication, racks=racks, start=start)
+    if partitions * len(racks) <= _INLINE_ASSIGNMENT_MAX:
+        return compute()
+    return await trio.to_thread.run_sync(compute, abandon_on_cancel=True)
+
+
+def _split_election(partitions: Iterable[TopicPartition]) -> list[list[TopicPartition]]:
+    """Divide `partitions` into one or more requests that each fit into a znode."""
+    parts: list[list[TopicPartition]] = [[]]
+    size = 0
+    for key in partitions:
+        entry_bytes = len(f'{{"topic":"{key.topic}","partition":{key.partition}}},')
+        if size + entry_bytes > REQUEST_BYTES:
+            parts.append([])
+            size = 0
+        parts[-1].append(key)
+        size += entry_bytes
+    return parts
+
+
+def _topic_too_large(record: TopicRecord) -> str:
+    return (
+        f"Kafka's format stores a topic in one znode, and {len(record.replicas):,} partitions do not fit: "
+        "divide them among several topics"
+    )
+
+
+def _request_too_large(moves: Collection[TopicPartition]) -> str:
+    return (
+        f"Kafka's format stores all pending moves in one znode, and {len(moves):,} do not fit: move fewer "
+        "partitions at a time"
+    )
+
+
+@contextmanager
+def _explain_size(advice: str) -> Iterator[None]:
+    """Put `advice` in front of the message of a `RequestTooLarge`."""
+    try:
+        yield
+    except RequestTooLarge as error:
+        error.args = (f"{advice} ({error})",)
+        raise
+
+
+def _is_znode_name(topic: str) -> bool:
+    return topic not in ("", ".", "..") and "/" not in topic
 
 
 def _requested_reassignments(request: Node | None) -> dict[TopicPartition, Replicas]:

@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from coord import Client, Stat, Transaction, Watch, get_many, read_or_watch
+from coord import Client, LiveSession, SessionState, Stat, Transaction, Watch, get_many, read_or_watch
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.errors import BadRecord
+from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.records import (
     BROKERS,
     NO_LEADER,
@@ -75,12 +76,31 @@ class BrokerView:
         return replace(self, added=added, removed=removed, bounced=bounced, changed=different - bounced)
 
 
+class _SessionSlot:
+    """Holds a view's session outside of its fields, so comparisons and `dataclasses.asdict` ignore it."""
+
+    __slots__ = ("_origin",)
+    _origin: tuple[LiveSession, int]
+
+    def __getstate__(self) -> dict[str, object]:
+        return vars(self)  # a session cannot be pickled
+
+
 @dataclass(frozen=True)
-class TopicsView:
+class TopicsView(_SessionSlot):
     """All topics, and the states of those partitions that have one."""
 
     topics: dict[str, TopicRecord]
     states: dict[TopicPartition, PartitionState]
+
+    @property
+    def stale(self) -> bool:
+        """Whether the client has no connection, or the session in which this view was read has expired. If
+        `Topics.watch` finds no difference in the next session, its latest view becomes current again."""
+        if not hasattr(self, "_origin"):
+            return False
+        session, session_id = self._origin
+        return session.id != session_id or session.state.value is not SessionState.CONNECTED
 
     def led_by(self, broker_id: int) -> list[TopicPartition]:
         return [partition for partition, state in self.states.items() if state.leader == broker_id]
@@ -94,6 +114,11 @@ class TopicsView:
             for partition in assignments
             if partition not in self.states or self.states[partition].leader == NO_LEADER
         ]
+
+
+def confirm_view(view: TopicsView, session: LiveSession, session_id: int) -> None:
+    """Record that `view` was current in the session with this id."""
+    object.__setattr__(view, "_origin", (session, session_id))
 
 
 def assignments_of(topics: Mapping[str, TopicRecord]) -> dict[TopicPartition, Replicas]:
@@ -147,38 +172,52 @@ async def read_registrations(zk: Client, chroot: str, brokers: Iterable[int]) ->
     return Registrations(epochs, path, None if parent is None else parent.stat.version)
 
 
+async def read_all_registrations(zk: Client, chroot: str, watch: Watch | None = None) -> Registrations:
+    """The epochs of all registered brokers. `watch` fires when one is added or removed."""
+    path = chroot + BROKERS
+    listing = await read_or_watch(zk, zk.children_with_stat, path, watch)
+    if listing is None:
+        return Registrations({}, path, None)
+    names, stat = listing
+    registrations = await read_registrations(zk, chroot, (int(name) for name in names if name.isdecimal()))
+    return replace(registrations, version=stat.version)  # a later version may belong to an unlisted broker
+
+
 async def read_topics(
-    zk: Client, chroot: str, watch: Watch | None = None
+    zk: Client, chroot: str, watch: Watch | None = None, *, only: Iterable[str] | None = None
 ) -> dict[str, tuple[TopicRecord, int]]:
-    """The topics that have a valid record, with the versions of their znodes."""
-    names = sorted(await read_or_watch(zk, zk.children, chroot + TOPICS, watch) or [])
-    nodes = await get_many(zk, [chroot + topic_path(topic) for topic in names], watch)
-    return {
-        topic: (record, node.stat.version)
-        for topic, node in zip(names, nodes, strict=True)
-        if node is not None and (record := decode_or_none(decode_topic, topic, node.data)) is not None
-    }
+    """The topics that have a valid record, with the versions of their znodes: all, or `only` those named."""
+    if only is None:
+        only = await read_or_watch(zk, zk.children, chroot + TOPICS, watch) or []
+    topics = {}
+    for names in split(sorted(only), READ_BATCH):
+        nodes = await get_many(zk, [chroot + topic_path(topic) for topic in names], watch)
+        for topic, node in zip(names, nodes, strict=True):
+            if node is not None and (record := decode_or_none(decode_topic, topic, node.data)) is not None:
+                topics[topic] = record, node.stat.version
+    return topics
 
 
 async def read_states(
     zk: Client, chroot: str, partitions: Iterable[TopicPartition]
 ) -> dict[TopicPartition, tuple[PartitionState | None, Stat]]:
     """The states of those partitions that have one (None if it is invalid)."""
-    keys = list(partitions)
-    nodes = await get_many(zk, [chroot + state_path(*partition) for partition in keys])
-    return {
-        partition: (decode_or_none(decode_state, *partition, node.data), node.stat)
-        for partition, node in zip(keys, nodes, strict=True)
-        if node is not None
-    }
+    states = {}
+    for keys in split(list(partitions), READ_BATCH):
+        nodes = await get_many(zk, [chroot + state_path(*partition) for partition in keys])
+        for partition, node in zip(keys, nodes, strict=True):
+            if node is not None:
+                states[partition] = decode_or_none(decode_state, *partition, node.data), node.stat
+    return states
 
 
 async def read_view(zk: Client, chroot: str) -> TopicsView:
+    session_id = zk.session.id
     topics = {topic: record for topic, (record, _) in (await read_topics(zk, chroot)).items()}
     states = await read_states(zk, chroot, assignments_of(topics))
-    return TopicsView(
-        topics, {partition: state for partition, (state, _) in states.items() if state is not None}
-    )
+    view = TopicsView(topics, {key: state for key, (state, _) in states.items() if state is not None})
+    confirm_view(view, zk.session, session_id or zk.session.id)
+    return view
 
 
 async def read_replicated(zk: Client, chroot: str) -> dict[TopicPartition, PartitionState]:

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 import coord
-from coord import Client
+from coord import ACL, Client, Id, Perms
 from coord.recipes import (
     BrokerRegistry,
     Controller,
@@ -21,9 +21,9 @@ from coord.recipes import (
     assign,
 )
 from coord.recipes.base.background_task import background_task
-from coord.recipes.kafka import partition_leaders
+from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller import WATCHED_PARENTS
-from coord.recipes.kafka.records import NO_LEADER, encode_reassignment
+from coord.recipes.kafka.records import NO_LEADER, encode_reassignment, encode_state, state_path
 from coord.wire.records import Op
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit, until
@@ -131,7 +131,10 @@ async def test_a_new_controller_notices_a_restart_that_no_controller_saw(zk: Cli
             await until_view(topics, lambda view: len(view.states) == 4)
         async with broker(zk, 1), controlled(zk, 1, unclean=True):
             solo = TopicPartition("solo", 0)
-            view = await until_view(topics, lambda view: view.states[solo].leader_epoch == 2)
+            await until_view(topics, lambda view: view.states[solo].leader_epoch == 2)
+            view = await until_view(
+                topics, lambda view: view.states[TopicPartition("orders", 1)].leader_epoch
+            )
     assert list(view.states.values()) == [
         PartitionState(2, 1, 2, (2,)),
         PartitionState(2, 1, 2, (2,)),
@@ -165,7 +168,7 @@ async def test_unreadable_records_are_left_alone(zk: Client) -> None:
 
 
 async def test_a_deleted_topic_leaves_nothing(zk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(partition_leaders, "BATCH", 4)
+    monkeypatch.setattr(batches, "WRITE_BATCH", 4)
     async with controlled(zk) as topics, broker(zk, 1):
         await topics.create("orders", {number: [1] for number in range(9)})
         await topics.create("other", {0: [1]})
@@ -186,7 +189,7 @@ async def test_a_deleted_topic_leaves_nothing(zk: Client, monkeypatch: pytest.Mo
 async def test_a_deletion_is_finished_by_the_next_controller(
     hosts: str, zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(partition_leaders, "BATCH", 2)
+    monkeypatch.setattr(batches, "WRITE_BATCH", 2)
     topics = Topics(zk)
     async with (
         open_proxy(hosts) as proxy,
@@ -208,29 +211,46 @@ async def test_a_deletion_is_finished_by_the_next_controller(
         proxy.reopen()
 
 
-async def test_withdrawing_the_marker_stops_a_deletion(zk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(partition_leaders, "BATCH", 1)
+async def test_withdrawing_the_marker_stops_a_deletion(
+    hosts: str, zk: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(batches, "WRITE_BATCH", 1)
     topics = Topics(zk)
-    await topics.create("orders", {number: [1] for number in range(20)})
-
-    async def change_my_mind() -> None:
-        async with zk.watch_children("/brokers/topics/orders/partitions") as states:
-            async for names in states:
-                if names is not None and len(names) < 20:
-                    break
-        await zk.delete("/admin/delete_topics/orders")
-
-    async def control(term: Term) -> None:
-        await partition_leaders.delete_topic(topics, term, "orders")  # there is no marker
-        await topics.settle(term, live={1})
+    async with (
+        open_proxy(hosts) as proxy,
+        coord.connect(proxy.hosts, timeout=30) as client,
+        broker(zk, 1),
+        controlled(client),
+    ):
+        await topics.create("orders", {number: [1] for number in range(20)})
+        await until_view(topics, lambda view: len(view.states) == 20)
+        proxy.swallow_reply(Op.MULTI, then_closed=True)
         await topics.delete("orders")
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(change_my_mind)
-            await partition_leaders.delete_topic(topics, term, "orders")
+        await proxy.lost.wait()
+        remaining = await topics.states(await topics.assignments())
+        assert len(remaining) == 19
+        for key in remaining:  # a state that is deleted and created again would have version 0
+            await zk.set(state_path(*key), encode_state(PartitionState(1, 0, 1, (1,))))
+        held = proxy.hold(Op.MULTI)
+        proxy.reopen()
+        await held.wait()
+        await zk.delete("/admin/delete_topics/orders")
+        proxy.let_pass()
+        await until_view(topics, lambda view: len(view.states) == 20)
+        assert {version for _, version in (await topics.states(remaining)).values()} == {1}
 
-    await BrokerRegistry(zk).run_controller(1, control)
-    assert list(await topics.records()) == ["orders"]
-    assert 0 < len(await zk.children("/brokers/topics/orders/partitions")) < 20
+
+@pytest.mark.parametrize("may_write", [True, False])
+async def test_a_deletion_increments_the_version_of_the_parent_if_it_may(zk: Client, may_write: bool) -> None:
+    permissions = Perms.READ | Perms.CREATE | Perms.DELETE | (Perms.WRITE if may_write else Perms.READ)
+    await zk.create("/brokers")
+    await zk.create("/brokers/topics", b"a note", acl=[ACL(permissions, Id("world", "anyone"))])
+    async with controlled(zk) as topics:
+        await topics.create("orders", {0: [1]})
+        await topics.delete("orders")
+        await until_gone(zk, "/admin/delete_topics/orders")
+    data, stat = await zk.get("/brokers/topics")
+    assert (data, stat.version, stat.num_children) == (b"a note", int(may_write), 0)
 
 
 # -- moving, electing ---------------------------------------------------------------------------------------
@@ -277,7 +297,7 @@ async def test_many_partitions_move_at_once_and_a_move_can_be_reversed(zk: Clien
 async def test_stuck_moves_block_no_others_and_can_be_replaced_and_cancelled(
     zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(partition_leaders, "BATCH", 1)
+    monkeypatch.setattr(batches, "WRITE_BATCH", 1)
     last = TopicPartition("orders", 2)
     async with controlled(zk) as topics, broker(zk, 1), broker(zk, 2), broker(zk, 3), broker(zk, 4):
         await topics.create("orders", {0: [1, 2], 1: [1, 2], 2: [1, 2]})
@@ -475,7 +495,7 @@ class Forgetful:
 async def test_no_reply_to_a_write_is_needed(
     hosts: str, zk: Client, sessions: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(partition_leaders, "BATCH", 2)
+    monkeypatch.setattr(batches, "WRITE_BATCH", 2)
     topics = Topics(zk)
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
         controller = Forgetful(hosts, proxy, client, sessions=sessions)

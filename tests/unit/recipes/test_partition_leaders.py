@@ -11,13 +11,21 @@ from typing import TypeVar
 import pytest
 
 import coord
-from coord import BadVersion, Client, NoNode
-from coord.recipes import BrokerRegistry, PartitionState, Term, TopicPartition, Topics, assign
+from coord import Client, NoNode
+from coord.recipes import (
+    BrokerRegistry,
+    Controller,
+    PartitionState,
+    Term,
+    TopicPartition,
+    Topics,
+    TopicsView,
+    assign,
+)
 from coord.recipes.base.background_task import background_task
-from coord.recipes.kafka import partition_leaders
 from coord.wire.records import Op
 from tests.support.proxy import Proxy, open_proxy
-from tests.unit.recipes.kafka_cluster import broker
+from tests.unit.recipes.kafka_cluster import broker, controlled, until_led, until_view
 
 T = TypeVar("T")
 
@@ -139,25 +147,26 @@ async def test_a_leaders_concurrent_change_is_not_overwritten(
 
 
 async def test_partitions_added_while_a_move_ends_are_kept(hosts: str, zk: Client) -> None:
-    async def control(term: Term) -> None:
-        topics = Topics(client)
-        await topics.create("orders", {0: [1]})
-        await topics.settle(term, live={1})
-        assert await partition_leaders.begin_reassignments(topics, term, {ORDERS[0]: (2,)}) == set()
-        await topics.settle(term, live={1, 2})
-        with pytest.raises(BadVersion):
-            await overtaken(
-                proxy,
-                lambda: partition_leaders.end_reassignments(topics, term, live={1, 2}),
-                lambda: Topics(zk).add_partitions("orders", {1: [1]}),
-            )
-        assert (await topics.records())["orders"][0].replicas == {0: (2, 1), 1: (1,)}
-        await partition_leaders.end_reassignments(topics, term, live={1, 2})
-        assert (await topics.records())["orders"][0].replicas == {0: (2,), 1: (1,)}
-        assert await topics.state(ORDERS[0]) == PartitionState(2, 2, 1, (2,))
+    topics = Topics(zk)
+    async with broker(zk, 1), broker(zk, 2), proxied(hosts) as (proxy, client):
+        async with controlled(zk):
+            await topics.create("orders", {0: [1]})
+            await until_led(topics, 1)
+            await topics.reassign({ORDERS[0]: [2]})
+            view = await until_view(topics, lambda view: view.states and view.topics["orders"].reassigning)
+        epoch = view.states[ORDERS[0]].leader_epoch
+        await topics.change_isr(ORDERS[0], leader=1, leader_epoch=epoch, add=[2])
 
-    async with proxied(hosts) as (proxy, client):
-        await BrokerRegistry(client).run_controller(1, control)
+        async def end_the_move() -> TopicsView:
+            return await until_view(topics, lambda view: not view.topics["orders"].reassigning)
+
+        async def control(term: Term) -> TopicsView:
+            async with background_task(partial(Controller(client, rebalance=False).run, term)):
+                return await overtaken(proxy, end_the_move, lambda: topics.add_partitions("orders", {1: [1]}))
+
+        view = await BrokerRegistry(client).run_controller(1, control)
+    assert view.topics["orders"].replicas == {0: (2,), 1: (1,)}
+    assert view.states[ORDERS[0]] == PartitionState(2, epoch + 1, 2, (2,))
 
 
 async def test_a_topic_that_is_being_deleted_gets_no_new_znodes(hosts: str, zk: Client) -> None:

@@ -1,0 +1,39 @@
+"""Divides work on many partitions into batches, which keep requests small and the event loop responsive."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, TypeVar
+
+T = TypeVar("T")
+
+READ_BATCH: Final = 1920
+"""How many znodes are read and decoded at a time. This fills the pipeline of `read_many` twice."""
+
+WRITE_BATCH: Final = 500
+"""How many partitions, or znodes, one transaction changes at most."""
+
+WRITE_BYTES: Final = 256 * 1024
+"""The approximate size limit of a transaction, which matters if paths are long."""
+
+REQUEST_BYTES: Final = 1_000_000
+"""How much data a request can carry within the default size limit of a server, with room for its paths."""
+
+OPERATION_BYTES: Final = 200
+"""The estimated size of an operation in a transaction, with a partition's state but without the path."""
+
+
+def split(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+    return (items[start : start + size] for start in range(0, len(items), size))
+
+
+def first_batch(items: Iterable[T], path_bytes: Callable[[T], int], bytes_max: int = WRITE_BYTES) -> list[T]:
+    """The first items that fit into one transaction; at least one, unless there is none."""
+    batch: list[T] = []
+    size = 0
+    for item in items:
+        size += path_bytes(item) + OPERATION_BYTES
+        if batch and (len(batch) == WRITE_BATCH or size > bytes_max):
+            break
+        batch.append(item)
+    return batch

@@ -1,0 +1,181 @@
+"""The controller's work on reassignments: it begins the requested moves, ends them, and updates the request.
+
+- A partition is examined when the request, its replicas, its state or one of its brokers has changed.
+- The end of a move changes the topic's record and the partition's state in one transaction.
+- A move that is recorded in a topic ends even if no request lists it.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from coord import Node, RequestTooLarge, Stat
+from coord.recipes.kafka import batches
+from coord.recipes.kafka.controller_term import Term
+from coord.recipes.kafka.partition_leaders import LeaderElector
+from coord.recipes.kafka.partition_rules import (
+    begin_reassignment,
+    end_reassignment,
+    end_unstarted_reassignment,
+    is_reassigning,
+    merge_partitions,
+    select_partition,
+    target_of,
+)
+from coord.recipes.kafka.records import (
+    REASSIGN_PARTITIONS,
+    PartitionState,
+    Replicas,
+    TopicPartition,
+    TopicRecord,
+    decode_reassignment,
+    encode_reassignment,
+    encode_state,
+    encode_topic,
+    state_path,
+    topic_path,
+)
+from coord.recipes.kafka.topic_cache import StoredTopic, TopicCache
+from coord.recipes.kafka.views import decode_or_none
+
+logger = logging.getLogger("recipes")
+
+_MISSING: Final = StoredTopic(TopicRecord({}), -1, 0, 0)
+
+_Ending = tuple[TopicRecord, PartitionState | None]
+"""A record with only the partition whose move ends, and the partition's new state."""
+
+
+class Reassignments:
+    def __init__(self, cache: TopicCache, term: Term, elector: LeaderElector) -> None:
+        self._cache = cache
+        self._term = term
+        self._elector = elector
+        self._request: Stat | None = None
+        self._targets: dict[TopicPartition, Replicas] = {}  # the requested moves that are not finished
+        self._is_request_outdated = False
+        self._unexamined: dict[str, set[int]] = {}
+
+    @property
+    def has_work(self) -> bool:
+        return bool(self._unexamined) or self._is_request_outdated
+
+    def set_request(self, node: Node | None) -> None:
+        """As in Kafka, an invalid request is ignored and deleted."""
+        if node is not None and self._request is not None and node.stat.mzxid == self._request.mzxid:
+            return
+        self._request = None if node is None else node.stat
+        self._targets = {} if node is None else decode_or_none(decode_reassignment, node.data) or {}
+        self._is_request_outdated = node is not None and not self._targets
+        self.note_changes(self._targets)
+
+    def note_changes(self, keys: Iterable[TopicPartition]) -> None:
+        for key in keys:
+            record = self._cache.topics.get(key.topic, _MISSING).record
+            if key in self._targets or is_reassigning(record, key.partition):
+                self._unexamined.setdefault(key.topic, set()).add(key.partition)
+
+    async def step(self) -> None:
+        """Advance the moves of one topic, or else update the request. The elector must have no urgent work,
+        because rewriting a state would hide the restart of a broker."""
+        if not self._unexamined:
+            await self._update_request()
+            return
+        topic = next(iter(self._unexamined))
+        numbers = self._unexamined.pop(topic)
+        try:
+            remaining = await self._advance(topic, numbers)
+        except RequestTooLarge as error:  # every later controller would fail in the same way
+            logger.warning("dropping the reassignment of the topic %s: %s", topic, error)
+            self._finish([key for key in self._targets if key.topic == topic])
+        except BaseException:
+            self._unexamined[topic] = numbers
+            raise
+        else:
+            if remaining:
+                self._unexamined[topic] = remaining
+
+    async def _advance(self, topic: str, numbers: set[int]) -> set[int]:
+        """Write at most one transaction, and return the partitions that must be examined again."""
+        stored = self._cache.topics.get(topic, _MISSING)
+        if begun := self._begin(topic, stored.record, numbers):
+            await self._write(topic, stored, begun, {})
+            logger.info("the controller began to reassign %d partitions of the topic %s", len(begun), topic)
+            return numbers
+        endings = {
+            number: ending
+            for number in sorted(numbers)
+            if (ending := self._end(TopicPartition(topic, number), stored.record)) is not None
+        }
+        if not endings:
+            return set()
+        room = min(batches.WRITE_BYTES, batches.REQUEST_BYTES - len(encode_topic(stored.record)))
+        batch = batches.first_batch(endings, lambda _: len(self._cache.chroot) + len(topic), room)
+        states = {number: state for number in batch if (state := endings[number][1]) is not None}
+        await self._write(topic, stored, [endings[number][0] for number in batch], states)
+        logger.info("the controller finished reassigning %d partitions of the topic %s", len(batch), topic)
+        return set(endings)
+
+    def _begin(self, topic: str, record: TopicRecord, numbers: Iterable[int]) -> list[TopicRecord]:
+        """Return a record for each move that begins. A requested move is finished if it has reached its
+        target, has an invalid target, or names an unknown partition."""
+        begun = []
+        for number in numbers:
+            key = TopicPartition(topic, number)
+            if (target := self._targets.get(key)) is None:
+                continue
+            if number not in record.replicas or not target or len(set(target)) < len(target):
+                self._finish([key])
+            elif target_of(record, number) != target:
+                begun.append(begin_reassignment(select_partition(record, number), number, target))
+            elif not is_reassigning(record, number):
+                self._finish([key])
+        return begun
+
+    def _end(self, key: TopicPartition, record: TopicRecord) -> _Ending | None:
+        number, stored = key.partition, self._cache.states.get(key)
+        if number not in record.replicas or not is_reassigning(record, number):
+            return None
+        single = select_partition(record, number)
+        if stored is None:
+            ended = end_unstarted_reassignment(single, number)
+            return None if ended is None else (ended, None)
+        if stored.state is None:
+            return None
+        return end_reassignment(single, number, stored.state, self._elector.cluster.staying, self._term.epoch)
+
+    def _finish(self, keys: Iterable[TopicPartition]) -> None:
+        for key in keys:
+            del self._targets[key]
+            self._is_request_outdated = True
+
+    async def _write(
+        self,
+        topic: str,
+        stored: StoredTopic,
+        parts: Iterable[TopicRecord],
+        states: Mapping[int, PartitionState],
+    ) -> None:
+        cache, transaction = self._cache, self._term.transaction()
+        record = merge_partitions(stored.record, parts)
+        transaction.set(cache.chroot + topic_path(topic), encode_topic(record), version=stored.version)
+        for number, state in states.items():
+            version = cache.states[TopicPartition(topic, number)].version
+            transaction.set(cache.chroot + state_path(topic, number), encode_state(state), version=version)
+        self._elector.registrations.check_unchanged(transaction)
+        cache.invalidate_topic(topic)
+        cache.invalidate_states(TopicPartition(topic, number) for number in states)
+        await transaction.commit()
+
+    async def _update_request(self) -> None:
+        assert self._request is not None
+        path, transaction = self._cache.chroot + REASSIGN_PARTITIONS, self._term.transaction()
+        if self._targets:
+            transaction.set(path, encode_reassignment(self._targets), version=self._request.version)
+        else:
+            transaction.delete(path, version=self._request.version)
+        (result,) = await transaction.commit()
+        self._request = result if isinstance(result, Stat) else None
+        self._is_request_outdated = False

@@ -1,7 +1,8 @@
 """`Job`: a parsed command with its arguments and requirements. `Job.replaced` returns a modified copy.
 
 The click callbacks return jobs instead of running anything. `runner` can then run a job in a new session, and
-the shell can run the same job in its persistent session.
+the shell can run the same job in its persistent session. A job must not call `coord.connect` itself, because
+only the runner and the shell know all connection options.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from enum import Enum
 from typing import Any, Concatenate, Final, ParamSpec
 
 from coord import Client, CoordError
+from coord.client.connection.hosts import parse_connect_string
 from coord.tools.command_io import Output
 from coord.wire.records import QuickDataclass
 
@@ -33,6 +35,8 @@ class Needs(Enum):
 
     CLIENT = "client"
     """A connected `coord.Client`."""
+    ROOT_CLIENT = "root client"
+    """A connected `coord.Client` without the chroot, for a command that reads /zookeeper."""
     SERVERS = "servers"
     """The connect string. No session is opened."""
     NOTHING = "nothing"
@@ -61,6 +65,17 @@ class Job(QuickDataclass):
     """If set, this exit code replaces the usual one after any error."""
     name: str = ""
     """The command's name as the user typed it, such as ``getAcl``."""
+
+    @property
+    def needs_client(self) -> bool:
+        return self.needs in (Needs.CLIENT, Needs.ROOT_CLIENT)
+
+    def connect_string(self, servers: str) -> str:
+        """Return the connect string for the job's own session, given the one that the user has specified."""
+        if self.needs is not Needs.ROOT_CLIENT:
+            return servers
+        _, chroot = parse_connect_string(servers)
+        return servers.strip().rstrip("/").removesuffix(chroot)
 
     @asynccontextmanager
     async def with_input(self) -> AsyncIterator[None]:
@@ -102,6 +117,10 @@ ServersCommand = Callable[Concatenate[str, Output, Rest], Awaitable[int | None]]
 
 def with_client(command: ClientCommand[Rest], *arguments: Rest.args, **options: Rest.kwargs) -> Job:
     return Job(Needs.CLIENT, command, arguments, options)
+
+
+def with_root_client(command: ClientCommand[Rest], *arguments: Rest.args, **options: Rest.kwargs) -> Job:
+    return Job(Needs.ROOT_CLIENT, command, arguments, options)
 
 
 def long_running(job: Job) -> Job:

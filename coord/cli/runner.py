@@ -120,14 +120,15 @@ class Execution:
     async def _connect_and_run(self) -> int:
         job, target = self.job, self.target
         with trio.move_on_after(target.seconds) as limit:
-            if job.needs is not Needs.CLIENT:
+            if not job.needs_client:
                 if job.long_running:
                     limit.deadline = float("inf")
                 return await job.run(target.servers if job.needs is Needs.SERVERS else None, self.out)
             timeout = SESSION_SECONDS if job.session_timeout is None else job.session_timeout
+            servers = job.connect_string(target.servers)
             # The session keeps its timeout, because a child command can outlive this process.
             async with coord.connect(
-                target.servers, timeout=timeout, auth=target.auth, tls=target.tls, end_with_process=False
+                servers, timeout=timeout, auth=target.auth, tls=target.tls, end_with_process=False
             ) as zk:
                 if job.long_running:
                     limit.deadline = float("inf")
@@ -199,7 +200,7 @@ class Execution:
 
     def _timeout_error(self) -> TimeoutError:
         target = self.target
-        if self.job.needs is not Needs.CLIENT and not self.last_log.is_connection_failure:
+        if not self.job.needs_client and not self.last_log.is_connection_failure:
             return TimeoutError(f"timed out after {target.seconds:g} s")
         reason = f": {self.last_log.text}" if self.last_log.text else ""
         return TimeoutError(f"no answer from {target.servers} within {target.seconds:g} s{reason}")

@@ -1,6 +1,6 @@
 """`coord members`, `config`, `version` and `yield`: commands that query servers with four-letter words.
 
-Each word uses a new connection without a session. Only `config` also opens a session, to read a znode. A
+Each word uses a new connection without a session. Only `config` also needs a session, to read a znode. A
 server that does not respond is unreachable, and its mode is reported as ``silent``.
 """
 
@@ -14,13 +14,13 @@ from typing import Any, NamedTuple
 import trio
 
 import coord
-from coord.client.connection.hosts import Host, parse_connect_string, servers_in
+from coord.client.connection.hosts import Host, servers_in
 from coord.client.connection.probes import send_four_letter_word
 from coord.errors import CoordError
 from coord.tools.command_io import Output
 from coord.tools.results import DataResult, Message, Note
 from coord.tools.server_table import ensemble_json, ensemble_summary, split_ensemble_warning
-from coord.tools.tls import current_tls, needs_tls, open_stream
+from coord.tools.tls import needs_tls, open_stream
 from coord.wire.records import in_hex
 from coord.wire.server_status import UNREACHABLE, ServerStatus, parse_status
 
@@ -141,15 +141,15 @@ async def count_watches(servers: str) -> dict[str, int] | None:
     return watches
 
 
-async def config(servers: str, out: Output, *, with_stat: bool = False, for_clients: bool = False) -> None:
+async def config(
+    zk: coord.Client, out: Output, *, with_stat: bool = False, for_clients: bool = False
+) -> None:
     """Print the ensemble's configuration from /zookeeper/config or, if that is empty, from `conf`.
 
-    With `for_clients`, print only the version and the client addresses. Raises `CommandFailed` if no server
-    has a list of members, as is the case for a standalone server.
+    `zk` must have no chroot. With `for_clients`, print only the version and the client addresses. Raises
+    `CommandFailed` if no server has a list of members, as is the case for a standalone server.
     """
-    _, chroot = parse_connect_string(servers)
-    async with coord.connect(servers.strip().rstrip("/").removesuffix(chroot), tls=current_tls()) as zk:
-        await _print_config(zk, out, None, with_stat=with_stat, for_clients=for_clients)
+    await _print_config(zk, out, None, with_stat=with_stat, for_clients=for_clients)
 
 
 async def watch_config(

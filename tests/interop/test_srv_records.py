@@ -12,6 +12,7 @@ import pytest
 import trio
 
 import coord
+from coord.cli.job import with_root_client
 from coord.cli.views.top import ServerPoller
 from coord.client.connection.hosts import parse_connect_string
 from coord.recipes import Lock
@@ -104,8 +105,9 @@ async def test_commands_ask_the_servers_in_the_records(records: Records) -> None
         ((sample, _),) = (await ServerPoller(servers).poll_once()).pairs
         assert found.name == sample.server == f"localhost:{server.port}"
         assert found.status.is_serving
-        with pytest.raises(CommandFailed, match="has no list of members"):
-            await config(servers, Recorder())
+        async with coord.connect(with_root_client(config).connect_string(servers)) as zk:
+            with pytest.raises(CommandFailed, match="has no list of members"):
+                await config(zk, Recorder())
 
 
 async def test_a_name_without_records(records: Records, caplog: pytest.LogCaptureFixture) -> None:

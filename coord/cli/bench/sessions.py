@@ -22,10 +22,14 @@ from coord.cli.bench.stats import error_name
 from coord.client.connection.hosts import Address, Host, open_stream
 from coord.client.connection.tls_errors import describe_tls_error
 from coord.errors import AuthFailed, ConnectionLost, ProtocolError
+from coord.security.digest_md5 import DigestClient
+from coord.security.sasl_mechanisms import new_nonce
+from coord.security.sasl_settings import SaslFailed
 from coord.tools.tls import wrap_in_tls
 from coord.wire.frames import pack_frame
-from coord.wire.jute import INT
+from coord.wire.jute import INT, Reader, pack_buffer
 from coord.wire.records import (
+    REPLY_HEADER_BYTES,
     AuthPacket,
     ConnectRequest,
     Op,
@@ -41,7 +45,8 @@ CONNECTS_IN_FLIGHT: Final = 64
 """How many connections are opened concurrently, because a server's listen backlog is short."""
 CLOSE_SECONDS: Final = 1.0
 HANDSHAKE_BYTES_MAX: Final = 64 * 1024
-_SYNC_XID: Final = 1
+_SASL_XID: Final = 1
+_SYNC_XID: Final = 2
 
 T = TypeVar("T")
 Credentials = Sequence[tuple[str, str]]
@@ -124,7 +129,11 @@ async def _handshake(sock: socket.socket, auth: Credentials, path: str) -> None:
     sock.sendall(pack_frame(ConnectRequest(0, 0, SESSION_MS, 0, bytes(16), False).encode()))
     if decode_connect_reply(await _receive(sock)).timeout_ms <= 0:
         raise ConnectionLost("the server refused a new session")
+    if login := dict(auth).get("sasl"):  # as in the client, the last login counts and comes first
+        await _log_in_with_sasl(sock, login)
     for scheme, credentials in auth:
+        if scheme == "sasl":
+            continue
         packet = AuthPacket(0, scheme, credentials.encode("utf-8", "surrogateescape"))
         if await _request(sock, Xid.AUTH, Op.AUTH, packet.encode()):
             raise AuthFailed(operation="bench")
@@ -132,12 +141,32 @@ async def _handshake(sock: socket.socket, auth: Credentials, path: str) -> None:
         raise ConnectionLost(f"sync {path}: {error_name(error)}")
 
 
+async def _log_in_with_sasl(sock: socket.socket, login: str) -> None:
+    """Authenticate as ``user:password`` with DIGEST-MD5. Raises `AuthFailed`."""
+    user, _, password = login.partition(":")
+    mechanism = DigestClient(user, password, new_nonce())
+    challenge = b""
+    try:
+        while (response := mechanism.step(challenge)) is not None:
+            reply = await _exchange(sock, _SASL_XID, Op.SASL, pack_buffer(response))
+            if ReplyHeader.from_bytes(reply).err:
+                raise SaslFailed("the server refused the credentials")
+            challenge = Reader(reply, REPLY_HEADER_BYTES).read_buffer() or b""
+    except SaslFailed as failure:
+        raise AuthFailed(f"SASL: {failure}", operation="bench") from None
+
+
 async def _request(sock: socket.socket, xid: int, operation: Op, body: bytes) -> int:
     """Send a request, and return the error code of its reply."""
+    return ReplyHeader.from_bytes(await _exchange(sock, xid, operation, body)).err
+
+
+async def _exchange(sock: socket.socket, xid: int, operation: Op, body: bytes) -> bytes:
+    """Send a request, and return its reply."""
     sock.sendall(pack_frame(RequestHeader(xid, operation).encode(), body))
-    while (reply := ReplyHeader.from_bytes(await _receive(sock))).xid != xid:
+    while ReplyHeader.from_bytes(reply := await _receive(sock)).xid != xid:
         pass
-    return reply.err
+    return reply
 
 
 async def _receive(sock: socket.socket) -> bytes:

@@ -25,7 +25,7 @@ from coord import (
     Unimplemented,
 )
 from coord.cli.command_line import cli, content_from, stat_option, wants_json, watch_option
-from coord.cli.job import Job, long_running, with_client, with_servers
+from coord.cli.job import Job, long_running, with_client, with_root_client, with_servers
 from coord.cli.static_help import version_line
 from coord.text_files import decode_text
 from coord.tools import server_queries
@@ -95,7 +95,7 @@ def config(*, with_watch: bool, **options: bool) -> Job:
     """
     if with_watch:
         return long_running(with_client(server_queries.watch_config, **options))
-    return with_servers(server_queries.config, **options)
+    return with_root_client(server_queries.config, **options)
 
 
 @cli.command("reconfig")

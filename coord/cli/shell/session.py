@@ -92,12 +92,11 @@ class ShellSession:
             raise coord.AuthFailed if self._refused else NotConnected
         return self._client
 
-    async def new_client(self, timeout: float) -> Client:
-        """Return a new client for the same servers and credentials, whose session timeout is `timeout`
-        seconds. Waits and raises like `client`."""
-        await self.client()
+    def new_client(self, servers: str, timeout: float) -> Client:
+        """Return a new client with the same credentials and TLS settings, whose session timeout is `timeout`
+        seconds."""
         return coord.connect(
-            self.servers, timeout=timeout, auth=self._auth, tls=current_tls(), end_with_process=False
+            servers, timeout=timeout, auth=self._auth, tls=current_tls(), end_with_process=False
         )
 
     async def add_auth(self, scheme: str, credentials: bytes) -> None:

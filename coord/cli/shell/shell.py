@@ -24,7 +24,15 @@ from coord import BadArguments, Watch, in_hex
 from coord.cli.job import Job, Needs
 from coord.cli.output import OutputClosed, OutputFailed, Printer
 from coord.cli.quoting import UnclosedQuote, split_lines
-from coord.cli.runner import INTERRUPTED, SIGNALLED, USAGE, LastLogMessage, Target, failure_from
+from coord.cli.runner import (
+    INTERRUPTED,
+    SESSION_SECONDS,
+    SIGNALLED,
+    USAGE,
+    LastLogMessage,
+    Target,
+    failure_from,
+)
 from coord.cli.shell.commands import COMMANDS, TRANSACTION_COMMANDS, parse
 from coord.cli.shell.readers import (
     ArgumentReader,
@@ -235,7 +243,13 @@ class Shell:
         elif job.needs is Needs.SERVERS:
             yield self.session.servers
         elif job.needs is Needs.CLIENT and job.session_timeout is not None:
-            async with await self.session.new_client(job.session_timeout) as zk:
+            await self.session.client()  # raises if the shell has no session
+            async with self.session.new_client(self.session.servers, job.session_timeout) as zk:
+                yield zk
+        elif job.needs is Needs.ROOT_CLIENT:
+            async with self.session.new_client(
+                job.connect_string(self.session.servers), SESSION_SECONDS
+            ) as zk:
                 yield zk
         elif job.needs is Needs.CLIENT:
             yield await self.session.client()

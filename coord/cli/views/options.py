@@ -150,6 +150,5 @@ def top(**options: Any) -> Job:
 
     as_json = wants_json()
     top_options = top_view.TopOptions(**options)
-    return long_running(
-        with_servers(top_view.top, top_options, live=is_terminal() and not as_json, as_json=as_json)
-    )
+    job = with_servers(top_view.top, top_options, live=is_terminal() and not as_json, as_json=as_json)
+    return job if top_options.once else long_running(job)

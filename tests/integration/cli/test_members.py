@@ -108,7 +108,10 @@ async def test_the_members_of_the_ensemble_are_those_of_its_configuration(
 ) -> None:
     with time_limit("the end of the test"):
         said = Recorder()
-        await config(f"{ensemble.hosts()}/chroot", said, with_stat=True)
+        async with coord.connect(ensemble.hosts()) as zk:
+            await config(zk, said, with_stat=True)
+            with pytest.raises(CommandFailed, match="lists no client addresses"):
+                await config(zk, said, for_clients=True)
         lines = said.lines[0]
         assert isinstance(lines, bytes)
         assert [line.partition(b"=")[0] for line in lines.splitlines()[:4]] == [
@@ -118,8 +121,6 @@ async def test_the_members_of_the_ensemble_are_those_of_its_configuration(
             b"version",
         ]
         assert b"cZxid = " in lines
-        with pytest.raises(CommandFailed, match="lists no client addresses"):
-            await config(ensemble.hosts(), said, for_clients=True)
 
 
 def test_addresses_for_clients_are_those_after_the_semicolon() -> None:

@@ -13,7 +13,7 @@ import logging
 import sys
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import Any, Final, TextIO
+from typing import Any, Final
 
 FORMATS: Final = ("text", "json")
 LEVELS: Final = ("DEBUG", "INFO", "WARNING", "ERROR")
@@ -24,10 +24,30 @@ def fields(**values: object) -> dict[str, dict[str, object]]:
     return {"fields": values}
 
 
-def set_up(log_format: str = "text", level: str = "INFO", stream: TextIO | None = None) -> None:
-    """Send all log messages to `stream`, by default standard error."""
-    output = logging.StreamHandler(stream or sys.stderr)
-    output.setFormatter(JsonFormatter() if log_format == "json" else TextFormatter())
+def set_up(log_format: str = "text", level: str = "INFO") -> None:
+    """Send a server's log messages to standard error, in one of the `FORMATS`."""
+    log_to_stderr(JsonFormatter() if log_format == "json" else TextFormatter(), level)
+
+
+def log_to_stderr(formatter: logging.Formatter, level: int | str, **common_fields: object) -> None:
+    """Send all log messages to standard error, and add the `common_fields` to each. From now on, the process
+    drops lines instead of blocking if nobody reads its standard streams."""
+    from coord.log_output import queue_standard_streams  # only servers need it
+
+    def add_common_fields(record: logging.LogRecord) -> bool:
+        record.fields = {**common_fields, **getattr(record, "fields", {})}
+        return True
+
+    def describe_gap(count: int) -> str:
+        message = "log lines were dropped because their output was blocked"
+        record = logging.LogRecord("coord.server", logging.WARNING, "", 0, message, None, None)
+        record.fields = {**common_fields, "count": count}
+        return formatter.format(record)
+
+    queue_standard_streams(describe_gap)
+    output = logging.StreamHandler(sys.stderr)
+    output.setFormatter(formatter)
+    output.addFilter(add_common_fields)
     logging.basicConfig(level=level, handlers=[output], force=True)
 
 

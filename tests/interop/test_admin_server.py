@@ -109,4 +109,11 @@ def test_fields_have_the_same_names_and_kinds(answers: dict[Flavour, dict[str, A
 
 def test_monitor_invents_no_names(answers: dict[Flavour, dict[str, Any]]) -> None:
     new = answers[Flavour.COORD]["monitor"].keys() - answers[Flavour.ZOOKEEPER]["monitor"].keys()
-    assert new == {"process_cpu_seconds", "rules", "snapshot_error_count"}
+    assert new == {
+        "process_cpu_seconds",
+        "feature_level",
+        "rules",
+        "snapshot_error_count",
+        "disk_unresponsive_time",
+        "log_lines_dropped_count",
+    }

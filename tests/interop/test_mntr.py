@@ -14,7 +14,13 @@ from tests.support.rawclient import four_letters
 from tests.support.servers import Flavour, ServerProcess
 from tests.unit.replica.member import Member
 
-OWN = {"zk_process_cpu_seconds", "zk_feature_level", "zk_rules"}
+OWN = {
+    "zk_process_cpu_seconds",
+    "zk_feature_level",
+    "zk_rules",
+    "zk_disk_unresponsive_time",
+    "zk_log_lines_dropped_count",
+}
 NEWER = {"zk_snapshot_error_count"}
 """These metrics were added in 3.9, and Debian has 3.8."""
 

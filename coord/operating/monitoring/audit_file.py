@@ -1,7 +1,8 @@
 """Writes the audit log to a file in a separate thread, so that a slow disk does not delay the server.
 
 As in ZooKeeper's default logging configuration, the file is rotated by size and ten old files are kept. If
-the thread falls far behind, lines are dropped to bound the memory, and a later line reports their number.
+the thread falls far behind, lines are dropped to bound the memory, and a later line reports their number. If
+the file is a pipe or a terminal, such as /dev/stdout, a blocked reader does not keep the server from exiting.
 """
 
 from __future__ import annotations
@@ -12,13 +13,16 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from io import TextIOWrapper
 from logging.handlers import QueueListener, RotatingFileHandler
 from pathlib import Path
 from queue import Queue
+from threading import Condition
 from typing import Final
 
 from coord.config import Config
+from coord.log_output import wait_while_progressing
 from coord.replica.audit import Audit
 from coord.storage.permissions import inherit_owner
 
@@ -42,6 +46,7 @@ def audit_file(path: Path, waiting_max: int = WAITING_MAX) -> Iterator[Callable[
         raise OSError(error.errno, f"cannot write the audit log {path}: {error.strerror}") from None
     handler.setFormatter(_Formatter())
     listener = _Listener(queue, handler)
+    can_block = not path.is_file()
     lost = characters = 0
 
     def backlog() -> float:
@@ -70,10 +75,15 @@ def audit_file(path: Path, waiting_max: int = WAITING_MAX) -> Iterator[Callable[
     try:
         yield write
     finally:
-        listener.stop()
         if lost:
-            handler.handle(logging.LogRecord("coord.audit", logging.ERROR, "", 0, _LOST % lost, None, None))
-        handler.close()
+            put(_LOST % lost, logging.ERROR)
+        if can_block and not listener.wait_until_written(characters):
+            log.error("the audit log is blocked, so its last lines are dropped")
+            handler.is_abandoned = True
+            listener.enqueue_sentinel()
+        else:
+            listener.stop()
+            handler.close()
 
 
 _LOST: Final = "operation=audit\tresult=failure\tlost=%d"
@@ -101,6 +111,18 @@ class _File(RotatingFileHandler):
     """A rotating file that only the server's user can read. A series of write errors is logged only once."""
 
     _error: BaseException | None = None
+    is_abandoned = False
+    """Whether the thread is blocked in a write. `logging.shutdown` must then not wait for it at exit."""
+
+    def acquire(self) -> None:
+        """Take no lock, because only one thread at a time uses the file."""
+
+    def release(self) -> None:
+        """Do nothing, like `acquire`."""
+
+    def flush(self) -> None:
+        if not self.is_abandoned:
+            super().flush()
 
     def _open(self) -> TextIOWrapper:
         return open(self.baseFilename, "a", encoding=self.encoding, opener=_open_for_owner)
@@ -111,6 +133,8 @@ class _File(RotatingFileHandler):
         return bool(super().shouldRollover(record))
 
     def emit(self, record: logging.LogRecord) -> None:
+        if self.is_abandoned:
+            return
         before, self._error = self._error, None
         super().emit(record)
         if self._error is not None and before is None:
@@ -120,6 +144,8 @@ class _File(RotatingFileHandler):
         self._error = sys.exc_info()[1]
 
     def close(self) -> None:
+        if self.is_abandoned:
+            return
         with suppress(OSError):  # `emit` has already logged the failure.
             super().close()
 
@@ -134,11 +160,24 @@ def _open_for_owner(path: str, flags: int) -> int:
 
 
 class _Listener(QueueListener):
-    characters_written = 0
+    def __init__(self, queue: Queue[logging.LogRecord | None], handler: logging.Handler) -> None:
+        super().__init__(queue, handler)
+        self.characters_written = 0
+        self._progressed = Condition()
 
     def handle(self, record: logging.LogRecord) -> None:
         super().handle(record)
-        self.characters_written += len(record.msg)
+        with self._progressed:
+            self.characters_written += len(record.msg)
+            self._progressed.notify()
+
+    def wait_until_written(self, characters: int) -> bool:
+        """Wait until this many characters have been written. Return False if the reader is blocked."""
+        with self._progressed:
+            return wait_while_progressing(
+                partial(self._progressed.wait_for, lambda: self.characters_written >= characters),
+                lambda: self.characters_written,
+            )
 
 
 class _Formatter(logging.Formatter):

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
+from coord.log_output import dropped_line_count
 from coord.operating.monitoring.metric_formats import Metric, MetricKind, gauge
 from coord.replica.stats import Distribution, ServerStats
 from coord.state.quotas import Quota
@@ -34,6 +35,8 @@ def metrics_of(view: ServerView) -> Iterator[Metric]:
         measured = getattr(stats, name)
         kind = MetricKind.SUMMARY if isinstance(measured, Distribution) else MetricKind.COUNTER
         yield Metric(name, kind, description, {"": measured}, is_detailed=name in _DETAILED)
+    description = "log lines that were dropped because their output was blocked"
+    yield Metric("log_lines_dropped_count", MetricKind.COUNTER, description, {"": dropped_line_count()})
 
 
 def disk_metric_of(view: ServerView) -> Metric:

@@ -28,6 +28,7 @@ from coord.replica.stats import ServerStats
 from coord.server.disk.code_version import installed_version
 from coord.server.disk.disk_monitor import DiskMonitor
 from coord.state.quotas import Quota
+from coord.storage.files import total_size
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR
 
 if TYPE_CHECKING:
@@ -365,6 +366,6 @@ def user_name() -> str:
 
 def _bytes_below(directory: Path) -> int:
     try:
-        return sum(entry.stat().st_size for entry in os.scandir(directory) if entry.is_file())
-    except OSError:  # The directory does not exist yet, or a file was just purged.
+        return total_size(path for path in directory.iterdir() if path.is_file())
+    except OSError:  # The directory does not exist yet.
         return 0

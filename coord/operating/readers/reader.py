@@ -19,6 +19,7 @@ from typing import Final
 import trio
 
 from coord.config import Config
+from coord.logs import log_to_stderr, set_up
 from coord.operating.commands.serve import EXIT_FAILED, allow_open_files, run, serve
 from coord.operating.hooks import OperatorHooks, view_of
 from coord.operating.readers.processes import POLL_SECONDS
@@ -118,10 +119,7 @@ def _receive_settings() -> Config | None:
     if code != code_hash():
         return None
     config, number, formatter, level = pickle.loads(settings)
-    handler = logging.StreamHandler()
-    handler.setFormatter(formatter)
-    handler.addFilter(lambda record: _add_replica_number(record, number))
-    logging.basicConfig(level=level, handlers=[handler], force=True)
+    log_to_stderr(formatter or logging.Formatter(), level, reader=number)
     assert isinstance(config, Config)
     return config
 
@@ -137,17 +135,13 @@ def _read(count: int) -> bytes:
     return data
 
 
-def _add_replica_number(record: logging.LogRecord, number: int) -> bool:
-    record.fields = {"reader": number, **getattr(record, "fields", {})}
-    return True
-
-
 def main() -> int:
     try:
         config = _receive_settings()
     except EOFError:
         return EXIT_FAILED
     if config is None:
+        set_up()  # so that a blocked pipe cannot prevent the exit
         print(
             "the installed coord has changed since this server started; restart the server", file=sys.stderr
         )

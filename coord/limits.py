@@ -287,8 +287,8 @@ SNAPSHOTS_RETAINED = 3
 
 # -- znodes -------------------------------------------------------------------------------------------
 EPOCHS_SKIPPED = 1 << 16
-"""How many epochs a restored ensemble skips. Its clients may have seen epochs after the backup, and a server
-rejects clients that have seen a later zxid than its own."""
+"""How many epochs a takeover from ZooKeeper skips, and a rollback if the clock is wrong. Clients may have
+seen later epochs than the data has, and a server rejects clients that have seen a later zxid than it has."""
 
 SEQUENCE_MAX = 2_147_483_647
 """The last sequence number below a parent. The next sequential create is refused (see `state.writes`)."""

@@ -3,26 +3,43 @@
 `coord restore`, `coord salvage` and the takeover from ZooKeeper all end with this step. The ensemble gets a
 new replicated secret (the key for session passwords), from which its id is derived. Members of the old
 ensemble cannot join it, because they may have writes that this state lacks.
+
+Every command that continues from an older state calls `roll_back` (docs/design/lineage.md).
 """
 
 from __future__ import annotations
 
 import shutil
+import time
+from dataclasses import replace
 from hashlib import blake2b
 from pathlib import Path
+from typing import Final
 
 from coord.config import Config
+from coord.config.membership import Membership
 from coord.errors import CoordError
 from coord.limits import EPOCHS_SKIPPED
+from coord.replica.clients.session_tracker import SESSION_ID_EPOCHS, epoch_in_session_id
 from coord.server.disk.code_version import installed_version
 from coord.server.disk.disk_owner import claim_disk, write_owner_files
 from coord.state.machine import SECRET_BYTES, Machine
 from coord.state.tree import CONFIG
 from coord.storage import metadata_files, snapshots
-from coord.storage.files import has_data, make_directory, wrap_os_errors
+from coord.storage.files import delete_files, has_data, make_directory, wrap_os_errors
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR
 from coord.wire.records import Op
+from coord.zab.clock_epochs import epoch_at, is_clock_epoch, start_of
 from coord.zab.history import epoch_of
+
+_CLOCK_LAG_EPOCHS_MAX: Final = 20
+"""A rollback waits for a clock that is up to ten seconds behind the state."""
+_CLOCK_EPOCH_MAX: Final = (1 << 31) - EPOCHS_SKIPPED
+"""A zxid is a signed 64-bit number, and later elections need epochs, too."""
+_FIRST_ELECTIONS: Final = 8
+"""An upper estimate of the elections between a rollback and the expiry of the sessions that it restored."""
+
+_FILES_ABOUT_OLD_ENSEMBLE: Final = ("starts", "former", "recovering")
 
 
 class DirectoryNotEmpty(CoordError):
@@ -53,58 +70,109 @@ def clear_directories(config: Config) -> None:
                 if path.is_dir():
                     shutil.rmtree(path)
                 elif path.name != "lock":
-                    path.unlink()
+                    path.unlink(missing_ok=True)
 
 
-def convert_to_new_ensemble(machine: Machine, token: str, config: Config, *, resumable: bool = False) -> None:
-    """Give the state a new secret and a later epoch. The result depends only on the state, the operator's
-    `token` and the members' shared secret, so all members that share these form one ensemble.
+def roll_back(
+    config: Config,
+    machine: Machine,
+    token: str,
+    *,
+    members: Membership | None = None,
+    accepted_before: int = 0,
+) -> str:
+    """Write an older state as that of a new ensemble, whose zxids exceed those of the lost history. Return a
+    warning if the clock is too wrong to ensure that, and otherwise "". Raises `StorageFailed`.
+
+    The new state depends only on the old one, the operator's `token` and the members' shared secret, so all
+    members that share these form one ensemble. Its configuration is `members`, or else that in zoo.cfg.
+    `accepted_before` is the epoch that the old disk had accepted, if it is known.
 
     Sessions remain until they expire, because their clients may still rely on them. A client cannot resume
-    its session, because it may have made writes that this state lacks. The exception is `resumable`, which is
-    for an up-to-date state whose session passwords were computed with ZooKeeper's algorithm.
+    its session, because it may have made writes that this state lacks.
     """
-    known = f"{token}\0{machine.zxid:x}\0{machine.fingerprint:x}\0".encode() + (config.member_secret or b"")
-    machine.secret = blake2b(known, digest_size=SECRET_BYTES, person=b"coord restore").digest()
-    if not resumable:
-        machine.sessions.revoke_zookeeper_passwords()
+    _replace_secret(machine, token, config)
+    machine.sessions.revoke_zookeeper_passwords()
+    _begin_epoch(machine, epoch_of(machine.zxid) + 1, members)
+    known = max(accepted_before, epoch_of(machine.zxid))
+    now = epoch_at(time.time())
+    if not is_clock_epoch(now) or not known - _CLOCK_LAG_EPOCHS_MAX <= now <= _CLOCK_EPOCH_MAX:
+        write_disk(config, machine, accepted=_avoid_session_ids(machine, known + EPOCHS_SKIPPED))
+        return _describe_wrong_clock(known)
+    accepted = _avoid_session_ids(machine, max(known, now))
+    write_disk(config, machine, accepted=accepted)
+    # The next rollback, however soon it comes, must read a later epoch than the first leader's.
+    first_leader = accepted + 1
+    time.sleep(max(0, start_of(first_leader + 1) - time.time()))
+    return ""
+
+
+def _describe_wrong_clock(known_epoch: int) -> str:
+    shown = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time.time()))
+    return (
+        f"this machine's clock shows {shown}, which is implausible for data of epoch {known_epoch}. The new "
+        f"ensemble skips {EPOCHS_SKIPPED:,} epochs instead, so it may repeat the fencing tokens of an "
+        "earlier restore or salvage. If the clock is wrong, correct it and start over"
+    )
+
+
+def _avoid_session_ids(machine: Machine, accepted: int) -> int:
+    """Return the first epoch from `accepted` on whose successors do not repeat the id of a session."""
+    used = set(map(epoch_in_session_id, machine.sessions.timeouts))
+    while any((accepted + n) % SESSION_ID_EPOCHS in used for n in range(1, _FIRST_ELECTIONS + 1)):
+        accepted += 1
+    return accepted
+
+
+def convert_migrated_state(machine: Machine, token: str, config: Config) -> None:
+    """Give ZooKeeper's latest state a secret and a later epoch. As in `roll_back`, all members with the same
+    token form one ensemble. No write is lost, so clients may resume their sessions."""
+    _replace_secret(machine, token, config)
     skip_epochs(machine)
 
 
+def _replace_secret(machine: Machine, token: str, config: Config) -> None:
+    known = f"{token}\0{machine.zxid:x}\0{machine.fingerprint:x}\0".encode() + (config.member_secret or b"")
+    machine.secret = blake2b(known, digest_size=SECRET_BYTES, person=b"coord restore").digest()
+
+
 def skip_epochs(machine: Machine) -> None:
-    """Advance the zxid beyond any that a client can have seen, and clear the configuration. As in any new
-    ensemble, each member then uses its zoo.cfg until the leader has replicated a configuration."""
-    op = Op.SET_MEMBERS if machine.members else Op.NOOP
-    machine.apply((_free_epoch(machine) << 32) + 1, machine.tree.nodes[CONFIG].mtime, 0, op, (), b"")
+    """Advance the zxid of an up-to-date state that moves between ZooKeeper and coord."""
+    _begin_epoch(machine, _free_epoch(machine))
+
+
+def _begin_epoch(machine: Machine, epoch: int, members: Membership | None = None) -> None:
+    """Apply the epoch's first entry, which replaces the configuration. Without `members`, each member uses
+    its zoo.cfg until the leader has replicated a configuration, as in any new ensemble."""
+    zxid = (epoch << 32) + 1
+    text = "" if members is None else str(replace(members, version=zxid))
+    op = Op.SET_MEMBERS if text or machine.members else Op.NOOP
+    machine.apply(zxid, machine.tree.nodes[CONFIG].mtime, 0, op, (), text.encode())
 
 
 def _free_epoch(machine: Machine) -> int:
-    """Return a later epoch whose session ids cannot collide with those that ZooKeeper has issued.
-
-    In both servers, the upper 8 bits of a session id are the member id. The next 24 bits are the epoch in
-    coord, and a part of the server's start time in ZooKeeper.
-    """
-    used = {session_id >> 32 & 0xFF_FFFF for session_id in machine.sessions.timeouts}
-    used |= {prefix & 0x7F_FFFF for prefix in used}  # The ids of local sessions have an extra bit set.
+    """Return a later epoch whose session ids cannot collide with those that ZooKeeper has issued. Where
+    coord's ids have the epoch, ZooKeeper's have a part of the server's start time."""
+    used = set(map(epoch_in_session_id, machine.sessions.timeouts))
     first = epoch_of(machine.zxid) + EPOCHS_SKIPPED
-    for epoch in range(first, first + (1 << 24), EPOCHS_SKIPPED):
-        if not any(0 <= prefix - (epoch & 0xFF_FFFF) < EPOCHS_SKIPPED for prefix in used):
+    for epoch in range(first, first + SESSION_ID_EPOCHS, EPOCHS_SKIPPED):
+        if not any((prefix - epoch) % SESSION_ID_EPOCHS < EPOCHS_SKIPPED for prefix in used):
             return epoch
     return first
 
 
-def write_disk(config: Config, machine: Machine) -> None:
-    """Write the state as that of a member that can vote. The directories must be empty, except for the files
-    `epochs` and `owner`. Raises `StorageFailed`."""
+def write_disk(config: Config, machine: Machine, *, accepted: int = 0) -> None:
+    """Write the state as that of a member that can vote, and whose first leader has a later epoch than
+    `accepted`. The directories must have no snapshot and no log. Raises `StorageFailed`."""
     coord_dir, coord_log_dir = coord_directories_of(config)
     epoch = epoch_of(machine.zxid)
     metadata_files.delete_lineage(coord_dir)  # It describes the previous history of this disk.
     snapshots.save(coord_dir / SNAPSHOT_DIR, machine.zxid, machine.digest, machine.snapshot())
     make_directory(coord_log_dir / LOG_DIR)
     metadata_files.save_extent(coord_dir, machine.zxid, epoch)  # The data is durable up to this zxid.
-    metadata_files.save_epochs(coord_dir, metadata_files.SavedEpochs(epoch, epoch))
+    metadata_files.save_epochs(coord_dir, metadata_files.SavedEpochs(max(accepted, epoch), epoch))
     metadata_files.save_version(coord_dir, installed_version())
     for directory in (coord_dir, coord_log_dir):
-        (directory / "starts").unlink(missing_ok=True)  # The old ensemble's record of server starts.
+        delete_files([directory / name for name in _FILES_ABOUT_OLD_ENSEMBLE])
     owner = claim_disk(coord_dir, coord_log_dir, config.my_id if config.members else None)
     write_owner_files(coord_dir, coord_log_dir, owner._replace(ensemble=machine.ensemble))

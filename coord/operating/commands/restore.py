@@ -27,10 +27,9 @@ from coord.local_directory import DEFAULT_DATA_DIR
 from coord.operating.backups import archive_reader
 from coord.operating.backups.new_ensemble import (
     clear_directories,
-    convert_to_new_ensemble,
     coord_directories_of,
     require_empty,
-    write_disk,
+    roll_back,
 )
 from coord.operating.joining.member_disk import drop_records
 from coord.server.disk.disk_owner import lock_directories
@@ -67,11 +66,12 @@ Without a zoo.cfg, the data is restored to the directory coord-data.
 
 For an ensemble with server lines, run this command on each member's machine. A majority is enough: the rest
 can start with empty directories. The first run prints a token, which the other runs need. Start the servers
-after all runs have finished.
+after all runs have finished. Never reuse a token for a later restore: the token keeps the old members out.
 
 For an ensemble that uses --join, run it on one machine. Start all servers, and run `coord init` there.
 
 Clients open new sessions. The old sessions expire after their timeout, which deletes their ephemeral znodes.
+Fencing tokens continue above all earlier ones, provided that the machines' clocks are correct.
 """
 
 
@@ -162,15 +162,16 @@ def main(argv: Sequence[str]) -> int:
         with tuned_collector():
             machine, time_ms = load(options.source, options.until)
             zxid = machine.zxid
-            convert_to_new_ensemble(machine, token, config)
             was_joined = not config.is_ensemble and drop_records(machine)  # True if --join assigned ids.
             with lock_directories(*coord_directories_of(config)):
                 require_empty(config)
                 clear_directories(config)  # Directories without data may still have metadata files.
-                write_disk(config, machine)
+                warning = roll_back(config, machine, token)
     except CoordError as error:
         print(f"coord restore: {error}", file=sys.stderr)
         return 1
+    if warning:
+        print(f"coord restore: warning: {warning}", file=sys.stderr)
     when = f" ({local_time(time_ms)})" if time_ms else ""
     print(f"restored: {len(machine.tree.nodes)} znodes, as they were at zxid 0x{zxid:x}{when}")
     if options.config is None:
@@ -179,6 +180,11 @@ def main(argv: Sequence[str]) -> int:
         print(INIT_HINT)
     if config.is_ensemble:
         print(f"voters of the new ensemble: {', '.join(map(str, sorted(voters)))}")
+    if config.is_ensemble and voters != config.membership.voters:
+        print(
+            f"These voters are from {config.members_file}. To use those in zoo.cfg instead, delete that file "
+            "on every machine and start over."
+        )
     if config.is_ensemble and options.token is None:
         # Pin the zxid, because the directory may contain more entries later or on another host.
         until = ["--until", f"0x{zxid:x}"] if options.source.is_dir() else []

@@ -21,7 +21,7 @@ from pathlib import Path
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import CoordError
-from coord.operating.backups.new_ensemble import coord_directories_of, write_disk
+from coord.operating.backups.new_ensemble import coord_directories_of, roll_back
 from coord.operating.commands.restore import INIT_HINT, read_offline_config
 from coord.operating.joining.member_disk import FENCE_FILE, MEMBERS_FILE, drop_records, saved_membership_in
 from coord.replica.members.membership_changes import membership_in_file
@@ -29,7 +29,7 @@ from coord.server.disk.disk_owner import claim_disk, lock_directories, write_own
 from coord.server.disk.recovery import load_newest_snapshot
 from coord.server.disk.restored_backup import restore_evidence
 from coord.server.disk.saved_membership import SavedMembership
-from coord.state.machine import SECRET_BYTES, Machine
+from coord.state.machine import Machine
 from coord.storage import damaged_log, metadata_files, snapshots
 from coord.storage.files import StorageDamaged, delete_files, fsync_directory, make_directory, wrap_os_errors
 from coord.storage.metadata_files import LOG_DIR, SNAPSHOT_DIR, add_version_hint
@@ -119,22 +119,18 @@ def write(config: Config, salvaged: SalvagedState) -> Path:
     coord_dir, coord_log_dir = coord_directories_of(config)
     machine = salvaged.machine
     epochs = metadata_files.load_epochs(coord_dir)
-    epoch = max(epochs.accepted if epochs else 0, epoch_of(machine.zxid)) + 1
-    zxids = count((epoch << 32) + 1)
+    zxids = count((epoch_of(machine.zxid) + 1 << 32) + 1)
     for session_id in sorted(machine.sessions.timeouts):
         machine.apply(next(zxids), 0, session_id, Op.CLOSE_SESSION, (), b"")
-    machine.secret = secrets.token_bytes(SECRET_BYTES)
-    zxid = next(zxids)
+    drop_records(machine)  # Free the member ids that --join has assigned to the old disks.
+    members = None
     if config.is_ensemble:
         line = membership_in_file(config).members[config.my_id]
-        membership = Membership({config.my_id: line._replace(role="participant")}, version=zxid)
-        machine.apply(zxid, 0, 0, Op.SET_MEMBERS, (), str(membership).encode())
-    else:
-        # Clear the configuration, or the server would take itself for a member that has lost its ensemble.
-        machine.apply(zxid, 0, 0, Op.SET_MEMBERS if machine.members else Op.NOOP, (), b"")
-    drop_records(machine)  # Free the member ids that --join has assigned to the old disks.
+        members = Membership({config.my_id: line._replace(role="participant")})
     old_files = _move_old_files(coord_dir, coord_log_dir)
-    write_disk(config, machine)
+    accepted = epochs.accepted if epochs else 0
+    if warning := roll_back(config, machine, secrets.token_hex(), members=members, accepted_before=accepted):
+        print(f"coord salvage: warning: {warning}", file=sys.stderr)
     if (coord_dir / FENCE_FILE).exists():
         delete_files([coord_dir / FENCE_FILE])  # It blocks serving, but the operator chose this member.
     if config.is_ensemble:

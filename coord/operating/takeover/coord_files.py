@@ -29,7 +29,7 @@ from coord.logs import fields
 from coord.operating.backups.new_ensemble import (
     DirectoryNotEmpty,
     clear_directories,
-    convert_to_new_ensemble,
+    convert_migrated_state,
     coord_directories_of,
     require_empty,
     write_disk,
@@ -120,7 +120,7 @@ def write_directories(machine: Machine, token: str, config: Config, *, votes: bo
     if config.rules_max >= ZOOKEEPER_PASSWORDS:
         machine.feature_level = ZOOKEEPER_PASSWORDS
         machine.sessions.allow_zookeeper_password(machine.sessions.timeouts)  # keyed by session id
-    convert_to_new_ensemble(machine, token, config, resumable=True)  # clients may resume their sessions
+    convert_migrated_state(machine, token, config)
     coord_dir, coord_log_dir = coord_directories_of(config)
     with lock_directories(coord_dir, coord_log_dir):
         require_empty(config) if votes else require_seedable(config)

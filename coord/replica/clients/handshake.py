@@ -32,7 +32,7 @@ from coord.replica.clients.passwords import (
     password_for_client,
 )
 from coord.replica.clients.request_router import RequestRouter
-from coord.replica.clients.session_tracker import is_local, is_read_only
+from coord.replica.clients.session_tracker import creation_zxid, is_local, is_read_only
 from coord.replica.clients.unreplicated_sessions import LocalSessions, ReadOnlyMode
 from coord.replica.interfaces import ConnectionPhase
 from coord.replica.members.replica_messages import RevalidateSessions, send_to_leader
@@ -103,11 +103,12 @@ class Handshakes:
             connection.close("too many clients are connecting at once (connection_throttle_tokens)")
 
     def _creation_zxid(self, session_id: int) -> int:
-        """A replicated session's id ends in the low 56 bits of its createSession's zxid. Return that zxid if
-        this member has not applied it yet. Otherwise return 0."""
-        state_zxid = self._machine.zxid
-        zxid = state_zxid >> 56 << 56 | session_id & 0x00FF_FFFF_FFFF_FFFF
-        return zxid if state_zxid < zxid and not is_read_only(session_id) else 0
+        """Return the zxid of a replicated session's createSession if this member has not applied it yet.
+        Otherwise return 0."""
+        if is_local(session_id) or is_read_only(session_id):
+            return 0
+        zxid = creation_zxid(session_id, self._peer.epochs.current)
+        return zxid if self._machine.zxid < zxid else 0
 
     def _may_exist_elsewhere(self, request: ConnectRequest) -> bool:
         """Whether other members may have applied a createSession for this session that this one has not."""

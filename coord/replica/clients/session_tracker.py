@@ -43,8 +43,10 @@ _AMBIGUOUS = -1
 IS_LOCAL: Final = 1 << 16
 """Added to the opcode of a forwarded write of a *local session*, one that only its own member knows."""
 _LOCAL: Final = 1 << 55
-"""The bit that marks the ids of local sessions. No zxid has it set before epoch `_EPOCHS_MAX`."""
-_EPOCHS_MAX: Final = 1 << 23
+"""The bit that marks the ids of local sessions."""
+SESSION_ID_EPOCHS: Final = 1 << 23
+"""A session id contains its epoch modulo this number. After a rollback, the epoch itself is larger."""
+_ZXID_MASK: Final = (SESSION_ID_EPOCHS << 32) - 1
 _OWNER_RETENTION_TICKS: Final = 3000
 """How long requests may still arrive from a member that has not noticed that a local session has left it."""
 
@@ -266,10 +268,10 @@ class SessionTracker:
     def allocate_local_ids(self) -> int:
         """Allocate a block of numbers for local session ids, which no other leader allocates. Return its
         first number, or 0 if none are left."""
-        if self._epoch >= _EPOCHS_MAX or self._next_id + LOCAL_IDS_PER_BLOCK > 1 << 32:
+        if self._next_id + LOCAL_IDS_PER_BLOCK > 1 << 32:
             return 0
         first, self._next_id = self._next_id, self._next_id + LOCAL_IDS_PER_BLOCK
-        return _LOCAL | self._epoch << 32 | first
+        return _LOCAL | (self._epoch << 32 | first) & _ZXID_MASK
 
     def _timeout_ticks(self, timeout_ms: int) -> int:
         """Return the timeout plus the grace period in ticks. It is rounded up, and one tick is added, because
@@ -297,13 +299,13 @@ class SessionTracker:
         return member == self._my_id or self.watermarks.cover(member, touched_at, reply_ticks)
 
 
-def new_session_id(member: int, zxid: int) -> int:
-    """Return a unique signed session id: the member in the high byte, then the low 56 bits of the zxid.
+def new_session_id(member: int, number: int) -> int:
+    """Return a signed session id: the member in the high byte, then the low 56 bits of a unique number.
 
     In ZooKeeper's protocol, an ephemeral owner with the high byte 0xFF encodes a time to live. Member 255
     therefore uses the byte 254.
     """
-    value = min(member, 0xFE) << 56 | zxid & 0x00FF_FFFF_FFFF_FFFF
+    value = min(member, 0xFE) << 56 | number & 0x00FF_FFFF_FFFF_FFFF
     return value - (1 << 64) if value >= 1 << 63 else value
 
 
@@ -314,8 +316,19 @@ def assign_session_ids(requests: list[Request], first_zxid: int) -> None:
         if op >= IS_LOCAL:
             requests[index] = 0, number, op - IS_LOCAL, identities, body
         elif op == _CREATE_SESSION and not session_id:
-            session_id = new_session_id(member_of(number), first_zxid + index)
+            session_id = new_session_id(member_of(number), (first_zxid + index) & _ZXID_MASK)
             requests[index] = session_id, number, op, identities, body
+
+
+def creation_zxid(session_id: int, current_epoch: int) -> int:
+    """Return the zxid of a replicated session's createSession. The id lacks the zxid's highest bits, which
+    are taken from the current epoch."""
+    return current_epoch << 32 & ~_ZXID_MASK | session_id & _ZXID_MASK
+
+
+def epoch_in_session_id(session_id: int) -> int:
+    """Return the epoch in which the id was allocated, modulo `SESSION_ID_EPOCHS`."""
+    return (session_id & _ZXID_MASK) >> 32
 
 
 def is_local(session_id: int) -> bool:

@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from coord.config import Config
+from coord.limits import EPOCHS_SKIPPED
 from coord.logs import fields
 from coord.replica.clients.write_queues import SubmittedRequests
 from coord.replica.members.membership import INITIAL_CONFIG, Members
@@ -32,6 +33,8 @@ from coord.state.machine import Machine
 from coord.wire.jute import pack_bool
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op
+from coord.zab.clock_epochs import is_clock_epoch
+from coord.zab.history import epoch_of
 from coord.zab.peer import Peer
 
 log = logging.getLogger("coord.server")
@@ -46,7 +49,8 @@ class InitialEntries:
     """The entries that a leader proposes before it serves clients, if the log does not have them yet.
 
     They set the key for session passwords (`secret`), the options from zoo.cfg (TTL znodes, hard quotas,
-    certificates or SASL, ZooKeeper-compatible passwords, local sessions) and a new ensemble's members.
+    certificates or SASL, ZooKeeper-compatible passwords, local sessions) and a new ensemble's members. After
+    a rollback, they include a no-op.
     """
 
     def __init__(
@@ -76,6 +80,8 @@ class InitialEntries:
         if not self._machine.secret:
             self._is_new_ensemble = True
             self._propose(Op.SET_SECRET, self._new_secret)
+        elif self._may_follow_rollback():
+            self._propose(Op.NOOP, b"")
         elif (options := self._new_options()) is not None:
             self._propose(Op.SET_OPTIONS, options)
         elif self._is_new_ensemble and self._members.may_bootstrap():  # absent members do not matter
@@ -84,6 +90,13 @@ class InitialEntries:
         else:  # wait until the member list is neither queued nor the last, uncommitted entry
             return self._submitted.next_reconfig is None and not self._peer.configurations.is_joint
         return False
+
+    def _may_follow_rollback(self) -> bool:
+        """Whether the epochs since the last entry may have been skipped by a rollback. Clients of the lost
+        history have seen zxids of those epochs, and are refused until the state has a later one."""
+        epoch = self._peer.epochs.current
+        skipped = epoch - epoch_of(self._machine.zxid) - 1
+        return skipped >= EPOCHS_SKIPPED or (skipped > 0 and is_clock_epoch(epoch))
 
     def update(self) -> None:
         """Propose the entries that all members now support. The leader calls this periodically. An existing

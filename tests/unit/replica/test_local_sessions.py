@@ -10,7 +10,13 @@ from coord.client.protocol.requests import OPEN_ACL
 from coord.config import Member as ServerLine
 from coord.errors import ErrorCode
 from coord.replica.clients.passwords import password_of
-from coord.replica.clients.session_tracker import SessionTracker, is_local, new_session_id
+from coord.replica.clients.session_tracker import (
+    SessionTracker,
+    assign_session_ids,
+    creation_zxid,
+    is_local,
+    new_session_id,
+)
 from coord.replica.interfaces import ConnectionPhase
 from coord.replica.members.replica_messages import (
     Forward,
@@ -373,8 +379,19 @@ def test_no_two_leaders_give_out_the_same_ids() -> None:
     assert len(ids) == 8
     assert all(is_local(session_id) for session_id in ids)
     assert not any(is_local(new_session_id(1, epoch << 32 | 0xFFFF_FFFF)) for epoch in range(100))
-    tracker.lead({}, 1 << 23)
-    assert tracker.allocate_local_ids() == 0
+
+
+@pytest.mark.parametrize("epoch", [3, 7 << 23 | 3, 8 << 23 | 3])
+def test_ids_tell_local_from_replicated_sessions_in_any_epoch(epoch: int) -> None:
+    """A rollback continues in an epoch that has more bits than a session id has room for."""
+    tracker = SessionTracker(a_member().replica.config, 1)
+    tracker.lead({}, epoch)
+    assert is_local(new_session_id(1, tracker.allocate_local_ids()))
+    requests = [(0, 1 << 56, Op.CREATE_SESSION, (), b"")]
+    assign_session_ids(requests, epoch << 32 | 9)
+    session_id = requests[0][0]
+    assert not is_local(session_id)
+    assert creation_zxid(session_id, epoch + 1) == epoch << 32 | 9
 
 
 def test_the_leader_refuses_what_a_member_asks_for_after_the_session_has_left_it() -> None:

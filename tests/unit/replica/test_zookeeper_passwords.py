@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from coord.config import Config
-from coord.operating.backups.new_ensemble import convert_to_new_ensemble
+from coord.operating.backups.new_ensemble import roll_back
 from coord.replica.clients.passwords import password_of, zookeeper_password
 from coord.replica.interfaces import ConnectionPhase
 from coord.state.machine import Machine
@@ -72,11 +74,11 @@ def test_a_zookeeper_password_is_forgotten_when_its_session_ends() -> None:
     assert (sessions.with_zookeeper_password, sessions.fingerprint) == (set(), 0)
 
 
-def test_sessions_of_a_restored_backup_cannot_be_resumed() -> None:
+def test_sessions_of_a_restored_backup_cannot_be_resumed(tmp_path: Path) -> None:
     """Their clients may have released locks since."""
     machine = Machine()
     machine.sessions.add(7, 4000)
     before = machine.sessions.fingerprint
     machine.sessions.allow_zookeeper_password((7,))
-    convert_to_new_ensemble(machine, "token", Config())
+    roll_back(Config(data_dir=tmp_path), machine, "token")
     assert (machine.sessions.with_zookeeper_password, machine.sessions.fingerprint) == (set(), before)

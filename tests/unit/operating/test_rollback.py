@@ -1,0 +1,120 @@
+"""A rollback continues in an epoch from the clock, so that its zxids exceed those of the lost history."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.__main__ import main
+from coord.limits import EPOCHS_SKIPPED
+from coord.storage import metadata_files
+from coord.testing import embedded_server
+from coord.wire.records import CreateSessionRequest, Op
+from coord.zab.clock_epochs import epoch_at, start_of
+from tests.support.waiting import until
+from tests.unit.operating.test_restore import a_backup, zoo_cfg
+from tests.unit.state.applier import Applier
+
+NOW = 75_000_000
+"""An epoch in March 2027. Its zxids have the bit that marks the ids of local sessions."""
+TOKEN = "chosen by the user"
+
+
+class Clock:
+    """The system's clock, which advances only while a command sleeps."""
+
+    def __init__(self) -> None:
+        self.seconds = start_of(NOW)
+
+    def sleep(self, seconds: float) -> None:
+        self.seconds += seconds
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    clock = Clock()
+    monkeypatch.setattr(time, "time", lambda: clock.seconds)
+    monkeypatch.setattr(time, "sleep", clock.sleep)
+    return clock
+
+
+def state_in(epoch: int) -> Applier:
+    state = Applier(zxid=epoch << 32)
+    state.create("/kept")
+    return state
+
+
+def restore(directory: Path, state: Applier, my_id: int = 0) -> Path:
+    """Restore a backup of the state, and return the dataDir."""
+    directory.mkdir(exist_ok=True)
+    a_backup(directory / "backup", state)
+    assert main(["restore", str(directory / "backup"), zoo_cfg(directory, my_id), "--token", TOKEN]) == 0
+    return directory / str(my_id)
+
+
+def accepted_epoch(data_dir: Path) -> int:
+    return metadata_files.load_epochs(data_dir / "coord").accepted
+
+
+async def next_token(data_dir: Path) -> int:
+    async with embedded_server(data_dir=data_dir) as server, coord.connect(server.connect_string) as zk:
+        return (await zk.create_with_stat("/token-", sequential=True))[1].czxid
+
+
+@pytest.mark.parametrize("epoch", [5, NOW - 1000, NOW - 1, NOW, NOW + 10])
+async def test_a_backup_that_is_restored_twice_repeats_no_token(
+    tmp_path: Path, clock: Clock, capsys: pytest.CaptureFixture[str], epoch: int
+) -> None:
+    first = await next_token(restore(tmp_path / "first", state_in(epoch)))
+    second = await next_token(restore(tmp_path / "second", state_in(epoch)))
+    assert epoch < first >> 32 < second >> 32 < epoch_at(clock.seconds)
+    assert "warning" not in capsys.readouterr().err
+
+
+async def test_a_salvage_exceeds_the_tokens_of_an_earlier_restore(tmp_path: Path, clock: Clock) -> None:
+    await next_token(tmp_path / "0")
+    restored = await next_token(restore(tmp_path / "restored", state_in(5)))
+    assert main(["salvage", zoo_cfg(tmp_path), "--write"]) == 0
+    assert await next_token(tmp_path / "0") > restored
+
+
+@pytest.mark.parametrize(
+    ("epoch", "clock_epoch"),
+    [(5, epoch_at(0)), (5, 1 << 31), (NOW, NOW - 3600)],
+    ids=["never set", "after 2060", "behind the state"],
+)
+def test_a_wrong_clock_is_reported_and_epochs_are_skipped_instead(
+    tmp_path: Path, clock: Clock, capsys: pytest.CaptureFixture[str], epoch: int, clock_epoch: int
+) -> None:
+    clock.seconds = start_of(clock_epoch)
+    assert accepted_epoch(restore(tmp_path, state_in(epoch))) == epoch + 1 + EPOCHS_SKIPPED
+    assert "coord restore: warning: this machine's clock" in capsys.readouterr().err
+    assert clock.seconds == start_of(clock_epoch), "the command does not wait for a wrong clock"
+
+
+def test_new_sessions_do_not_get_the_ids_of_restored_ones(tmp_path: Path, clock: Clock) -> None:
+    """A session id has only the low 23 bits of its epoch, which repeat every 48 days."""
+    state = state_in(NOW - 1000)
+    state.apply(Op.CREATE_SESSION, CreateSessionRequest(500).encode(), 1 << 56 | (NOW + 1) % 2**23 << 32 | 2)
+    assert accepted_epoch(restore(tmp_path, state)) == NOW + 1
+
+
+@pytest.mark.parametrize("epoch", [5, NOW - 1000])
+async def test_an_idle_server_is_ahead_of_the_clients_of_the_lost_history(
+    tmp_path: Path, clock: Clock, epoch: int
+) -> None:
+    """A server refuses a client that has seen a later zxid, and no other client may come to write."""
+    async with embedded_server(data_dir=restore(tmp_path, state_in(epoch))) as server:
+        machine = server.server.replica.machine
+        await until(lambda: machine.zxid >> 32 > NOW, "the server writes an entry in its own epoch")
+
+
+def test_a_salvage_forgets_what_the_disk_knew_of_the_old_ensemble(tmp_path: Path, clock: Clock) -> None:
+    coord_dir = restore(tmp_path, state_in(5)) / "coord"
+    for name in ("former", "recovering"):
+        (coord_dir / name).touch()
+    assert main(["salvage", zoo_cfg(tmp_path), "--write"]) == 0
+    assert not {"former", "recovering"} & {path.name for path in coord_dir.iterdir()}

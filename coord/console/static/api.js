@@ -13,6 +13,23 @@ const UNREACHABLE = {
     message: "The console's server is unreachable. Check that it is still running.",
 };
 
+// A zxid has 64 bits, and a Number only 53. Inside a JSON string, the quotes of this pattern would be escaped.
+const ZXID_FIELD = /([{,]\s*"[cmp]zxid":\s*)(-?\d+)/g;
+const ZXID_NAME = /^[cmp]zxid$/;
+
+/** Parses a message of the API. Its zxids become BigInts. */
+export function parseMessage(text) {
+    const quoted = text.replace(ZXID_FIELD, '$1"$2"');
+    return JSON.parse(quoted, (name, value) =>
+        typeof value === "string" && ZXID_NAME.test(name) ? BigInt(value) : value,
+    );
+}
+
+/** Returns the JSON body of a request. A BigInt becomes a decimal string, which the API accepts as an integer. */
+function encodeBody(fields) {
+    return JSON.stringify(fields, (_, value) => (typeof value === "bigint" ? String(value) : value));
+}
+
 async function request(name, options) {
     let response;
     try {
@@ -36,13 +53,15 @@ function query(fields) {
 
 /** Sends a GET request and returns the JSON response. An array in `fields` becomes a repeated query parameter. */
 export async function read(name, fields = {}, signal = undefined) {
-    return (await request(`${name}?${query(fields)}`, { signal })).json();
+    const response = await request(`${name}?${query(fields)}`, { signal });
+    return parseMessage(await response.text());
 }
 
 /** Sends a JSON body and returns the JSON response. POST creates, PUT updates and DELETE deletes. */
 export async function send(method, name, fields) {
     const headers = { "Content-Type": "application/json" };
-    return (await request(name, { method, headers, body: JSON.stringify(fields) })).json();
+    const response = await request(name, { method, headers, body: encodeBody(fields) });
+    return parseMessage(await response.text());
 }
 
 /** Yields the objects of a streaming response, which has one JSON object per line. */
@@ -56,7 +75,7 @@ export async function* readLines(name, fields, signal) {
  */
 export async function runLongWrite(method, name, body, onProgress, signal, fields = {}) {
     const headers = { "Content-Type": "application/json" };
-    const encodedBody = body instanceof Blob ? body : JSON.stringify(body);
+    const encodedBody = body instanceof Blob ? body : encodeBody(body);
     const response = await request(`${name}?${query(fields)}`, { method, headers, body: encodedBody, signal });
     for await (const line of jsonLinesOf(response)) {
         if (line.end) return line.end;
@@ -84,7 +103,7 @@ export async function download(path, onProgress, signal) {
 
 async function* jsonLinesOf(response) {
     for await (const line of textLinesOf(response)) {
-        const message = JSON.parse(line);
+        const message = parseMessage(line);
         if (message.error) throw new ApiError(200, message.error);
         yield message;
     }

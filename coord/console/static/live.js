@@ -8,7 +8,7 @@
 // - "recovered": the outage is over.
 // - "user" [name]: the logged-in user, or null.
 
-import { send } from "./api.js";
+import { parseMessage, send } from "./api.js";
 import { reportError } from "./notices.js";
 
 const SEND_DELAY = 150; // ms: scrolling changes the paths all the time
@@ -44,7 +44,7 @@ class LiveUpdates extends EventTarget {
     #open() {
         if (this.#source) return;
         this.#source = new EventSource("api/live");
-        this.#source.onmessage = ({ data }) => this.#onMessage(JSON.parse(data));
+        this.#source.onmessage = ({ data }) => this.#onMessage(parseMessage(data));
         this.#expectMessage();
         this.#source.onerror = () => {
             this.#streamId = null;

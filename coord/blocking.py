@@ -48,6 +48,7 @@ _MIXINS = {
     coord.LazyClient: thread_side.ThreadLazyClientMixin,
     coord.Watch: WatchMixin,
     recipes.Grant: thread_grants.ReleasableGrant,
+    recipes.PartitionGrant: thread_grants.ReleasableGrant,
     recipes.Term: thread_grants.ReleasableGrant,
     **{cls: thread_grants.ReleasableRecipe for cls in PROXIED_CLASSES if thread_grants.gives_grants(cls)},
 }

@@ -35,7 +35,7 @@ RECIPES: Final[tuple[type, ...]] = (
 """The recipes, which users construct themselves."""
 
 RECIPE_OBJECTS: Final[tuple[type, ...]] = (
-    *(recipes.Grant, recipes.Term, recipes.Item, Membership, recipes.Registration),
+    *(recipes.Grant, recipes.Term, recipes.PartitionGrant, recipes.Item, Membership, recipes.Registration),
     *(recipes.CachedTree, recipes.CacheEvents, recipes.LiveConfig, recipes.PartyChanges),
     *(recipes.ServiceMember, recipes.ServiceChanges),
     *(ReadLock, WriteLock, CollectedWrites, FencedTransaction, Consumption, recipes.Run, RunTransaction),

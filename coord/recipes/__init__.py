@@ -97,6 +97,7 @@ from coord.recipes.errors import (
 from coord.recipes.kafka.brokers import BrokerRegistry, Registration
 from coord.recipes.kafka.controller import Controller
 from coord.recipes.kafka.controller_term import Term
+from coord.recipes.kafka.partition_grant import PartitionGrant
 from coord.recipes.kafka.partition_rules import assign
 from coord.recipes.kafka.records import BrokerInfo, Listener, PartitionState, TopicPartition, TopicRecord
 from coord.recipes.kafka.topics import Topics
@@ -182,6 +183,7 @@ __all__ = [
     "NotLeader",
     "Once",
     "OutcomeUnknown",
+    "PartitionGrant",
     "PartitionState",
     "Partitioner",
     "Party",

@@ -8,14 +8,14 @@ To add a recipe, subclass `Adapter` or `Holder`, and set the attributes that des
 checks apply.
 """
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from math import nan
 from types import MappingProxyType
 from uuid import uuid4
 
 import trio
 
-from coord import OPEN_ACL
+from coord import OPEN_ACL, NodeExists
 from recipes import CURATOR
 from tests.conformance.base_adapters import Adapter, Holder
 
@@ -476,6 +476,35 @@ class Controller(Holder):
 
     async def construct(self):
         self.actor.record(self.make())
+
+
+class PartitionLeader(Holder):
+    """Broker 1 has the only replica of a partition. A peer runs the controller."""
+
+    recipe = "BrokerRegistry"
+    needs_partner = stands_by = calls_function = True
+
+    def make(self):
+        return self.api.BrokerRegistry(self.zk, self.path)
+
+    async def use(self):
+        registry = self.make()
+        if "function" in self.options:  # the check expects no znodes; a valid function would get ValueError
+            await registry.run_leader(None, self.function)
+        async with registry.register(self.api.BrokerInfo(1)) as registration:
+            await registry.run_leader(registration, self.lead)
+
+    async def lead(self, partition, grant):
+        self.actor.states.append(partition)
+        await self.body(grant)
+
+    async def occupy(self):
+        """There is no controller."""
+
+    async def allow(self):
+        with suppress(NodeExists):
+            await self.api.Topics(self.zk, self.path).create("orders", {0: [1]})
+        await self.make().run_controller(2, self.api.Controller(self.zk, self.path).run)
 
 
 class Topics(Adapter):

@@ -16,7 +16,8 @@ NOT_RECIPES = {
         LayoutConflict LeadershipLost LockLost MemberNameTaken NotLeader OutcomeUnknown PermitLost
         RECIPE_ERRORS SemaphoreMismatch""",
     "objects that a recipe returns, which are checked with that recipe": """CacheEvents CachedTree Grant Item
-        LiveConfig Membership PartyChanges Registration Run ServiceChanges ServiceMember Term""",
+        LiveConfig Membership PartitionGrant PartyChanges Registration Run ServiceChanges ServiceMember
+        Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
         Member PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
         Retry TopicsView Updated assign znode_name""",
@@ -28,7 +29,7 @@ RECIPES = sorted(set(recipes.__all__) - {name for names in NOT_RECIPES.values() 
 
 NOT_APPLICABLE = {
     Rule.GRANTS: {
-        "It gives out nothing that excludes others.": """Barrier BrokerRegistry Cache Counter Discovery Party
+        "It gives out nothing that excludes others.": """Barrier Cache Counter Discovery Party
             EphemeralNode ServiceProvider Topics watch_config""",
         "A permit is consumed when it is granted, so it cannot be lost.": "RateLimiter",
         "A lease ends at a time of day, and does not depend on a session or a block.": "Lease MultiLease",

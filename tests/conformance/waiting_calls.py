@@ -184,16 +184,16 @@ OTHER_CALLS = {
         Timetable.remove Timetable.resume Timetable.skip Timetable.start Topics.add_partitions
         Topics.assignments Topics.cancel_reassignment Topics.change_isr Topics.create Topics.delete
         Topics.elect_preferred Topics.reassign Topics.records Topics.settle Topics.state Topics.states
-        Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
+        PartitionGrant.verify Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
         BrokerRegistry.watch Topics.watch CacheEvents.aclose PartyChanges.aclose ServiceChanges.aclose""",
     "It has no timeout. It waits for a former owner of its name for a limited time.": """
         BrokerRegistry.register Discovery.register EphemeralNode.keep Party.join""",
     "It runs until it is cancelled, so a timeout limits its running time.": """
-        Controller.run Partitioner.run Timetable.run""",
+        BrokerRegistry.run_leader Controller.run Partitioner.run Timetable.run""",
     "It waits for an event, and not for a resource that can be free.": """
         CacheEvents.receive Grant.wait_lost Grant.wait_revoked LiveConfig.eventual_values
         LiveConfig.transitions LiveConfig.wait_transition PartyChanges.receive ServiceChanges.receive
-        Term.wait_lost Term.wait_revoked""",
+        PartitionGrant.wait_lost PartitionGrant.wait_revoked Term.wait_lost Term.wait_revoked""",
     "Only ReadWriteLock calls it.": "ReadLock.__init__ WriteLock.__init__",
 }
 """The methods to which the conventions do not apply, by reason."""

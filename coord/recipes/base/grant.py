@@ -53,7 +53,8 @@ from coord import (
 from coord.proxy_markers import internal_members
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.background_task import background_task
-from coord.recipes.base.fence import FencedTransaction
+from coord.recipes.base.fence import CollectedWrites, FencedTransaction
+from coord.recipes.base.nested_guard import NestedGuard
 from coord.recipes.errors import GrantLost
 
 logger = logging.getLogger("recipes")
@@ -134,7 +135,12 @@ class Grant:
     """
 
     def __init__(
-        self, client: Client, standing: OwnZnode, guard: Guard, error: type[GrantLost], what: str
+        self,
+        client: Client,
+        standing: OwnZnode,
+        guard: Guard | NestedGuard,
+        error: type[GrantLost],
+        what: str,
     ) -> None:
         """`standing` is the backing znode. `what` names the grant in messages, for example ``lock /jobs``."""
         self.path: Final = standing.path
@@ -182,12 +188,15 @@ class Grant:
         is raised."""
         self.ensure()
         try:
-            stat = await self._client.exists(self.path, linearizable=True)
+            await self._verify_znode()
         except SessionExpired as error:
             raise self._mark_lost("its session has ended") from error
+        self.ensure()
+
+    async def _verify_znode(self) -> None:
+        stat = await self._client.exists(self.path, linearizable=True)
         if stat is None or stat.czxid != self._czxid or stat.ephemeral_owner != self.session_id:
             raise self._mark_lost("its znode is gone")
-        self.ensure()
 
     async def wait_lost(self) -> bool:
         """Wait until the grant is lost (returns True) or its block has ended normally (returns False).
@@ -215,7 +224,7 @@ class Grant:
                 except (NoNode, SessionExpired) as error:
                     raise self.loss("its znode is gone") from error
 
-    def transaction(self) -> FencedTransaction:
+    def transaction(self) -> CollectedWrites:
         """Return a transaction that is rejected if this grant is gone. The client rejects it if it knows
         about the loss, and the server does otherwise."""
         # The check accepts any version, because a revocation writes to the znode. If another client has

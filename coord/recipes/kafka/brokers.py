@@ -28,7 +28,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from operator import ne
-from typing import Final, TypeVar
+from typing import Final, NoReturn, TypeVar
 
 from trio_util import AsyncBool, AsyncValue
 
@@ -42,6 +42,8 @@ from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BrokerIdTaken, ControllerMoved, EndpointTaken
 from coord.recipes.kafka.controller_term import Term, as_controller
+from coord.recipes.kafka.leadership import lead_partitions
+from coord.recipes.kafka.partition_grant import PartitionGrant
 from coord.recipes.kafka.records import (
     BROKERS,
     CONTROLLER,
@@ -50,6 +52,7 @@ from coord.recipes.kafka.records import (
     BrokerInfo,
     Listener,
     ShutdownRequest,
+    TopicPartition,
     broker_path,
     check_broker,
     check_int,
@@ -79,6 +82,7 @@ class Registration:
     """The attempt id, which distinguishes this registration from others by the same client."""
     present: AsyncBool = field(default_factory=AsyncBool)
     """Whether the broker is known to be registered. It turns false before the session can expire."""
+    _registry: BrokerRegistry | None = field(default=None, repr=False, compare=False)
 
     @property
     def epoch(self) -> int:
@@ -164,7 +168,13 @@ class BrokerRegistry:
         with new_attempt_id() as attempt_id:
             node = _BrokerNode(self, self._path(broker_id), info, attempt_id, seconds_of(takeover_seconds))
             registration = Registration(
-                broker_id, info, node.czxid, node.sessions, _mark=attempt_id, present=node.present
+                broker_id,
+                info,
+                node.czxid,
+                node.sessions,
+                _mark=attempt_id,
+                present=node.present,
+                _registry=self,
             )
             try:
                 async with node.keep():
@@ -217,6 +227,31 @@ class BrokerRegistry:
 
         with self._zk.watch() as watch:
             yield States(watch, read, diff=BrokerView.after)
+
+    # -- leading partitions -------------------------------------------------------------------------
+
+    @async_callbacks("fn")
+    async def run_leader(
+        self, me: Registration, fn: Callable[[TopicPartition, PartitionGrant], Awaitable[object]]
+    ) -> NoReturn:
+        """Call ``fn(partition, grant)`` for each partition that the broker leads, each in its own task. This
+        method runs until it is cancelled.
+
+        `fn` is cancelled before the session can expire, and when the broker learns that the leader epoch has
+        ended. It is called again for each new epoch in which the broker leads. The next leader may start
+        before `fn` has been cancelled, so followers must check `grant.leader_epoch`.
+
+        If `fn` returns, its grant stays valid. An exception that reports the loss of its grant, such as
+        `NotLeader`, ends only that grant. Any other exception stops all functions, and is raised here.
+        """
+        fn = AsyncFunction(fn, "run_leader")
+        registry = me._registry if isinstance(me, Registration) else None
+        if registry is None or (registry._zk, registry.chroot) != (self._zk, self.chroot):
+            raise ValueError(
+                f"run_leader requires a registration with this client and chroot, got {me!r}: pass the "
+                "result of this registry's register()"
+            )
+        await lead_partitions(self._zk, self.chroot, me, fn)
 
     # -- the controller -----------------------------------------------------------------------------
 

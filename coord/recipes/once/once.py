@@ -55,7 +55,7 @@ from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end
 from coord.recipes.base.contender_names import KAZOO, Kind, at_front, in_order, parse_contenders
 from coord.recipes.base.contender_queue import describe_holders, read_contenders
 from coord.recipes.base.exit_status import RECORD_SECONDS, DelayedExit, call_job
-from coord.recipes.base.fence import FencedTransaction
+from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import RELEASE_SECONDS, Grant
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.reentrancy import Claim
@@ -423,7 +423,7 @@ class _TurnRecords:
             conflicts += 1
             remaining = await self.pending(grant, turn.name, turn.requested_at)
 
-    def _add(self, transaction: FencedTransaction, name: str | None, record: _TurnRecord) -> None:
+    def _add(self, transaction: CollectedWrites, name: str | None, record: _TurnRecord) -> None:
         assert name is not None
         data = encode_record(name, record.fields)
         if record.version is None:

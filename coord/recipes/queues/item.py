@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from coord import BadVersion, Client, NoNode, SessionExpired, Stat, Transaction
-from coord.recipes.base.fence import CollectedWrites, FencedTransaction
+from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.errors import OutcomeUnknown
 from coord.recipes.queues.layout import BadEntry, QueueLayout, child_path
@@ -186,7 +186,7 @@ class Item:
         """Ask the server whether the item is still ours; raise `ItemLost` if it is not."""
         await self._grant.verify()
 
-    def transaction(self) -> FencedTransaction:
+    def transaction(self) -> CollectedWrites:
         """Return a transaction that fails once the item is no longer ours. It does not consume the item."""
         return self._grant.transaction()
 

@@ -80,7 +80,7 @@ class JobZnode:
         state: JobState,
         record: RunRecord | None = None,
         *,
-        writes: Sequence[Callable[[FencedTransaction], None]] = (),
+        writes: Sequence[Callable[[CollectedWrites], None]] = (),
     ) -> list[str | Stat | None]:
         """Write the state, the record and `writes` in one transaction, and return the results of `writes`.
         The transaction is fenced by `grant` (the job's lock), if given, and always by the state's version.

@@ -450,6 +450,20 @@ async def brokers(c: Any, zk: Any) -> None:
                     break
         assert [str(which) for which in view.led_by(1)] == ["orders-0", "orders-1"]
 
+        async def lead(partition: Any, grant: Any) -> None:
+            assert isinstance(grant, c.PartitionGrant)
+            assert (grant.leader_epoch, grant.isr, grant.lost) == (0, (1,), False)
+            if partition == c.TopicPartition("orders", 1):
+                await grant.verify()
+                async with grant.transaction() as transaction:
+                    transaction.create("/led", grant.topic_id)
+                raise Enough
+
+        try:
+            await registry.run_leader(me, lead)
+        except Enough:
+            assert (await zk.get("/led"))[0].decode() == view.topics["orders"].topic_id
+
 
 SCENARIOS: dict[str, Scenario] = {
     name: one

@@ -30,6 +30,7 @@ from recipes import (
     Semaphore,
 )
 from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS
+from tests.robustness.simulation.recipes.partition_leaders import partition_leaders
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
 from tests.support import waiting
 
@@ -357,4 +358,5 @@ SCENARIOS: Final[dict[str, Callable[[Workload], Awaitable[None]]]] = {
     "rate limiter": rate_limiter,
     "watches": watches,
     "resumed session": resumed_session,
+    "partition leaders": partition_leaders,
 }

@@ -35,7 +35,7 @@ def test_every_recipe_keeps_its_guarantee():
     assert f"recipes: {seeds} seeds, 0 failed" in report
     faults = ["lag", "move after an event", "move after a reply", "move after a request", "isolated leader"]
     results = ["exclusive grants", "shared grants", "permits", "transactions", "resumed sessions"]
-    for counter in [*faults, *results, "barrier passages", "double barrier passages"]:
+    for counter in [*faults, *results, "barrier passages", "double barrier passages", "leader writes"]:
         assert re.search(rf"\d {counter}\b", report), report
 
 

@@ -106,7 +106,7 @@ class Workload:
         except (GrantLost, SessionExpired, ConnectionLost) as error:
             self.done[type(error).__name__] += 1
 
-    def _record_grant(self, zk: Client, grant: Grant | Item, kind: str) -> None:
+    def record_grant(self, zk: Client, grant: Grant | Item, kind: str) -> None:
         name = self.network.names[self.clients.index(zk)]
         self.network.note(f"{name} holds {grant!r}")
         self.network.newest_holder.value = name
@@ -115,7 +115,7 @@ class Workload:
     async def write_exclusively(self, zk: Client, grant: Grant | Item, number: int = 0) -> None:
         """Check that the holder is alone, has the newest token, and sees its predecessors' writes."""
         register = self.registers[number]
-        self._record_grant(zk, grant, "exclusive grants")
+        self.record_grant(zk, grant, "exclusive grants")
         with self.sections[number].entered("writer", {}):
             assert grant.token > self._tokens[number], "the token is not greater than its predecessor's"
             self._tokens[number] = grant.token
@@ -126,7 +126,7 @@ class Workload:
 
     async def read_shared(self, zk: Client, grant: Grant, limit: int) -> None:
         """Check that there is no writer, at most `limit` readers, and that the last write is visible."""
-        self._record_grant(zk, grant, "shared grants")
+        self.record_grant(zk, grant, "shared grants")
         with self.sections[0].entered("reader", {"reader": limit - 1}):
             await self.registers[0].read(zk)
             await self.pause()

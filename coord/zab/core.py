@@ -52,6 +52,8 @@ class PeerCore(ABC):
         self.disk_responsive = True  # the value last passed to `Peer.report_disk_health`
         self.ticks = self.round = self.highest_epoch_seen = self.unverified_watermark = 0
         self.final_vote: Vote | None = None  # the vote with which this member ended its last election
+        self.abstention_ticks = 0
+        """For how many more ticks of elections this member abstains (see `election`); 0 if it does not."""
         self.refusal: Refusal | None = None
         self._refused_until: dict[int, int] = {}  # refused leader -> the tick of its next chance
         self.writes_in_flight: deque[tuple[int, int, Epochs]] = deque()  # ticket, last zxid, epochs
@@ -138,6 +140,11 @@ class PeerCore(ABC):
         the highest, so that it would otherwise win every election."""
         self.refusal = Refusal(leader, missing, self.lineage, theirs)
         self._refused_until[leader] = self.ticks + self.timing.join_timeout
+        self.start_election()
+
+    def abstain(self) -> None:
+        """Start an election in which this member is no candidate, because it has just failed as a leader."""
+        self.abstention_ticks = self.timing.join_timeout
         self.start_election()
 
     # -- writes ----------------------------------------------------------------------------------------

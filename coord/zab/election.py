@@ -47,6 +47,12 @@ candidate. A member votes for it only if the candidate itself sent the vote, and
 least as recent as its own. It follows only after the candidate has answered that it leads. Such a leader can
 communicate with a quorum in both directions.
 
+**Abstaining.** Votes are small, so a member can win every election although its history never reaches the
+others. A leader that fails to synchronize a quorum therefore *abstains*: it is no candidate, and it neither
+supports nor follows a member with an older history, whom its `AckEpoch` would force to step down. It joins
+the others' leader once that leader has a newer epoch. The abstention ends when this member has synchronized,
+or after `Timing.join_timeout` ticks of elections, or earlier if no quorum of other voters takes part.
+
 **Bootstrapping.** If all voters are new, there is no state to protect, and they start a new ensemble. Each
 voter persists ``recovering=False`` before it names a candidate. Member A does not bootstrap with member B if
 B's configuration omits A. Unless A has received its configuration from another member, that
@@ -77,6 +83,8 @@ class Looking:
         self._votes: dict[int, Vote] = {}  # the other voters' votes in this round
         self._new_members: set[int] = set()  # members that report no history and no accepted epoch
         self._senders: set[int] = set()  # members that have sent a vote to this member
+        self._active_voters: set[int] = set()  # members that have voted for a candidate other than this one
+        self._began_at = peer.ticks
         self._decided_votes: dict[int, Vote] = {}  # the latest votes of followers and leaders
         self._quiet_ticks = 0  # ticks since this member last adopted a better vote
         self._revote_in = peer.timing.revote_max if self._round_robin else peer.timing.revote
@@ -87,11 +95,23 @@ class Looking:
         self._decide()
 
     def tick(self) -> None:
+        if self._peer.abstention_ticks and self._abstention_ends():
+            self._peer.abstention_ticks = 0
+            self._peer.start_election()
+            return
         self._quiet_ticks += 1
         self._revote_in -= 1
         if self._revote_in <= 0:
             self._vote_again()
         self._decide()
+
+    def _abstention_ends(self) -> bool:
+        """Count a tick of the abstention. Return True if the others seem unable to elect a leader."""
+        peer = self._peer
+        peer.abstention_ticks -= 1
+        had_time_to_vote = peer.ticks - self._began_at >= 2 * peer.timing.handshake_timeout
+        is_needed = had_time_to_vote and not peer.quorum.reached(self._active_voters)
+        return is_needed or peer.abstention_ticks == 0
 
     def _vote_again(self) -> None:
         peer = self._peer
@@ -115,6 +135,8 @@ class Looking:
         self._senders.add(sender)
         if not vote.has_no_candidate and self._peer.recently_refused(vote.leader):
             return
+        if not vote.has_no_candidate and vote.leader != self._peer.my_id:
+            self._active_voters.add(sender)
         if vote.state is not MemberRole.LOOKING:
             self._decided_votes[sender] = vote
             self._join_active_leader()
@@ -161,7 +183,7 @@ class Looking:
 
     def _initial_vote(self) -> Vote:
         peer = self._peer
-        if not peer.may_lead or (self._round_robin and not self._is_round_candidate):
+        if not peer.may_lead or peer.abstention_ticks or (self._round_robin and not self._is_round_candidate):
             return self._vote_for(0, -1, -1)  # no candidate; ranks below every real vote
         return self._vote_for(peer.my_id, peer.durable_epochs.current, peer.history.durable)
 
@@ -178,8 +200,14 @@ class Looking:
         """Whether the candidate is behind this member by (epoch, zxid), so this member cannot follow it."""
         return vote.rank[:2] < (self._peer.durable_epochs.current, self._peer.history.durable)
 
+    def _abstains_from(self, vote: Vote) -> bool:
+        """Whether this member must leave the candidate to the others; see "Abstaining"."""
+        return self._peer.abstention_ticks > 0 and self._has_older_history(vote)
+
     def _adopt_better(self, sender: int, vote: Vote) -> bool:
         if vote.rank <= self._vote.rank:
+            return False
+        if self._abstains_from(vote):
             return False
         if not self._peer.may_vote and (sender != vote.leader or not seeded_vote_counts(self._peer, vote)):
             return False
@@ -246,7 +274,7 @@ class Looking:
         peer = self._peer
         newest_first = sorted(self._decided_votes.items(), key=lambda item: item[1].epoch, reverse=True)
         for leader, claim in newest_first:
-            if claim.state is MemberRole.LEADING and leader != peer.my_id:
+            if claim.state is MemberRole.LEADING and leader != peer.my_id and not self._abstains_from(claim):
                 supporters = [
                     member
                     for member, vote in self._decided_votes.items()

@@ -15,6 +15,7 @@ An established follower may also serve observers in the leader's place, as their
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from enum import Enum, auto
 from typing import Any, Final
 
 from coord.wire.peer_messages import (
@@ -50,6 +51,14 @@ from coord.zab.lineage import UNKNOWN, covers, missing_commit, reused_zxid
 from coord.zab.observer_master import ObserverMaster
 
 
+class LeaveReason(Enum):
+    """Why a follower has left its leader because of a message."""
+
+    LEADER_GAVE_UP = auto()
+    INCOMPATIBLE = auto()  # the leader's epoch or history does not fit this member's
+    UNUSABLE_SUCCESSOR = auto()  # the leader has named a successor that is unknown or may not lead
+
+
 class Following:
     def __init__(self, peer: PeerCore, leader: int, *, seeded_voter: bool = False) -> None:
         """`seeded_voter` is set if this member is *seeded* (it has only the snapshot with which a migration
@@ -62,6 +71,7 @@ class Following:
         """Whether this member is synchronized and has received the first commit, so it may serve clients."""
         self.joined_zxid = 0
         """The end of the leader's history when this member finished synchronizing."""
+        self.leave_reason: LeaveReason | None = None
         self._epoch = 0
         self._ticks_left = peer.timing.handshake_timeout
         self._synchronized = False  # set by NewLeader, which starts the broadcast phase
@@ -95,7 +105,7 @@ class Following:
         if sender == self.leader and not self.established and (self._epoch or vote.round > peer.round):
             # The leader gave up before it was established, or it has restarted after a power loss. The link
             # may not show that for a while.
-            peer.start_election()
+            self._leave(LeaveReason.LEADER_GAVE_UP)
             peer.receive_vote(sender, vote)
             return
         state = MemberRole.FOLLOWING if peer.is_voter else MemberRole.OBSERVING
@@ -168,12 +178,20 @@ class Following:
         assert self.link is not None
         self._peer.send_after_persist(self.link, message)
 
+    def _leave(self, reason: LeaveReason) -> None:
+        self.leave_reason = reason
+        self._peer.start_election()
+
+    def _refuse(self, missing: int, theirs: Lineage) -> None:
+        self.leave_reason = LeaveReason.INCOMPATIBLE
+        self._peer.refuse(self.leader, missing, theirs)
+
     # -- discovery ------------------------------------------------------------------------------------
 
     def _on_new_epoch(self, message: NewEpoch) -> None:
         peer = self._peer
         if message.epoch < peer.epochs.accepted:
-            peer.start_election()
+            self._leave(LeaveReason.INCOMPATIBLE)
             return
         counts = message.epoch > peer.epochs.accepted  # an epoch counts toward only one leader's quorum
         # If a seeded member's vote does not count for this leader, it does not record the epoch. Otherwise it
@@ -191,7 +209,7 @@ class Following:
         peer = self._peer
         ours = peer.lineage
         if missing := missing_commit(theirs, ours) or reused_zxid(theirs, ours):
-            peer.refuse(self.leader, missing, theirs)
+            self._refuse(missing, theirs)
             return
         if not covers(theirs, ours.committed):
             peer.unverified_watermark = ours.committed  # the leader's lineage is too short to check
@@ -210,7 +228,7 @@ class Following:
         the only check of a leader whose version sends no `Lineage`."""
         peer = self._peer
         if zxid < peer.watermark:  # the highest zxid known to be committed, even before a restart
-            peer.refuse(self.leader, peer.watermark, UNKNOWN)
+            self._refuse(peer.watermark, UNKNOWN)
         return peer.role is self
 
     def _on_append(self, message: Append) -> None:
@@ -218,7 +236,7 @@ class Following:
         if proposal.last_zxid <= peer.history.logged:
             return  # a duplicate, which a leader may send during synchronization
         if not is_successor(peer.history.logged, proposal.first_zxid):
-            peer.start_election()  # a proposal is missing, so synchronize again
+            self._leave(LeaveReason.INCOMPATIBLE)  # a proposal is missing, so synchronize again
             return
         previous = peer.history.logged
         peer.log(proposal)
@@ -230,7 +248,7 @@ class Following:
     def _on_new_leader(self, message: NewLeader) -> None:
         peer = self._peer
         if message.epoch != self._epoch or message.zxid != peer.history.logged:
-            peer.start_election()
+            self._leave(LeaveReason.INCOMPATIBLE)
             return
         self._synchronized = True
         self.joined_zxid = message.zxid
@@ -243,11 +261,12 @@ class Following:
 
     def _on_commit(self, message: Commit) -> None:
         if message.zxid > self._peer.history.logged:
-            self._peer.start_election()
+            self._leave(LeaveReason.INCOMPATIBLE)
             return
         self._commit(message.zxid)
         if self._synchronized and not self.established:
             self.established = True
+            self._peer.abstention_ticks = 0
             self._ticks_left = self._peer.timing.peer_timeout
             if self.link is not None and self._peer.policy.may_serve_observers(self.leader):
                 self.observer_master = ObserverMaster(self._peer, self.link, self._epoch)
@@ -259,7 +278,7 @@ class Following:
 
     def _on_early_commit(self, message: EarlyCommit) -> None:
         if message.zxid > self._peer.history.logged:
-            self._peer.start_election()
+            self._leave(LeaveReason.INCOMPATIBLE)
             return
         self._early_commit_zxid = message.zxid
         self.disk_reported()
@@ -301,7 +320,7 @@ class Following:
         elif message.leader != peer.my_id and peer.is_known(message.leader):
             peer.follow(message.leader)
         else:
-            peer.start_election()
+            self._leave(LeaveReason.UNUSABLE_SUCCESSOR)
 
     def _on_payload(self, message: Payload) -> None:
         assert self.link is not None

@@ -184,3 +184,5 @@ class PeerStatus(NamedTuple):
     """The watermark when this member last followed a leader whose lineage was too short to check it."""
     refusal: Refusal | None
     """Why this member last refused to follow a leader. It is cleared when a newer epoch becomes current."""
+    abstains: bool
+    """Whether this member lets the others elect a leader, because it could not synchronize a quorum."""

@@ -12,7 +12,8 @@ A leader has one epoch, in which it goes through Zab's three phases (Junqueira, 
 3. Broadcast: proposals get consecutive zxids, and are committed once a quorum has them on disk.
 
 The leader sends itself the same acknowledgements that it needs from its followers, after its own disk write.
-It steps down if it loses contact with a quorum. A *link* is the connection to one follower or observer.
+It steps down if it loses contact with a quorum. If it cannot synchronize a quorum, it also abstains from the
+next election (see `election`). A *link* is the connection to one follower or observer.
 
 A *recovering* follower started with an empty disk, and counts toward no quorum. It regains its vote in two
 steps. First, the leader commits an entry that it proposed after the follower connected, and then *admits* the
@@ -94,6 +95,7 @@ class Leading:
         self._epoch_acks: set[int] = set()
         self._epoch_agreed = False  # a quorum has sent `AckEpoch`
         self._leader_acks: set[int] = set()  # the members that have sent `AckNewLeader`
+        self._stalled: set[int] = set()  # the members that have lost a link on which nothing arrived any more
         self._acknowledged: dict[int, int] = {}  # the last zxid that each member has acknowledged
         self._last_zxid = 0
         self._early = _EarlyCommits(peer)
@@ -107,6 +109,7 @@ class Leading:
         self._successor: int | None = None  # the member that was told to lead next
 
     def begin(self) -> None:
+        self._peer.abstention_ticks = 0
         self._choose_epoch()
 
     # -- queries and commands --------------------------------------------------------------------------
@@ -379,6 +382,7 @@ class Leading:
         if learner.phase is not LearnerPhase.SYNCHRONIZED or message.epoch != self.epoch:
             return
         learner.phase = LearnerPhase.ACTIVE
+        self._stalled.discard(learner.member)
         established_before = self.established
         if learner.has_vote:
             # This message also acknowledges proposals: those in flight may lack only this member.
@@ -475,14 +479,30 @@ class Leading:
 
     def _on_join_timeout(self) -> None:
         """Handle the timeout of discovery and synchronization. Step down, unless a quorum is still catching
-        up. Step down in any case if this member's disk hangs, because the followers may be waiting for it."""
-        syncing = [learner for learner in self.learners.values() if learner.has_started_sync]
+        up. Step down in any case if this member's disk hangs, because the followers may be waiting for it.
+
+        A follower that retries after a stall does not count. Otherwise followers that time out in turns would
+        keep this member in its role forever.
+        """
+        syncing = [
+            learner
+            for learner in self.learners.values()
+            if learner.has_started_sync and learner.member not in self._stalled
+        ]
         if not self._peer.disk_responsive or not self._are_quorum(syncing):
-            self._peer.start_election()
+            self._give_up()
+
+    def _give_up(self) -> None:
+        if self.epoch:
+            self._peer.abstain()
+        else:
+            self._peer.start_election()  # no quorum has connected, so the next election uses round-robin
 
     def _drop(self, link: Link) -> None:
         """Forget the link. The member's acknowledgements still count, because its disk has the entries."""
-        del self.learners[link]
+        learner = self.learners.pop(link)
+        if not self.established and learner.idle_ticks > self._peer.timing.join_timeout // 2:
+            self._stalled.add(learner.member)
         self.routes.remove(link)
 
 

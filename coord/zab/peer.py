@@ -233,6 +233,7 @@ class Peer:
             durable_watermark=core.durable_watermark,
             unverified_watermark=core.unverified_watermark,
             refusal=core.refusal,
+            abstains=core.abstention_ticks > 0,
         )
 
     @property

@@ -30,7 +30,8 @@ from coord.replica.members.membership_changes import (
     restrictive_server_line,
 )
 from coord.replica.replica import Replica
-from coord.zab.following import Following
+from coord.zab.election import Looking
+from coord.zab.following import Following, LeaveReason
 from coord.zab.leading import Leading
 from coord.zab.learner import LearnerPhase
 from coord.zab.peer import Peer, Role
@@ -51,6 +52,7 @@ class RoleLog:
         self._peer = replica.peer
         self._disconnect_reasons = disconnect_reasons
         self._role: Role | None = None
+        self._round = 0  # the election round in which `_role` began
         self._established = False
         self._was_recovering = self._peer.epochs.recovering
         self._members = replica.config.membership
@@ -136,15 +138,20 @@ class RoleLog:
 
     def _log_new_role(self, old: Role | None, role: Role) -> None:
         round_ = self._peer.status().round
+        had_election, self._round = round_ != self._round, round_
         transfer = {}
-        if isinstance(old, Following | Leading):
+        if isinstance(role, Looking) or (had_election and isinstance(old, Following | Leading)):
+            self._log_election(old)  # it may have begun and ended within one iteration
+        elif isinstance(old, Following | Leading):
             old_leader = "this member" if isinstance(old, Leading) else f"member {old.leader}"
             transfer = {"reason": f"{old_leader} is transferring the leadership"}
         if isinstance(role, Leading):
             log.info("elected to lead", extra=fields(round=round_, **transfer))
         elif isinstance(role, Following):
             log.info("joining a leader", extra=fields(leader=role.leader, round=round_, **transfer))
-        elif isinstance(old, Following):
+
+    def _log_election(self, old: Role | None) -> None:
+        if isinstance(old, Following):
             event = "lost the leader" if old.established else "gave up joining a leader"
             reason = why_leader_lost(old, self._disconnect_reasons)
             self._log_looking(f"{event}, looking for one", leader=old.leader, epoch=old.epoch, reason=reason)
@@ -152,6 +159,13 @@ class RoleLog:
             event = "stepped down" if old.established else "gave up leading"
             reason = why_stepped_down(old, self._peer)
             self._log_looking(f"{event}, looking for a leader", epoch=old.epoch, reason=reason)
+            if self._peer.status().abstains:
+                log.warning(
+                    "this member could not synchronize a quorum, so it lets the others elect another leader",
+                    extra=fields(
+                        check="the members' disks, and whether the network loses large packets (MTU)"
+                    ),
+                )
         else:
             self._log_looking("looking for a leader")
 
@@ -177,7 +191,16 @@ class RoleLog:
             )
 
 
+_LEAVE_REASONS: Final = {
+    LeaveReason.LEADER_GAVE_UP: "the elected member gave up or restarted before this member had synchronized",
+    LeaveReason.INCOMPATIBLE: "the leader's history or epoch is incompatible with this member's",
+    LeaveReason.UNUSABLE_SUCCESSOR: "the leader has named a successor that is unknown or cannot lead",
+}
+
+
 def why_leader_lost(role: Following, disconnect_reasons: Mapping[int, str]) -> str:
+    if role.leave_reason is not None:
+        return _LEAVE_REASONS[role.leave_reason]
     if not role.leader_is_alive:
         if role.established:
             return "the leader timed out"
@@ -186,7 +209,7 @@ def why_leader_lost(role: Following, disconnect_reasons: Mapping[int, str]) -> s
         )
     if role.link is None:
         return disconnect_reasons.get(role.leader) or "the connection has closed"
-    return "the leader's history or epoch is incompatible with this member's"
+    return "this process was paused"
 
 
 def why_stepped_down(role: Leading, peer: Peer) -> str:

@@ -37,6 +37,8 @@ from tests.robustness.simulation.timeline import Timeline
 FAULT_PHASE_TICKS = 600
 LONGEST_PAUSE = 60
 """The maximum number of ticks before a crashed member restarts."""
+LONGEST_PARTITION = 100
+"""The maximum number of ticks before the network is healed."""
 IN_FLIGHT_MAX = 8
 
 
@@ -141,6 +143,8 @@ class Cluster:
         victim = self.pick_member()
         if self.random.random() < 0.4 and self.has_quorum_without(victim):
             self._require_progress_despite_fault(victim)
+        elif Random(f"large packets {self.seed}").random() < 0.3:
+            self._require_progress_despite_lost_packets()
         self._require_progress()
 
     def _begin_work(self) -> None:
@@ -196,6 +200,20 @@ class Cluster:
         faulty.stalled_until = inf
         self._wait(self._progress_of_all_but(faulty), self.now + self.disk_timeout + self._progress_timeout)
         self.disks.heal(faulty)
+
+    def _require_progress_despite_lost_packets(self) -> None:
+        """Let the leader's proposals and history be lost, and require that the others replace it."""
+        self.timeline.run(LONGEST_PARTITION)  # the end of an earlier partition would heal this fault, too
+        self._wait(self._progress_of_all(), self.now + self._progress_timeout)
+        members = list(self.members.values())
+        faulty = self.members[members[0].peer.leader]
+        if not self.has_quorum_without(faulty):
+            return
+        self.note(faulty.id, "loses all large packets that it sends")
+        for other in members:
+            self.network.lose_large(faulty.id, other.id, 0)
+        self._wait(self._progress_of_all_but(faulty), self.now + self._progress_timeout)
+        self.network.heal()
 
     def _let_join_slowly(self, newcomer: Member) -> None:
         """Wipe a member, and require that it synchronizes over a link so slow that this exceeds
@@ -378,7 +396,9 @@ class Cluster:
             self.network.reset(near)
 
     def _heal_network_later(self) -> None:
-        self.timeline.after(self.random.choice([3, 30, 100]) * self.random.random(), self.network.heal)
+        self.timeline.after(
+            self.random.choice([3, 30, LONGEST_PARTITION]) * self.random.random(), self.network.heal
+        )
 
     def _cut(self, *, one_way: bool) -> None:
         isolated = self.pick_member().id

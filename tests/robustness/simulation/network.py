@@ -9,6 +9,9 @@ the link is reset, and never if the host has failed.
 
 On a throttled route (`throttle`), a message takes time in proportion to its size and delays those behind it.
 Meanwhile, the receiver sees that bytes are arriving.
+
+A route may lose large packets (`lose_large`), as with a wrong MTU. Votes and other small messages pass, but
+the first large message blocks its link until the route is healed.
 """
 
 from __future__ import annotations
@@ -84,6 +87,7 @@ class Network:
         self._blocked: set[tuple[int, int]] = set()
         self._slow: dict[tuple[int, int], float] = {}
         self._throttle: dict[tuple[int, int], float] = {}
+        self._size_limits: dict[tuple[int, int], int] = {}
         self._links_opened = 0
 
     # -- faults -----------------------------------------------------------------------------------------
@@ -98,6 +102,10 @@ class Network:
         """Limit the route to `rate` bytes per tick."""
         self._throttle[sender, receiver] = rate
 
+    def lose_large(self, sender: int, receiver: int, size_max: int) -> None:
+        """Let the route carry only messages of up to `size_max` bytes."""
+        self._size_limits[sender, receiver] = size_max
+
     def unblock(self, sender: int, receiver: int) -> None:
         self._blocked.discard((sender, receiver))
         for ends in self.links:
@@ -106,10 +114,11 @@ class Network:
                     self._resume_pending(end)
 
     def heal(self) -> None:
-        """Remove all partitions, delays and bandwidth limits."""
+        """Remove all partitions, delays, and limits on bandwidth and size."""
         self._blocked.clear()
         self._slow.clear()
         self._throttle.clear()
+        self._size_limits.clear()
         for ends in self.links:
             for end in ends:
                 self._resume_pending(end)
@@ -203,11 +212,17 @@ class Network:
         end.last_arrival = arrival
         self._timeline.at(arrival, partial(self._deliver, end, incarnation))
 
+    def _is_stuck(self, end: Endpoint) -> bool:
+        """Return whether the route cannot carry the next message for this end."""
+        route = end.link.member, end.member.id
+        is_too_large = route in self._size_limits and size_of(end.incoming[0]) > self._size_limits[route]
+        return is_too_large or not self.reaches(*route)
+
     def _deliver_part(self, end: Endpoint, incarnation: int) -> None:
         member = end.member
         if not end.open or not end.incoming or member.incarnation != incarnation:
             return
-        if not self.reaches(end.link.member, member.id):
+        if self._is_stuck(end):
             return
         if not member.defer(partial(self._deliver_part, end, incarnation)):
             member.receive_part(end)
@@ -216,8 +231,8 @@ class Network:
         member = end.member
         if not end.open or not end.incoming or member.incarnation != incarnation:
             return
-        if not self.reaches(end.link.member, member.id):
-            return  # until the partition is healed
+        if self._is_stuck(end):
+            return  # until the route is healed
         if member.defer(partial(self._deliver, end, incarnation)):
             return
         message = end.incoming.popleft()

@@ -14,6 +14,7 @@ from coord.state.machine import Machine
 from coord.wire.peer_messages import (
     Append,
     Commit,
+    Hello,
     Install,
     LinkMessage,
     MemberRole,
@@ -160,6 +161,44 @@ def test_an_incompatible_leader_is_left(caplog: pytest.LogCaptureFixture) -> Non
     watched.receive(Commit(7 << 32))
     [(_, what)] = watched.said()
     assert what["reason"] == "the leader's history or epoch is incompatible with this member's"
+
+
+def test_a_leader_that_gives_up_is_not_called_incompatible(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+    watched.elect(3)
+    watched.peer.link_opened(watched.link)
+    watched.receive(NewEpoch(2))
+    watched.said()
+    for other in (3, 2):  # the next election ends in the same iteration
+        watched.peer.receive_vote(other, Vote(2, 3, 2, 5, MemberRole.LOOKING))
+    assert [(message, what.get("reason")) for message, what in watched.said()] == [
+        (
+            "gave up joining a leader, looking for one",
+            "the elected member gave up or restarted before this member had synchronized",
+        ),
+        ("joining a leader", None),
+    ]
+
+
+def test_a_paused_follower_does_not_blame_its_leader(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+    watched.follow()
+    watched.said()
+    watched.member.replica.on_resume()
+    [(_, what)] = watched.said()
+    assert what["reason"] == "this process was paused"
+
+
+def test_a_leader_that_cannot_synchronize_says_that_it_abstains(caplog: pytest.LogCaptureFixture) -> None:
+    watched = Watched(caplog)
+    for other in (2, 3):
+        watched.peer.receive_vote(other, Vote(1, 1, 0, 0, MemberRole.LOOKING))
+    watched.peer.link_opened(watched.link)
+    watched.receive(Hello(0))
+    watched.said()
+    while watched.peer.leader == 1:
+        watched.peer.tick()
+    assert watched.said()[-1][0].startswith("this member could not synchronize a quorum")
 
 
 def test_the_sync_mode_is_logged(caplog: pytest.LogCaptureFixture) -> None:

@@ -16,6 +16,7 @@ from typing import Final, Protocol
 
 from coord.wire.peer_messages import Install, Lineage, LinkMessage, MemberRole, Proposal, Vote
 from coord.zab.configuration import Configuration, ConfigurationLog, Quorum
+from coord.zab.flapping import FlappingFollowers
 from coord.zab.history import History
 from coord.zab.interfaces import Addressee, Epochs, Fetch, Link, PeerPolicy, Ready
 from coord.zab.lineage import LineageTracker, Refusal
@@ -54,6 +55,7 @@ class PeerCore(ABC):
         self.final_vote: Vote | None = None  # the vote with which this member ended its last election
         self.abstention_ticks = 0
         """For how many more ticks of elections this member abstains (see `election`); 0 if it does not."""
+        self.flapping = FlappingFollowers()
         self.refusal: Refusal | None = None
         self._refused_until: dict[int, int] = {}  # refused leader -> the tick of its next chance
         self.writes_in_flight: deque[tuple[int, int, Epochs]] = deque()  # ticket, last zxid, epochs
@@ -145,6 +147,7 @@ class PeerCore(ABC):
     def abstain(self) -> None:
         """Start an election in which this member is no candidate, because it has just failed as a leader."""
         self.abstention_ticks = self.timing.join_timeout
+        self.flapping.clear()
         self.start_election()
 
     # -- writes ----------------------------------------------------------------------------------------

@@ -185,4 +185,4 @@ class PeerStatus(NamedTuple):
     refusal: Refusal | None
     """Why this member last refused to follow a leader. It is cleared when a newer epoch becomes current."""
     abstains: bool
-    """Whether this member lets the others elect a leader, because it could not synchronize a quorum."""
+    """Whether this member lets the others elect a leader, because it has failed as their leader."""

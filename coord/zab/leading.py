@@ -12,8 +12,9 @@ A leader has one epoch, in which it goes through Zab's three phases (Junqueira, 
 3. Broadcast: proposals get consecutive zxids, and are committed once a quorum has them on disk.
 
 The leader sends itself the same acknowledgements that it needs from its followers, after its own disk write.
-It steps down if it loses contact with a quorum. If it cannot synchronize a quorum, it also abstains from the
-next election (see `election`). A *link* is the connection to one follower or observer.
+It steps down if it loses contact with a quorum. If it cannot synchronize a quorum, or if a quorum keeps
+timing out (see `flapping`), it also abstains from the next election (see `election`). A *link* is the
+connection to one follower or observer.
 
 A *recovering* follower started with an empty disk, and counts toward no quorum. It regains its vote in two
 steps. First, the leader commits an entry that it proposed after the follower connected, and then *admits* the
@@ -231,7 +232,9 @@ class Leading:
         peer, timing = self._peer, self._peer.timing
         self._ticks += 1
         for link, learner in list(self.learners.items()):
-            if learner.tick(timing) or link not in self.routes:  # timed out, or moved to an observer master
+            if learner.tick(timing):
+                self._time_out(learner)
+            elif link not in self.routes:  # it has moved to an observer master
                 self._drop(link)
             elif learner.phase is LearnerPhase.ACTIVE:
                 learner.send_commit_reminder(peer, self._acknowledged.get(learner.member, 0))
@@ -245,7 +248,9 @@ class Leading:
         if self._ticks % timing.ping == 0 and (self.established or self._ticks > timing.peer_timeout):
             self._ping()
         if self.established:
-            if not self._has_active_quorum():
+            if peer.quorum.reached(peer.flapping.members(peer.ticks, timing)):
+                peer.abstain()
+            elif not self._has_active_quorum():
                 peer.start_election()
         elif self._ticks >= (
             timing.join_timeout if self._quorum_has_epoch() else 2 * timing.handshake_timeout
@@ -497,6 +502,12 @@ class Leading:
             self._peer.abstain()
         else:
             self._peer.start_election()  # no quorum has connected, so the next election uses round-robin
+
+    def _time_out(self, learner: Learner) -> None:
+        peer = self._peer
+        if self.established and learner.phase is LearnerPhase.ACTIVE and learner.has_vote:
+            peer.flapping.timed_out(learner.member, learner.active_ticks, peer.ticks, peer.timing)
+        self._drop(learner.link)
 
     def _drop(self, link: Link) -> None:
         """Forget the link. The member's acknowledgements still count, because its disk has the entries."""

@@ -83,6 +83,8 @@ class Learner:
         self.sent = 0
         """The last zxid that the follower has, or that is in flight to it."""
         self.idle_ticks = 0
+        self.active_ticks = 0
+        """The time since the follower finished synchronizing."""
         self.unacknowledged_ticks = 0
         """How long proposals have been in flight without the follower acknowledging any of them."""
         self.last_pong = 0
@@ -124,6 +126,8 @@ class Learner:
     def tick(self, timing: Timing) -> bool:
         """Count a tick. Return True if the follower has timed out."""
         self.idle_ticks += 1
+        if self.phase is LearnerPhase.ACTIVE:
+            self.active_ticks += 1
         if self._in_flight:
             self.unacknowledged_ticks += 1
         return self.idle_ticks > (

@@ -161,7 +161,7 @@ class RoleLog:
             self._log_looking(f"{event}, looking for a leader", epoch=old.epoch, reason=reason)
             if self._peer.status().abstains:
                 log.warning(
-                    "this member could not synchronize a quorum, so it lets the others elect another leader",
+                    "this member cannot keep a quorum synchronized, so it lets another member lead",
                     extra=fields(
                         check="the members' disks, and whether the network loses large packets (MTU)"
                     ),
@@ -219,6 +219,8 @@ def why_stepped_down(role: Leading, peer: Peer) -> str:
         return "leadership transfer"
     if not role.established:
         return "no quorum followed in time, or a member has more history"
+    if peer.status().abstains:
+        return "the followers keep timing out"
     if not peer.quorum.reached(_active_members(role, peer)):
         return "lost contact with the quorum"
     return (

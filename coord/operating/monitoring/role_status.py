@@ -121,7 +121,7 @@ def why_waiting(peer: Peer, unreachable: Mapping[int, str]) -> str:
     if peer.elected:
         why = "it was elected and is waiting for a quorum"
     elif peer.status().abstains:
-        why = "it could not synchronize a quorum, and is waiting for another leader"
+        why = "it could not keep a quorum synchronized, and is waiting for another leader"
     elif peer.epochs.recovering and peer.is_voter:
         why = "its disk was empty, so it needs either a leader or all voters"
     elif not peer.quorum.reached(voters - unreachable_voters.keys()):

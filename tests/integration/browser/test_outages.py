@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from coord import blocking
+from coord.operating.monitoring.server_view import ServerView
 from coord.testing import ensemble_in_thread, server_in_thread
 from tests.integration.browser.console_thread import console_in_thread, expect, row
 
@@ -61,6 +62,15 @@ def test_polling_continues_after_a_failure(page: Any, address: str, view: str, r
         page.unroute_all()
     expect(page.locator(".stale-warning")).to_be_hidden()
     expect(page.locator(".empty:not([aria-busy])")).to_be_visible()
+
+
+def test_a_server_with_a_hung_disk_is_not_shown_as_healthy(page: Any, server: Any, monkeypatch: Any) -> None:
+    monkeypatch.setattr(ServerView, "disk_hung_seconds", 12)
+    with console_in_thread(server.connect_string) as address:
+        page.goto(f"{address}#/members")
+        expect(page.locator(".page-head")).to_contain_text("1 unhealthy")
+        expect(page.locator(".member .badge-bad")).to_have_text("Standalone, unhealthy")
+        expect(page.get_by_text("its disk has not responded for 12 s")).to_be_visible()
 
 
 def test_a_healthy_follower_reports_no_outage(page: Any) -> None:

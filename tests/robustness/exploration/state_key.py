@@ -154,10 +154,12 @@ def renumber(member: Member | Client) -> None:
         core.deferred = deque((ticket - before, to, message) for ticket, to, message in core.deferred)
     core.ticks = core.round = 0
     core.final_vote = None
+    core.abstention_ticks = 0  # the model has no votes
+    core.flapping.clear()
     if isinstance(role, Leading):
         role._ticks = role._transfer_ticks = role._next_transfer_tick = 0
         for learner in role.learners.values():
-            learner.idle_ticks = learner.unacknowledged_ticks = learner._late_ticks = 0
+            learner.idle_ticks = learner.active_ticks = learner.unacknowledged_ticks = learner._late_ticks = 0
     elif isinstance(role, Following):
         role._ticks_left = 1
 

@@ -198,7 +198,7 @@ def test_a_leader_that_cannot_synchronize_says_that_it_abstains(caplog: pytest.L
     watched.said()
     while watched.peer.leader == 1:
         watched.peer.tick()
-    assert watched.said()[-1][0].startswith("this member could not synchronize a quorum")
+    assert watched.said()[-1][0].startswith("this member cannot keep a quorum synchronized")
 
 
 def test_the_sync_mode_is_logged(caplog: pytest.LogCaptureFixture) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 import pytest
 
-from coord.wire.peer_messages import Append, Install, NewEpoch
+from coord.wire.peer_messages import Append, Install, NewEpoch, Pong
 from coord.zab.timing import Timing
 from tests.unit.zab.cluster import Cluster
 
@@ -160,4 +160,42 @@ def test_a_slow_synchronization_is_not_given_up_even_after_a_reconnect() -> None
                 cluster.peer(member).link_active(connection.end_of(member))
     lose_large(cluster, [], [])
     cluster.run_until(cluster.serves, ticks=2)
+    assert cluster.peer(3).role is role
+
+
+def block_links_from(cluster: Cluster, followers: Collection[int], leader: int, ticks: int) -> None:
+    """Let each link of these followers block after its synchronization, as behind a forwarded write."""
+    cluster.held = lambda sender, to, message: sender in followers and to == leader and type(message) is Pong
+    for _ in range(ticks):
+        cluster.run(ticks=1)
+        for connection in list(cluster.connections):
+            role = cluster.peer(connection.leader).role
+            if connection.end_of(connection.leader) not in role.links:  # the leader has dropped it
+                cluster.break_links(connection.follower, connection.leader)
+    lose_large(cluster, [], [])
+
+
+@pytest.mark.parametrize("turns", [[[1, 2]], [[1], [2]]], ids=["together", "in turns"])
+def test_a_leader_that_receives_no_large_packets_is_replaced(turns: list[list[int]]) -> None:
+    cluster = serving(3)
+    for followers in turns:
+        block_links_from(cluster, followers, 3, ticks=5 * TIMING.peer_timeout)
+    assert cluster.serves()
+    assert cluster.leader == 2
+
+
+@pytest.mark.parametrize(("size", "followers"), [(3, [1]), (5, [1, 2])])
+def test_a_flapping_minority_does_not_disturb_the_leader(size: int, followers: list[int]) -> None:
+    cluster = serving(size)
+    role = cluster.leading(size)
+    block_links_from(cluster, followers, size, ticks=20 * TIMING.peer_timeout)
+    assert cluster.peer(size).role is role
+
+
+def test_followers_that_time_out_now_and_then_do_not_disturb_the_leader() -> None:
+    cluster = serving(3)
+    role = cluster.leading(3)
+    for follower in (1, 2) * 4:
+        cluster.run(ticks=4 * TIMING.peer_timeout)
+        block_links_from(cluster, [follower], 3, ticks=TIMING.peer_timeout + 2 * TIMING.ping)
     assert cluster.peer(3).role is role

@@ -512,7 +512,7 @@ class Leading:
     def _drop(self, link: Link) -> None:
         """Forget the link. The member's acknowledgements still count, because its disk has the entries."""
         learner = self.learners.pop(link)
-        if not self.established and learner.idle_ticks > self._peer.timing.join_timeout // 2:
+        if not self.established and learner.idle_ticks > self._peer.timing.peer_timeout:
             self._stalled.add(learner.member)
         self.routes.remove(link)
 

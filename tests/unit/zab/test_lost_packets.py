@@ -101,6 +101,14 @@ def test_followers_that_time_out_in_turns_do_not_keep_the_leader() -> None:
     cluster.run_until(lambda: cluster.serves() and cluster.leader != 3, 2 * TIMING.join_timeout)
 
 
+def test_stalled_links_that_tcp_closes_in_turns_do_not_keep_the_leader() -> None:
+    cluster = stuck_leader()
+    for follower in (1, 2) * 5:
+        cluster.run(ticks=TIMING.peer_timeout)
+        cluster.break_links(follower, 3)
+    cluster.run_until(lambda: cluster.serves() and cluster.leader != 3, TIMING.handshake_timeout)
+
+
 def test_the_old_leader_does_not_disturb_a_slow_successor() -> None:
     cluster = stuck_leader()
     is_large = cluster.held

@@ -22,6 +22,7 @@ Synopsis::
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
@@ -45,7 +46,6 @@ from coord.recipes.kafka.controller_term import Term, as_controller
 from coord.recipes.kafka.leadership import lead_partitions
 from coord.recipes.kafka.partition_grant import PartitionGrant
 from coord.recipes.kafka.records import (
-    BROKERS,
     CONTROLLER,
     RESERVED_BROKER_ID_MAX,
     SEQUENCE_ID,
@@ -65,6 +65,8 @@ from coord.retry import Retry
 from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
+
+logger = logging.getLogger("recipes")
 
 
 @dataclass
@@ -101,15 +103,17 @@ class _BrokerNode(EphemeralNode):
         await self._wait_for_endpoints()
         with suppress(NoAuth):  # a registration needs only the permission to create
             return await self._register(increment_parent=True)
-        return await self._register(increment_parent=False)
+        stat = await self._register(increment_parent=False)
+        text = "broker %s may not write to %s, so the controller can miss a quick restart: correct the ACL"
+        logger.warning(text, self._info.id, self._parent)
+        return stat
 
     async def _register(self, *, increment_parent: bool) -> Stat:
         data = encode_broker(self._info, timestamp_ms=round(time.time() * 1000), attempt_id=self._attempt_id)
         transaction = self._zk.transaction()
         if increment_parent:
-            parent = self._registry.chroot + BROKERS
-            parent_data, _ = await self._zk.get(parent)
-            transaction.set(parent, parent_data)
+            parent_data, _ = await self._zk.get(self._parent)
+            transaction.set(self._parent, parent_data)
         # Create the znode empty and then fill it: only the reply to a set has the Stat with the epoch.
         transaction.create(self.path, None, ephemeral=True)
         transaction.set(self.path, data, version=0)

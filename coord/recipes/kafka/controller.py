@@ -200,13 +200,13 @@ class _ControlLoop:
             self._outdated.note_event(await self._watch.wait())
 
     async def _wait(self) -> None:
-        """Wait for an event of the one-shot watch or of the cache."""
+        """Wait for an event of the one-shot watch or of the cache, or for paused work."""
 
         async def wait_for_cache() -> None:
             await self._cache.wait()
             waiting.cancel()
 
-        waiting = trio.CancelScope()
+        waiting = trio.CancelScope(deadline=self._reassignments.due_at)
         async with background_task(wait_for_cache):
             with waiting:
                 self._outdated.note_event(await self._watch.wait())

@@ -12,6 +12,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Final
+
+import trio
 
 from coord import BadVersion, Client, NoNode, Stat, read_or_watch
 from coord.recipes.errors import NotLeader
@@ -35,6 +38,9 @@ from coord.recipes.kafka.records import (
 from coord.recipes.kafka.views import read_registrations
 from coord.retry import Retry
 
+RECORDS_MAX: Final = 1000
+"""How many topics' records are kept. The limit removes the records of deleted topics eventually."""
+
 
 @dataclass(frozen=True)
 class IsrChange:
@@ -54,6 +60,7 @@ class IsrWriter:
         self._chroot = chroot
         self._records: dict[str, tuple[int, TopicRecord]] = {}
         """The latest record of each topic that was needed, with its mzxid."""
+        self._records_lock = trio.Lock()  # so that concurrent calls do not each read a large record
 
     async def apply(self, change: IsrChange) -> PartitionState:
         path = self._chroot + state_path(*change.which)
@@ -115,12 +122,19 @@ class IsrWriter:
     async def _replicas(self, which: TopicPartition) -> Replicas:
         topic, number = which
         path = self._chroot + topic_path(topic)
-        with suppress(NoNode):
-            known = self._records.get(topic)
-            stat = None if known is None else await self._zk.exists(path)
-            if known is None or stat is None or stat.mzxid != known[0]:
-                data, stat = await self._zk.get(path)
-                known = self._records[topic] = (stat.mzxid, decode_topic(topic, data))
-            return known[1].replicas.get(number, ())
-        self._records.pop(topic, None)
-        return ()
+        if (stat := await self._zk.exists(path)) is None:
+            return ()
+        async with self._records_lock:
+            mzxid, record = self._records.get(topic, (-1, TopicRecord({})))
+            if mzxid < stat.mzxid:
+                record = await self._read_record(topic, path)
+        return record.replicas.get(number, ())
+
+    async def _read_record(self, topic: str, path: str) -> TopicRecord:
+        if (node := await read_or_watch(self._zk, self._zk.get, path, None)) is None:
+            return TopicRecord({})
+        record = decode_topic(topic, node[0])
+        self._records[topic] = (node[1].mzxid, record)
+        if len(self._records) > RECORDS_MAX:
+            del self._records[next(iter(self._records))]
+        return record

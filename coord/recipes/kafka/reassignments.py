@@ -3,13 +3,18 @@
 - A partition is examined when the request, its replicas, its state or one of its brokers has changed.
 - The end of a move changes the topic's record and the partition's state in one transaction.
 - A move that is recorded in a topic ends even if no request lists it.
+- Ending one move rewrites the topic's whole record and the whole request. A large write is therefore followed
+  by a pause, in which more moves become ready to end together.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Iterable, Mapping
 from typing import Final
+
+import trio
 
 from coord import Node, RequestTooLarge, Stat
 from coord.recipes.kafka import batches
@@ -34,6 +39,7 @@ from coord.recipes.kafka.records import (
     encode_reassignment,
     encode_state,
     encode_topic,
+    is_valid_topic,
     state_path,
     topic_path,
 )
@@ -41,6 +47,10 @@ from coord.recipes.kafka.topic_cache import StoredTopic, TopicCache
 from coord.recipes.kafka.views import decode_or_none
 
 logger = logging.getLogger("recipes")
+
+BYTES_PER_SECOND: Final = 1_000_000
+PAUSE_BYTES_MIN: Final = 32 * 1024
+"""A write of at least this size is followed by a pause, which limits the rate to `BYTES_PER_SECOND`."""
 
 _MISSING: Final = StoredTopic(TopicRecord({}), -1, 0, 0)
 
@@ -57,10 +67,20 @@ class Reassignments:
         self._targets: dict[TopicPartition, Replicas] = {}  # the requested moves that are not finished
         self._is_request_outdated = False
         self._unexamined: dict[str, set[int]] = {}
+        self._paused_until = -math.inf
+
+    @property
+    def due_at(self) -> float:
+        """The time from which there is work to do."""
+        return self._paused_until if self._unexamined or self._is_request_outdated else math.inf
 
     @property
     def has_work(self) -> bool:
-        return bool(self._unexamined) or self._is_request_outdated
+        return self.due_at <= trio.current_time()
+
+    def _pause_after(self, size: int) -> None:
+        if size >= PAUSE_BYTES_MIN:
+            self._paused_until = trio.current_time() + size / BYTES_PER_SECOND
 
     def set_request(self, node: Node | None) -> None:
         """As in Kafka, an invalid request is ignored and deleted."""
@@ -70,6 +90,9 @@ class Reassignments:
         self._targets = {} if node is None else decode_or_none(decode_reassignment, node.data) or {}
         self._is_request_outdated = node is not None and not self._targets
         self.note_changes(self._targets)
+        # An unknown partition is dropped, which must not happen because an old server has lost our watch.
+        for topic in filter(is_valid_topic, {key.topic for key in self._targets}):
+            self._cache.invalidate_topic(topic)
 
     def note_changes(self, keys: Iterable[TopicPartition]) -> None:
         for key in keys:
@@ -111,11 +134,14 @@ class Reassignments:
         }
         if not endings:
             return set()
-        room = min(batches.WRITE_BYTES, batches.REQUEST_BYTES - len(encode_topic(stored.record)))
+        size = len(encode_topic(stored.record))
+        room = min(batches.WRITE_BYTES, batches.REQUEST_BYTES - size)
         batch = batches.first_batch(endings, lambda _: len(self._cache.chroot) + len(topic), room)
         states = {number: state for number in batch if (state := endings[number][1]) is not None}
         await self._write(topic, stored, [endings[number][0] for number in batch], states)
         logger.info("the controller finished reassigning %d partitions of the topic %s", len(batch), topic)
+        if len(batch) == len(endings):
+            self._pause_after(size)
         return set(endings)
 
     def _begin(self, topic: str, record: TopicRecord, numbers: Iterable[int]) -> list[TopicRecord]:
@@ -179,3 +205,4 @@ class Reassignments:
         (result,) = await transaction.commit()
         self._request = result if isinstance(result, Stat) else None
         self._is_request_outdated = False
+        self._pause_after(0 if self._request is None else self._request.data_length)

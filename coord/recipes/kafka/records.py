@@ -230,9 +230,13 @@ class TopicRecord:
         return frozenset(number for part in (self.adding, self.removing) for number in part)
 
 
+def is_valid_topic(topic: str) -> bool:
+    return topic not in (".", "..") and re.fullmatch(r"[a-zA-Z0-9._-]{1,249}", topic) is not None
+
+
 def check_topic(topic: str) -> None:
     """Raise ValueError unless Kafka accepts this name."""
-    if topic in (".", "..") or not re.fullmatch(r"[a-zA-Z0-9._-]{1,249}", topic):
+    if not is_valid_topic(topic):
         raise ValueError(
             f"a topic name must have 1 to 249 characters from a-z, A-Z, 0-9, '.', '_' and '-', got {topic!r}"
         )

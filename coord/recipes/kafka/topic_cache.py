@@ -1,6 +1,6 @@
 """`TopicCache`, an incrementally updated copy of a cluster's topics and partition states.
 
-`Topics.watch` and the controller are built on it. See docs/design/recipes.md.
+`Topics.watch` and the controller are built on it. See docs/design/brokers.md.
 
 - An event marks a znode as *outdated*, and `refresh` reads only those. After a reconnect, all are outdated.
 - The cache has no task of its own, and serves one consumer. `refresh` and `wait` can be cancelled safely,
@@ -20,12 +20,12 @@ Synopsis::
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Final, NamedTuple
 
 import trio
 
-from coord import Client, Events, EventType, Node, Resynced, WatchEvent, get_many, read_or_watch
+from coord import BadArguments, Client, Events, EventType, Node, Resynced, WatchEvent, get_many, read_or_watch
 from coord.recipes.caches.cache import RereadTimer
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.records import (
@@ -78,6 +78,8 @@ class TopicCache:
         self.events: Final = events
         self.topics: Final[dict[str, StoredTopic]] = {}
         self.states: Final[dict[TopicPartition, StoredState]] = {}
+        self.changed_topics: set[str] = set()
+        """The topics whose records the last refresh reported as changed."""
         self.session_id = 0
         """The session in which the cache was last known to be current."""
         self._observe = observe
@@ -86,6 +88,7 @@ class TopicCache:
         self._outdated_topics: set[str] = set()
         self._outdated_states: dict[TopicPartition, None] = {}  # an ordered set
         self._changed: set[TopicPartition] = set()
+        self._changed_topics: set[str] = set()
         self._must_repeat = False  # whether the results of the current reads may not belong together
         self._reread_timer = RereadTimer()
         self._is_timed_reread = False
@@ -118,13 +121,15 @@ class TopicCache:
                 self._take_events()
                 if not self._must_repeat:
                     self.session_id = session_id
+                    self.changed_topics, self._changed_topics = self._changed_topics, set()
                     changed, self._changed = self._changed, set()
                     return changed
 
     async def wait(self) -> None:
         """Wait until `refresh` may have something to report, or `observe` has been called."""
         assert self.events is not None
-        if self._is_all_outdated or self._outdated_topics or self._outdated_states or self._changed:
+        is_outdated = self._is_all_outdated or self._outdated_topics or self._outdated_states
+        if is_outdated or self._changed or self._changed_topics:
             await trio.lowlevel.checkpoint()
             return
         with trio.move_on_at(self._quiet_since + self._reread_timer.seconds):
@@ -208,6 +213,7 @@ class TopicCache:
         old = self.topics.get(topic)
         if old is not None and node is not None and old.mzxid == node.stat.mzxid:
             return
+        self._changed_topics.add(topic)
         record = None if node is None else decode_or_none(decode_topic, topic, node.data)
         if node is None or record is None:
             self._remove_partitions(self.partitions(topic))
@@ -257,5 +263,9 @@ async def watch_topics(
     zk: Client, chroot: str, observe: Observer = lambda event: None
 ) -> AsyncIterator[TopicCache]:
     """Yield a cache that follows the topics during the block. It is empty until its first refresh."""
-    async with zk.add_watch(chroot + WATCHED_ROOT, recursive=True) as events:
+    async with AsyncExitStack() as stack:
+        try:
+            events = await stack.enter_async_context(zk.add_watch(chroot + WATCHED_ROOT, recursive=True))
+        except BadArguments:  # the client has a non-recursive persistent watch on that path
+            events = await stack.enter_async_context(zk.add_watch(chroot + TOPICS, recursive=True))
         yield TopicCache(zk, chroot, events, observe)

@@ -5,7 +5,8 @@ Each view has its own dictionaries, in the order of topic names and partition nu
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from typing import TypeVar
 
 import trio
 
@@ -13,6 +14,9 @@ from coord import States
 from coord.recipes.kafka.records import PartitionState, TopicPartition, TopicRecord
 from coord.recipes.kafka.topic_cache import TopicCache
 from coord.recipes.kafka.views import TopicsView, confirm_view
+
+K = TypeVar("K", str, TopicPartition)
+V = TypeVar("V")
 
 
 class TopicViews(States[TopicsView]):
@@ -39,34 +43,38 @@ class TopicViews(States[TopicsView]):
         while True:
             if self._latest is not None:
                 await self._cache.wait()
-            states_differ = self._update_states(await self._cache.refresh())
-            records_differ = self._update_records()
+            states_differ = _update_sorted(self._states, await self._cache.refresh(), self._state_of)
+            records_differ = _update_sorted(self._records, self._cache.changed_topics, self._record_of)
             if self._latest is None or states_differ or records_differ:
                 self._latest = TopicsView(self._records.copy(), self._states.copy())
                 confirm_view(self._latest, self._cache.zk.session, self._cache.session_id)
                 return self._latest
             confirm_view(self._latest, self._cache.zk.session, self._cache.session_id)
 
-    def _update_records(self) -> bool:
-        """Copy the records from the cache, and return whether any differs."""
-        old, topics = self._records, self._cache.topics
-        self._records = {topic: topics[topic].record for topic in sorted(topics)}
-        return self._records != old
+    def _record_of(self, topic: str) -> TopicRecord | None:
+        stored = self._cache.topics.get(topic)
+        return None if stored is None else stored.record
 
-    def _update_states(self, changed: Iterable[TopicPartition]) -> bool:
-        """Copy the `changed` states from the cache, and return whether any differs."""
-        differs = has_new_keys = False
-        for key in changed:
-            stored, old = self._cache.states.get(key), self._states.get(key)
-            new = None if stored is None else stored.state
-            if new == old:
-                continue
-            differs = True
-            has_new_keys |= old is None
-            if new is None:
-                del self._states[key]
-            else:
-                self._states[key] = new
-        if has_new_keys:
-            self._states = {key: self._states[key] for key in sorted(self._states)}
-        return differs
+    def _state_of(self, key: TopicPartition) -> PartitionState | None:
+        stored = self._cache.states.get(key)
+        return None if stored is None else stored.state
+
+
+def _update_sorted(values: dict[K, V], changed: Iterable[K], value_of: Callable[[K], V | None]) -> bool:
+    """Update the `changed` keys of `values`, and keep all keys sorted. Return whether any value differs."""
+    differs = False
+    added: dict[K, V] = {}
+    for key in changed:
+        old, new = values.get(key), value_of(key)
+        differs |= new != old
+        if new is None:
+            values.pop(key, None)
+        else:
+            (added if old is None else values)[key] = new
+    if added:
+        first = min(added)
+        while values and next(reversed(values)) > first:  # these keys must follow the new ones
+            key, value = values.popitem()
+            added[key] = value
+        values.update((key, added[key]) for key in sorted(added))
+    return differs

@@ -13,8 +13,7 @@ Synopsis::
     await topics.create("orders", partitions=6, replication=2)
     async with topics.watch() as views:
         async for view in views:
-            for partition in view.led_by(me.id):
-                print(partition, view.states[partition].leader_epoch)
+            print("offline:", view.leaderless)
 """
 
 from __future__ import annotations
@@ -41,25 +40,40 @@ from weakref import WeakSet
 
 import trio
 
-from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestTooLarge, Watch, read_or_watch
+from coord import (
+    BadVersion,
+    Client,
+    NoAuth,
+    Node,
+    NodeExists,
+    NoNode,
+    RequestFailed,
+    RequestTooLarge,
+    Watch,
+    read_or_watch,
+)
 from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.kafka import partition_leaders, views
-from coord.recipes.kafka.batches import REQUEST_BYTES
+from coord.recipes.kafka.batches import READ_BATCH, REQUEST_BYTES
 from coord.recipes.kafka.controller_term import Term, check_chroot
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.partition_rules import (
     ClusterState,
     assign,
+    begin_reassignment,
     is_reassigning,
+    merge_partitions,
     origin_of,
+    select_partition,
     target_of,
 )
 from coord.recipes.kafka.records import (
     ADMIN,
     CONTROLLER,
     DELETE_TOPICS,
+    INT_MAX,
     PREFERRED_ELECTION,
     REASSIGN_PARTITIONS,
     TOPICS,
@@ -77,6 +91,7 @@ from coord.recipes.kafka.records import (
     encode_partitions,
     encode_reassignment,
     encode_topic,
+    is_valid_topic,
     state_path,
     topic_path,
 )
@@ -230,7 +245,33 @@ class Topics:
                 raise NoNode(f"there is no partition {moved}", path=self.chroot + topic_path(moved.topic))
             adding |= set(target).difference(origin_of(records[moved.topic][0], moved.partition))
         await self._check_registered(adding)
+        await self._check_records_fit(records, reassignments)
         await self._request_reassignments(reassignments)
+
+    async def _check_records_fit(
+        self, records: Mapping[str, tuple[TopicRecord, int]], moves: Mapping[TopicPartition, Replicas]
+    ) -> None:
+        """Raise `RequestTooLarge` if a topic's record could not hold both the old and the new replicas."""
+        parts: dict[str, list[TopicRecord]] = {}
+        for count, ((topic, number), target) in enumerate(moves.items(), 1):
+            single = select_partition(records[topic][0], number)
+            parts.setdefault(topic, []).append(begin_reassignment(single, number, target))
+            if count % READ_BATCH == 0:
+                await trio.lowlevel.checkpoint()
+        for topic, begun in parts.items():
+            await trio.lowlevel.checkpoint()
+            data = encode_topic(merge_partitions(records[topic][0], begun))
+            if len(data) <= REQUEST_BYTES:
+                continue
+            # Only the server knows its limit, so send the record in a transaction that cannot succeed.
+            transaction, path = self.zk.transaction(), self.chroot + topic_path(topic)
+            transaction.check(path, INT_MAX)
+            transaction.set(path, data)
+            advice = (
+                f"the record of the topic {topic} cannot hold these moves: move fewer partitions at a time"
+            )
+            with _explain_size(advice), Retry(RequestFailed):
+                await transaction.commit()
 
     async def cancel_reassignment(
         self, partitions: Iterable[TopicPartition] | None = None
@@ -252,8 +293,10 @@ class Topics:
     async def _records_of(
         self, partitions: Iterable[TopicPartition] | None
     ) -> dict[str, tuple[TopicRecord, int]]:
-        """The records of the topics to which `partitions` belong, or of all topics if None."""
-        names = None if partitions is None else {key.topic for key in partitions if _is_znode_name(key.topic)}
+        """The records of at least the topics to which `partitions` belong, or of all topics if None."""
+        names = None if partitions is None else {key.topic for key in partitions}
+        if names is not None and not all(map(is_valid_topic, names)):
+            names = None  # such a name may not be a valid path
         return await self._read_synced(partial(views.read_topics, only=names))
 
     async def _request_reassignments(self, reassignments: Mapping[TopicPartition, Replicas]) -> None:
@@ -496,10 +539,6 @@ def _explain_size(advice: str) -> Iterator[None]:
     except RequestTooLarge as error:
         error.args = (f"{advice} ({error})",)
         raise
-
-
-def _is_znode_name(topic: str) -> bool:
-    return topic not in ("", ".", "..") and "/" not in topic
 
 
 def _requested_reassignments(request: Node | None) -> dict[TopicPartition, Replicas]:

@@ -96,7 +96,10 @@ class TopicsView(_SessionSlot):
     @property
     def stale(self) -> bool:
         """Whether the client has no connection, or the session in which this view was read has expired. If
-        `Topics.watch` finds no difference in the next session, its latest view becomes current again."""
+        `Topics.watch` finds no difference in the next session, its latest view becomes current again.
+
+        Even a view that is not stale can lag. To serve a partition, use `BrokerRegistry.run_leader`.
+        """
         if not hasattr(self, "_origin"):
             return False
         session, session_id = self._origin

@@ -67,11 +67,14 @@ async def test_a_follower_that_restarts_while_the_report_is_in_flight_is_refused
         assert await topics.state(ORDERS) == PartitionState(2, 0, 1, (2,))
 
 
-async def test_registering_needs_no_permission_to_write_to_the_parent(zk: Client) -> None:
+async def test_registering_needs_no_permission_to_write_to_the_parent(
+    zk: Client, caplog: pytest.LogCaptureFixture
+) -> None:
     acl = [ACL(Perms.READ | Perms.CREATE | Perms.DELETE, Id("world", "anyone"))]
     await zk.create("/brokers/ids", acl=acl, make_parents=True)
     async with broker(zk, 1):
         assert list(await BrokerRegistry(zk).brokers()) == [1]
+    assert "broker 1 may not write to /brokers/ids" in caplog.text
 
 
 async def test_registering_preserves_the_data_of_the_parent(zk: Client) -> None:

@@ -23,7 +23,7 @@ from coord.recipes import (
 from coord.recipes.base.background_task import background_task
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller import WATCHED_PARENTS
-from coord.recipes.kafka.records import NO_LEADER, encode_reassignment, encode_state, state_path
+from coord.recipes.kafka.records import NO_LEADER, encode_reassignment
 from coord.wire.records import Op
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit, until
@@ -211,33 +211,30 @@ async def test_a_deletion_is_finished_by_the_next_controller(
         proxy.reopen()
 
 
-async def test_withdrawing_the_marker_stops_a_deletion(
+async def test_withdrawing_the_marker_stops_a_deletion_but_revives_no_partition(
     hosts: str, zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(batches, "WRITE_BATCH", 1)
     topics = Topics(zk)
-    async with (
-        open_proxy(hosts) as proxy,
-        coord.connect(proxy.hosts, timeout=30) as client,
-        broker(zk, 1),
-        controlled(client),
-    ):
-        await topics.create("orders", {number: [1] for number in range(20)})
-        await until_view(topics, lambda view: len(view.states) == 20)
-        proxy.swallow_reply(Op.MULTI, then_closed=True)
-        await topics.delete("orders")
-        await proxy.lost.wait()
-        remaining = await topics.states(await topics.assignments())
-        assert len(remaining) == 19
-        for key in remaining:  # a state that is deleted and created again would have version 0
-            await zk.set(state_path(*key), encode_state(PartitionState(1, 0, 1, (1,))))
-        held = proxy.hold(Op.MULTI)
-        proxy.reopen()
-        await held.wait()
-        await zk.delete("/admin/delete_topics/orders")
-        proxy.let_pass()
-        await until_view(topics, lambda view: len(view.states) == 20)
-        assert {version for _, version in (await topics.states(remaining)).values()} == {1}
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client, broker(zk, 1):
+        async with controlled(client):
+            await topics.create("orders", {number: [1] for number in range(20)})
+            keys = list((await until_view(topics, lambda view: len(view.states) == 20)).states)
+            held = proxy.hold(Op.MULTI)
+            await topics.delete("orders")
+            await held.wait()
+            while len(await topics.states(keys)) == 20:
+                proxy.let_pass()
+                await proxy.hold(Op.MULTI).wait()
+            await zk.delete("/admin/delete_topics/orders")
+            proxy.let_pass()
+            await topics.create("other", {0: [1]})
+            await until_led(topics, 1, TopicPartition("other", 0))
+        await BrokerRegistry(zk).run_controller(1, lambda term: topics.settle(term, {1}, caught_up=()))
+        assert len(await topics.states(keys)) == 19  # a new state would repeat the leader epoch 0
+        async with controlled(zk):
+            await topics.delete("orders")
+            await until_gone(zk, "/brokers/topics/orders")
 
 
 @pytest.mark.parametrize("may_write", [True, False])

@@ -115,6 +115,69 @@ async def test_a_broker_that_restarts_while_it_is_being_elected_does_not_lead(ho
             assert await until_led(topics, 3) == PartitionState(3, 1, 1, (3,))
 
 
+async def test_the_end_of_a_move_does_not_hide_a_restart(hosts: str, zk: Client) -> None:
+    topics = Topics(zk)
+    async with (
+        open_proxy(hosts) as proxy,
+        coord.connect(proxy.hosts, timeout=30) as client,
+        controlled(client),
+        broker(zk, 2),
+        broker(zk, 3),
+    ):
+        async with broker(zk, 1):
+            await topics.create("orders", {0: [1, 2]})
+            await until_led(topics, 1)
+            await topics.reassign({ORDERS: [1, 3]})
+            await until_view(topics, lambda view: view.topics["orders"].reassigning)
+            held = proxy.hold(Op.MULTI)
+            await topics.cancel_reassignment()
+            await held.wait()
+            proxy.let_pass()
+            await proxy.hold(Op.MULTI).wait()  # this transaction ends the move
+        async with broker(zk, 1):
+            proxy.let_pass()
+            assert (await until_led(topics, 2)).isr == (2,)
+            await until_gone(zk, "/admin/reassign_partitions")
+            _, stat = await zk.get(state_path(*ORDERS))
+    assert stat.version == 2  # one write removed broker 1, and one ended the move
+
+
+@pytest.mark.slow
+async def test_moves_that_catch_up_one_by_one_end_in_batches(autojump_clock: trio.testing.MockClock) -> None:
+    keys = [TopicPartition("orders", number) for number in range(30)]
+    async with (
+        open_world(0) as world,
+        broker(world.zk, 1),
+        broker(world.zk, 2),
+        controlled(world.zk) as topics,
+    ):
+        await topics.create("orders", {number: [1 if number < 30 else 10**9] for number in range(5000)})
+        await until_led(topics, 1)
+        await topics.reassign(dict.fromkeys(keys, (2,)))
+        await until_view(topics, lambda view: view.topics["orders"].reassigning)
+        for key in keys:
+            await topics.change_isr(key, leader=1, leader_epoch=0, add=[2])
+            await trio.sleep(0.01)
+        await until_gone(world.zk, "/admin/reassign_partitions")
+        record, version = (await topics.records())["orders"]
+    assert not record.reassigning
+    assert version < 15
+
+
+@pytest.mark.slow
+async def test_a_move_that_would_make_the_topic_too_large_is_refused(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    async with open_world(1) as world, broker(world.zk, 2):
+        topics = Topics(world.members[0].zk)
+        await topics.create("orders", {number: [10**9] for number in range(48_000)})
+        with pytest.raises(RequestTooLarge, match=r"record of the topic orders .* move fewer"):
+            await topics.reassign({TopicPartition("orders", number): [2] for number in range(3000)})
+        assert await world.zk.exists("/admin/reassign_partitions") is None
+        await topics.reassign({TopicPartition("orders", number): [2] for number in range(500)})
+        assert (await topics.records())["orders"][1] == 0
+
+
 @pytest.mark.slow
 async def test_an_election_for_all_partitions_is_split(autojump_clock: trio.testing.MockClock) -> None:
     requests: list[frozenset[TopicPartition]] = []

@@ -7,6 +7,7 @@ import dataclasses
 import itertools
 import pickle
 import random
+from functools import partial
 
 import pytest
 import trio
@@ -67,7 +68,10 @@ async def test_a_leader_reads_a_large_topic_once_for_many_reports(hosts: str, zk
             topics = Topics(client)
             for key in keys:
                 await write_state(zk, key, 1)
-                assert (await topics.change_isr(key, leader=1, leader_epoch=0, add=[2])).isr == (1, 2)
+            async with trio.open_nursery() as nursery:
+                for key in keys:
+                    nursery.start_soon(partial(topics.change_isr, key, leader=1, leader_epoch=0, add=[2]))
+            assert {state.isr for state, _ in (await Topics(zk).states(keys)).values()} == {(1, 2)}
             assert proxy.reply_bytes < 2 * len((await zk.get(topic_path("orders")))[0])
             await write_state(zk, ORDERS, 1)
             await zk.set(topic_path("orders"), encode_topic(TopicRecord({0: (1,)})))
@@ -143,6 +147,12 @@ async def test_a_view_is_a_plain_value(zk: Client) -> None:
         assert await anext(views) == await Topics(zk).view()
     with pytest.raises(trio.ClosedResourceError):
         await anext(views)
+
+
+async def test_the_client_may_have_a_persistent_watch_on_the_root(zk: Client) -> None:
+    async with zk.add_watch("/brokers"), controlled(zk) as topics, broker(zk, 1):
+        await topics.create("orders", {0: [1]})
+        assert (await until_view(topics, lambda view: view.states)).led_by(1) == [ORDERS]
 
 
 async def test_a_view_is_stale_before_the_broker_registers_again(hosts: str, zk: Client) -> None:

@@ -1,7 +1,7 @@
 """One broker of the broker cluster demo. Each broker runs in its own process.
 
-It registers, campaigns to be the controller, and leads partitions. It stores no messages, so a partition
-leader reports a replica as in sync as soon as that broker is registered.
+It registers, campaigns to be the controller, and serves the replicated log in `_log`. It also writes to a few
+znodes below ``/demo``, which only the demo's checks need.
 
 The broker shuts down cleanly on SIGTERM. It also exits when its standard input closes, so that it never
 outlives the demo.
@@ -11,24 +11,19 @@ from __future__ import annotations
 
 import signal
 from contextlib import suppress
+from functools import partial
 
 import trio
 
 import coord
-from coord.recipes import (
-    BrokerInfo,
-    BrokerRegistry,
-    Controller,
-    ControllerMoved,
-    NotLeader,
-    Registration,
-    Term,
-    Topics,
-)
+from coord.recipes import BrokerInfo, BrokerRegistry, Controller, ControllerMoved, Term
 
+from ._log import LogBroker
 from ._monitor import CONTROLLER_WRITE, HEARTBEATS, REFUSED
 from ._runner import run_until_stdin_closes
+from ._transport import answer, send
 
+HOST = "127.0.0.1"
 HEARTBEAT_SECONDS = 0.2
 
 
@@ -37,7 +32,7 @@ class BrokerProcess:
 
     def __init__(self, server: str, broker_id: int, rack: str, session_seconds: float) -> None:
         self._server = server
-        self._info = BrokerInfo(broker_id, [("PLAINTEXT", "127.0.0.1", 9092 + broker_id)], rack)
+        self._rack = rack
         self._id = broker_id
         self._session_seconds = session_seconds
 
@@ -45,16 +40,19 @@ class BrokerProcess:
         await run_until_stdin_closes(self._serve)
 
     async def _serve(self) -> None:
+        listeners = await trio.open_tcp_listeners(0, host=HOST)
+        port = listeners[0].socket.getsockname()[1]
+        info = BrokerInfo(self._id, [("PLAINTEXT", HOST, port)], self._rack)
         async with coord.connect(self._server, timeout=self._session_seconds) as self._zk:
-            self._topics = Topics(self._zk)
-            self._registry = BrokerRegistry(self._zk)
-            async with self._registry.register(self._info) as registration, trio.open_nursery() as nursery:
+            registry = BrokerRegistry(self._zk)
+            async with registry.register(info) as registration, trio.open_nursery() as nursery:
+                broker = LogBroker(self._zk, registration, send)
+                nursery.start_soon(broker.run)
+                nursery.start_soon(trio.serve_listeners, partial(answer, broker.handle), listeners)
+                nursery.start_soon(registry.run_controller, self._id, self._control)
                 nursery.start_soon(self._send_heartbeats)
-                nursery.start_soon(self._registry.run_controller, self._id, self._control)
-                nursery.start_soon(self._follow_brokers, registration)
-                nursery.start_soon(self._follow_topics, registration)
                 await _wait_for_sigterm()
-                await self._registry.leave(registration)
+                await registry.leave(registration)
                 nursery.cancel_scope.cancel()
 
     async def _send_heartbeats(self) -> None:
@@ -67,34 +65,6 @@ class BrokerProcess:
             except (coord.ConnectionLost, coord.SessionExpired):
                 pass  # write again the next time
             await trio.sleep(HEARTBEAT_SECONDS)
-
-    # -- as the leader of partitions ----------------------------------------------------------------------
-
-    async def _follow_brokers(self, registration: Registration) -> None:
-        async with self._registry.watch() as views:
-            async for _ in views:
-                await self._keep_in_sync(registration)
-
-    async def _follow_topics(self, registration: Registration) -> None:
-        async with self._topics.watch() as views:
-            async for _ in views:
-                await self._keep_in_sync(registration)
-
-    async def _keep_in_sync(self, registration: Registration) -> None:
-        """Report every registered replica of our partitions as in sync."""
-        try:
-            view = await self._topics.view()
-            for partition in view.led_by(registration.id):
-                state, replicas = (
-                    view.states[partition],
-                    view.topics[partition.topic].replicas[partition.partition],
-                )
-                missing = set(replicas).difference(state.isr)
-                await self._topics.change_isr(
-                    partition, leader=registration.id, leader_epoch=state.leader_epoch, add=missing
-                )
-        except (NotLeader, coord.SessionExpired):
-            pass  # the next view shows what we lead now
 
     # -- as the controller --------------------------------------------------------------------------------
 

@@ -23,20 +23,20 @@ from coord.recipes import Broker, BrokerInfo, BrokerRegistry, PartitionState, To
 from coord.recipes.kafka.records import CONTROLLER, CONTROLLER_EPOCH, decode_controller, decode_epoch
 from coord.testing import LocalServer, Status
 
-CONTROLLER_WRITE = "/demo/decree"
-"""Each controller writes its id and epoch here. A deposed controller tries to overwrite them."""
-REFUSED = "/demo/refused"
-"""A deposed controller creates a child of this znode with the outcome of its late write."""
-HEARTBEATS = "/demo/pulse"
+CONTROLLER_WRITE = "/demo/controller_write"
+"""Each controller writes its id and epoch here. A former controller tries to overwrite them."""
+REFUSED = "/demo/late_writes"
+"""A former controller creates a child of this znode with the outcome of its late write."""
+HEARTBEATS = "/demo/heartbeats"
 """Each broker writes periodically to its own child of this znode."""
 
 POLL_SECONDS: Final = 0.1
 HEARTBEATS_KEPT: Final = 1000
 MODES: Final = {
-    "leader": "leads",
-    "follower": "follows",
-    "waiting": "waits for a leader",
-    "silent": "is gone",
+    "leader": "is the leader",
+    "follower": "is a follower",
+    "waiting": "is waiting for a leader",
+    "silent": "is down",
 }
 
 
@@ -68,6 +68,8 @@ class ClusterMonitor:
         self.servers: dict[int, Status] = {}
         self.heartbeats: deque[tuple[float, int]] = deque(maxlen=HEARTBEATS_KEPT)
         """The (time, broker) of the most recent heartbeats, in order."""
+        self.messages: dict[TopicPartition, int] = {}
+        """The number of messages that each partition has acknowledged to the producer."""
         self.events: list[Event] = []
 
     @property
@@ -108,6 +110,10 @@ class ClusterMonitor:
     def note(self, text: str) -> None:
         """Add an event to the list that the view displays."""
         self.events.append(Event(self.now, text))
+        self._changes.value += 1
+
+    def count_message(self, partition: TopicPartition) -> None:
+        self.messages[partition] = self.messages.get(partition, 0) + 1
         self._changes.value += 1
 
     @property
@@ -190,17 +196,22 @@ class ClusterMonitor:
                     broker.id: broker.info for broker in view.brokers.values() if broker.info
                 }
                 for broker in sorted(view.added):
-                    self.note(f"broker {broker} registered, epoch {view.brokers[broker].epoch:#x}")
+                    self.note(f"broker {broker} has registered with epoch {view.brokers[broker].epoch:#x}")
                 for broker in sorted(view.bounced):
-                    self.note(f"broker {broker} registered again, epoch {view.brokers[broker].epoch:#x}")
+                    self.note(
+                        f"broker {broker} has registered again with epoch {view.brokers[broker].epoch:#x}"
+                    )
                 for broker in sorted(view.removed):
-                    self.note(f"broker {broker} is gone")
+                    self.note(f"broker {broker} is no longer registered")
 
     async def _follow_controller(self) -> None:
         async with self._zk.watch_data(CONTROLLER) as nodes:
             async for node in nodes:
                 self.controller = None if node is None else decode_controller(node.data)
-                self.note("no controller" if node is None else f"broker {self.controller} is the controller")
+                if node is None:
+                    self.note("there is no controller")
+                else:
+                    self.note(f"broker {self.controller} is the controller")
 
     async def _follow_epoch(self) -> None:
         async with self._zk.watch_data(CONTROLLER_EPOCH) as nodes:
@@ -213,9 +224,9 @@ class ClusterMonitor:
         async with self._topics.watch() as views:
             async for view in views:
                 for topic in sorted(self.topics - view.topics.keys()):
-                    self.note(f"topic {topic} is gone")
+                    self.note(f"topic {topic} was deleted")
                 for topic in sorted(view.topics.keys() - self.topics):
-                    self.note(f"topic {topic} exists, {len(view.topics[topic].replicas)} partitions")
+                    self.note(f"topic {topic} was created with {len(view.topics[topic].replicas)} partitions")
                 self.assignments = {
                     TopicPartition(topic, number): replicas
                     for topic, record in view.topics.items()
@@ -229,8 +240,8 @@ class ClusterMonitor:
         for partition, state in states.items():
             old = self.partitions.get(partition)
             if old is None or old.leader != state.leader:
-                leader = "nobody" if state.leader < 0 else f"broker {state.leader}"
-                self.note(f"{partition} is led by {leader}")
+                leader = "no broker" if state.leader < 0 else f"broker {state.leader}"
+                self.note(f"{leader} is the leader of {partition}")
 
     async def _follow_controller_writes(self) -> None:
         async with self._zk.watch_data(CONTROLLER_WRITE) as nodes:
@@ -248,4 +259,4 @@ class ClusterMonitor:
                     if int(name) not in self.refused:
                         data, _ = await self._zk.get(f"{REFUSED}/{name}")
                         self.refused[int(name)] = data.decode()
-                        self.note(f"broker {name}'s late write was refused")
+                        self.note(f"broker {name} has attempted a write as a former controller")

@@ -1,7 +1,8 @@
 """The steps of the broker cluster demo. Each step injects an event and waits for the expected outcome.
 
 Outcomes are checked against the znodes and the servers' status, not against what the brokers report. Each
-step returns a description of what it observed, or raises `CheckFailed`.
+step returns a description of what it observed, or raises `CheckFailed`. A producer runs throughout, and every
+partition must acknowledge a new message after each step.
 """
 
 from __future__ import annotations
@@ -18,11 +19,14 @@ from coord.recipes import Topics, assign
 from coord.recipes.kafka.records import BROKERS, deletion_marker_path, state_path, topic_path
 from coord.testing import LocalEnsemble
 
+from ._cluster_client import ClusterClient
 from ._kafka import SESSION_SECONDS as KAFKA_SESSION_SECONDS
 from ._kafka import KafkaCluster
 from ._monitor import ClusterMonitor
 from ._processes import BrokerProcesses
+from ._producer import Producer
 from ._runner import CheckFailed
+from ._transport import send
 
 ORDERS: Final = "orders"
 PAYMENTS: Final = "payments"
@@ -63,26 +67,29 @@ class Scenario:
         self._monitor = monitor
         self._broker_ids = frozenset(cluster.racks)
         self._pause = pause
+        self._client = ClusterClient(zk, send)
+        self._producer = Producer(self._client, ORDERS, "message", monitor.count_message)
         self._actions = self._script()
         self.steps = [Step(title) for title, _ in self._actions]
 
     def _script(self) -> list[tuple[str, Callable[[], Awaitable[str]]]]:
         """Return the title of each step, and the method that runs and checks it."""
         return [
-            ("the brokers register, elect a controller, partitions get leaders", self._start_cluster),
-            ("a topic is created: on every rack, and led at once", self._create_topic),
-            ("a broker shuts down cleanly: others lead before it goes", self._shut_down_broker),
-            ("it returns: a new epoch, and it leads its partitions again", self._restart_broker),
-            ("the leading server is killed: no broker loses its session", self._kill_server),
-            ("a broker is killed: its znode goes, others lead its partitions", self._kill_broker),
-            ("a broker hangs: its session expires, others lead its partitions", self._freeze_broker),
-            ("it wakes: registers with a new epoch, leads its partitions again", self._resume_broker),
-            ("the controller hangs: another takes over, in the next epoch", self._freeze_controller),
-            ("it wakes: its late write is refused by the server", self._resume_controller),
-            ("the controller is killed: another takes over, in the next epoch", self._kill_controller),
-            ("the killed server returns: it catches up, and follows", self._restart_server),
-            ("all brokers return: preferred leaders lead, all replicas in sync", self._restart_all),
-            ("a topic is deleted: none of its znodes is left", partial(self._delete_topic, PAYMENTS)),
+            ("Four brokers register and elect a controller", self._start_cluster),
+            ("A second topic is created, with replicas in both racks", self._create_topic),
+            ("A broker hands over its partitions and shuts down", self._shut_down_broker),
+            ("The broker restarts empty and copies the log", self._restart_broker),
+            ("The leader of the three servers is killed", self._kill_server),
+            ("A broker is killed", self._kill_broker),
+            ("Another broker is frozen until its session expires", self._freeze_broker),
+            ("The frozen broker resumes and registers again", self._resume_broker),
+            ("The controller is frozen until its session expires", self._freeze_controller),
+            ("The former controller resumes and attempts a write", self._resume_controller),
+            ("The new controller is killed", self._kill_controller),
+            ("The killed server restarts", self._restart_server),
+            ("The killed brokers restart empty and copy the log", self._restart_all),
+            ("The second topic is deleted", partial(self._delete_topic, PAYMENTS)),
+            ("The acknowledged messages are read back", self._check_messages),
         ]
 
     @property
@@ -90,25 +97,48 @@ class Scenario:
         return all(step.seconds is not None for step in self.steps)
 
     async def run(self) -> None:
-        """Run all steps; stops at the first one that is not observed in time."""
+        """Run the producer and all steps. This stops at the first step that fails."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._client.follow)
+            nursery.start_soon(self._producer.run)
+            await self._run_steps()
+            nursery.cancel_scope.cancel()
+
+    async def _run_steps(self) -> None:
         for step, (_, action) in zip(self.steps, self._actions, strict=True):
             self._monitor.note(f"* {step.title}")
             began = trio.current_time()
             try:
                 step.observed = await action()
+                await self._wait_for_messages()
             except CheckFailed as error:
                 step.failed = True
                 self._monitor.note(str(error))
                 return
             step.seconds = trio.current_time() - began
-            self._monitor.note(f"  observed: {step.observed}")
+            self._monitor.note(f"  {step.observed}")
             await trio.sleep(self._pause)
+
+    async def _wait_for_messages(self) -> None:
+        now = trio.current_time()
+        await self._until(lambda _: self._producer.has_written_since(now))
+        self._monitor.note(f"all partitions accept writes; {self._producer.total} messages are acknowledged")
+
+    async def _check_messages(self) -> str:
+        acknowledged = {
+            partition: list(messages) for partition, messages in self._producer.acknowledged.items()
+        }
+        total = self._producer.total
+        with trio.move_on_after(STEP_SECONDS):
+            await self._producer.check(acknowledged)
+            return f"All {total} messages are on every in-sync replica, in order."
+        raise CheckFailed(f"the replicas could not be read within {STEP_SECONDS:.0f} s")
 
     async def _until(self, condition: Callable[[ClusterMonitor], bool]) -> None:
         try:
             await self._monitor.until(condition, seconds=STEP_SECONDS)
         except trio.TooSlowError:
-            raise CheckFailed(f"not observed within {STEP_SECONDS:.0f} s") from None
+            raise CheckFailed(f"the expected result did not occur within {STEP_SECONDS:.0f} s") from None
 
     def _pick_broker(self) -> int:
         """A live broker that leads partitions and is not the controller."""
@@ -127,8 +157,9 @@ class Scenario:
         await self._until(lambda cluster: ORDERS in cluster.topics and cluster.as_assigned())
         controller, epoch = self._current_controller()
         led = len(self._monitor.partitions)
-        brokers = _list(self._broker_ids)
-        return f"brokers {brokers}; controller {controller} in epoch {epoch}; {led} partitions led"
+        return (
+            f"Broker {controller} is the controller in epoch {epoch}, and all {led} partitions have leaders."
+        )
 
     def _assign(self, *, partitions: int) -> dict[int, tuple[int, ...]]:
         racks = self._monitor.racks
@@ -140,8 +171,10 @@ class Scenario:
         await self._until(lambda cluster: PAYMENTS in cluster.topics and cluster.as_assigned())
         spread = {frozenset(racks[broker] for broker in ids) for ids in self._monitor.assignments.values()}
         if spread != {frozenset(racks.values())}:
-            raise CheckFailed("a partition is not on every rack")
-        return f"{PAYMENTS} is led; each partition has replicas on racks {', '.join(self._racks())}"
+            raise CheckFailed("a partition has no replica in one of the racks")
+        return (
+            f"Each partition of {PAYMENTS} has a leader, and replicas in racks {' and '.join(self._racks())}."
+        )
 
     def _racks(self) -> list[str]:
         return sorted({rack for rack in self._monitor.racks.values() if rack})
@@ -166,17 +199,19 @@ class Scenario:
             if state.leader_epoch > before[partition].leader_epoch + 1:
                 raise CheckFailed(f"{partition} was without a leader for a moment")
         await self._cluster.wait_for_exit(broker)
-        return (
-            f"what broker {broker} led ({led} of the partitions) is led by others, "
-            "after one election each; only then it went"
-        )
+        return f"Other brokers took over {_partitions(led)} from broker {broker} before it deregistered."
 
     async def _restart_broker(self) -> str:
         broker, old = self._shut_down, self._shut_down_epoch
         await self._cluster.start(broker)
         await self._until(lambda cluster: broker in cluster.ids and cluster.as_assigned())
-        new, led = self._monitor.brokers[broker].epoch, len(self._monitor.led_by(broker))
-        return f"broker {broker} has epoch {new:#x} after {old:#x} and leads {led} of the partitions"
+        return self._describe_return(broker, old)
+
+    def _describe_return(self, broker: int, old_epoch: int) -> str:
+        if self._monitor.brokers[broker].epoch <= old_epoch:
+            raise CheckFailed(f"broker {broker} has no new broker epoch")
+        led = _partitions(len(self._monitor.led_by(broker)))
+        return f"Broker {broker} has a new broker epoch, is in sync, and leads {led}."
 
     async def _kill_server(self) -> str:
         monitor, leader = self._monitor, self._monitor.leading_server
@@ -207,9 +242,8 @@ class Scenario:
             raise CheckFailed("a broker lost its registration, or the controller changed")
         pause = monitor.longest_pause(killed)
         return (
-            f"server {monitor.leading_server} leads {took:.2f} s after server {leader} was killed; "
-            "same broker epochs, same controller; "
-            f"no broker's writes paused for over {pause:.2f} s"
+            f"Server {monitor.leading_server} took over after {took:.2f} s. No broker lost its session, "
+            f"and their writes to znodes paused for at most {pause:.2f} s."
         )
 
     def _sessions_changed(self, registrations: dict[int, int], controller_term: tuple[int, int]) -> bool:
@@ -231,10 +265,7 @@ class Scenario:
                 and cluster.servers[server].zxid >= written
             )
         )
-        return (
-            f"server {server} follows server {monitor.leading_server} and has applied "
-            f"what was written without it, up to zxid {written:#x}"
-        )
+        return f"Server {server} is a follower, and has caught up to zxid {written:#x}."
 
     async def _kill_broker(self) -> str:
         self._killed = self._pick_broker()
@@ -246,7 +277,7 @@ class Scenario:
         await self._until(
             lambda cluster: broker not in cluster.ids and cluster.all_partitions_led(cluster.ids)
         )
-        return f"broker {broker} is gone; what it led ({led} of the partitions) is led by others"
+        return f"Other brokers took over {_partitions(led)} from broker {broker}."
 
     async def _freeze_broker(self) -> str:
         self._frozen = self._pick_broker()
@@ -266,8 +297,7 @@ class Scenario:
                 and bool(cluster.led_by(broker))
             )
         )
-        new, led = self._monitor.brokers[broker].epoch, len(self._monitor.led_by(broker))
-        return f"broker {broker} has epoch {new:#x} after {old:#x} and leads {led} of the partitions"
+        return self._describe_return(broker, old)
 
     async def _freeze_controller(self) -> str:
         self._old, self._old_epoch = self._current_controller()
@@ -290,7 +320,7 @@ class Scenario:
             )
         )
         controller, epoch = self._current_controller()
-        return f"controller {controller} in epoch {epoch} after {old} in epoch {old_epoch}"
+        return f"Broker {controller} replaced broker {old} as the controller, in epoch {epoch}."
 
     async def _resume_controller(self) -> str:
         old, last_write, writes_before = (
@@ -308,9 +338,8 @@ class Scenario:
             )
         )
         if self._monitor.controller_writes[writes_before - 1 :] != [last_write]:
-            raise CheckFailed("the deposed controller's write was accepted")
-        new, _ = last_write
-        return f"broker {old}'s write of epoch {self._old_epoch} was refused; {new}'s write still stands"
+            raise CheckFailed("the former controller's write was accepted")
+        return f"The server rejected the write that broker {old} made in controller epoch {self._old_epoch}."
 
     async def _kill_controller(self) -> str:
         old, epoch = self._current_controller()
@@ -326,7 +355,7 @@ class Scenario:
             await self._cluster.start(broker)
         await self._until(lambda cluster: cluster.ids == self._broker_ids and cluster.as_assigned())
         count = len(self._monitor.partitions)
-        return f"brokers {_list(self._broker_ids)}; {count} partitions as they were assigned"
+        return f"All replicas are in sync, and all {count} partitions have their preferred leaders."
 
     async def _delete_topic(self, topic: str) -> str:
         await self._topics.delete(topic)
@@ -338,12 +367,12 @@ class Scenario:
                     if marker is None:
                         break
         if await self._zk.exists(path, linearizable=True) is not None:
-            raise CheckFailed(f"{path} is still there")
-        return f"{path}, its partitions and the request to delete it are gone"
+            raise CheckFailed(f"{path} still exists")
+        return f"The controller deleted {path} and its partitions."
 
 
-def _list(ids: frozenset[int]) -> str:
-    return ", ".join(map(str, sorted(ids)))
+def _partitions(count: int) -> str:
+    return "1 partition" if count == 1 else f"{count} partitions"
 
 
 KAFKA_MARGIN_SECONDS: Final = 2.0
@@ -351,18 +380,25 @@ KAFKA_MARGIN_SECONDS: Final = 2.0
 
 
 class KafkaScenario(Scenario):
-    """The scenario for Apache Kafka's brokers. It omits the steps that need the demo brokers' own writes."""
+    """The scenario for Apache Kafka's brokers. It has no producer, and omits the steps that need the demo
+    brokers' own writes."""
+
+    async def run(self) -> None:
+        await self._run_steps()
+
+    async def _wait_for_messages(self) -> None:
+        """The demo's producer does not speak Kafka's protocol."""
 
     def _script(self) -> list[tuple[str, Callable[[], Awaitable[str]]]]:
         return [
-            ("Kafka's brokers register and elect a controller, a topic gets leaders", self._start_cluster),
-            ("a broker shuts down cleanly: others lead its partitions", self._shut_down_broker),
-            ("it returns: a new epoch, and it leads its partitions again", self._restart_broker),
-            ("the leading server is killed: no broker loses its session", self._kill_server),
-            ("Kafka's controller is killed: another takes over, in the next epoch", self._kill_controller),
-            ("the killed server returns: it catches up, and follows", self._restart_server),
-            ("the killed broker returns: all partitions as they were assigned", self._restart_all),
-            ("the topic is deleted: none of its znodes is left", partial(self._delete_topic, ORDERS)),
+            ("Kafka's brokers register and elect a controller", self._start_cluster),
+            ("A broker hands over its partitions and shuts down", self._shut_down_broker),
+            ("The broker restarts", self._restart_broker),
+            ("The leader of the three servers is killed", self._kill_server),
+            ("Kafka's controller is killed", self._kill_controller),
+            ("The killed server restarts", self._restart_server),
+            ("The killed broker restarts", self._restart_all),
+            ("The topic is deleted", partial(self._delete_topic, ORDERS)),
         ]
 
     async def _shut_down_broker(self) -> str:
@@ -389,10 +425,7 @@ class KafkaScenario(Scenario):
         )  # long enough for a lost session to expire
         if self._sessions_changed(before, controller_term):
             raise CheckFailed("a broker lost its registration, or the controller changed")
-        return (
-            f"server {monitor.leading_server} leads {took:.2f} s after server {leader} was killed; "
-            "same broker epochs, same controller"
-        )
+        return f"Server {monitor.leading_server} took over after {took:.2f} s. No broker lost its session."
 
     async def _wait_for_new_controller(self, old: int, old_epoch: int) -> str:
         await self._until(
@@ -403,7 +436,7 @@ class KafkaScenario(Scenario):
             )
         )
         controller, epoch = self._current_controller()
-        return f"controller {controller} in epoch {epoch} after {old} in epoch {old_epoch}"
+        return f"Broker {controller} replaced broker {old} as the controller, in epoch {epoch}."
 
     async def _restart_all(self) -> str:
         return await self._restart(self._killed_controller)

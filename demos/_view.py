@@ -31,8 +31,9 @@ TABLE_LINES_LARGE: Final = 35
 
 STEPS_SHOWN: Final = 8
 """The number of steps that a small terminal shows around the current one."""
-INTRODUCTION: Final = "Brokers and servers leave, hang and die, and the cluster survives (40 s)"
-WITH_KAFKA: Final = "Kafka's brokers and coord's servers leave and die, and the cluster survives (1 min)"
+INTRODUCTION: Final = "A replicated log keeps its messages while brokers and servers fail (40 s)"
+WITH_KAFKA: Final = "A Kafka cluster keeps running while its brokers and coord's servers fail (1 min)"
+SUMMARY_TITLE: Final = "Results of the checks"
 
 
 class StepLike(Protocol):
@@ -96,7 +97,7 @@ class PlainView:
 
     def close(self) -> None:
         self._print_new_events()
-        print("\nproven by watching the znodes:")
+        print(f"\n{SUMMARY_TITLE}:")
         for step in self._steps:
             print(f"{_mark(step)} {_time(step):>7}  {step.title}")
             if step.observed:
@@ -135,11 +136,11 @@ class LiveView:
     def close(self) -> None:
         from rich.table import Table
 
-        table = Table(title="proven by watching the znodes", title_justify="left", expand=False)
+        table = Table(title=SUMMARY_TITLE, title_justify="left", expand=False)
         table.add_column("")
-        table.add_column("step")
-        table.add_column("observed", style="cyan")
-        table.add_column("took", justify="right")
+        table.add_column("Step")
+        table.add_column("Result", style="cyan")
+        table.add_column("Time", justify="right", no_wrap=True)
         for step in self._steps:
             table.add_row(_mark(step), step.title, step.observed, _time(step))
         self._console.print(table)
@@ -182,10 +183,10 @@ class LiveView:
         return table
 
     def _ensemble(self) -> RenderableType:
-        table = self._table("the ensemble", "server", "mode", "zxid", right=("server", "zxid"))
+        table = self._table("Servers", "server", "mode", "zxid", right=("server", "zxid"))
         for server, status in sorted(self._monitor.servers.items()):
             if status.mode == "silent":
-                table.add_row(f"[dim]{server}[/]", "[red]gone[/]", "")
+                table.add_row(f"[dim]{server}[/]", "[red]down[/]", "")
             else:
                 colour = {"leader": "yellow", "follower": "green"}.get(status.mode, "red")
                 zxid = f"{status.zxid:#x}" if status.zxid else ""
@@ -195,26 +196,27 @@ class LiveView:
     def _brokers(self) -> RenderableType:
         monitor = self._monitor
         extra_columns = self._if_large("epoch")
-        term = f"term {monitor.controller_epoch}"
         right = ("broker", "leads", "epoch")
         table = self._table(
-            "/brokers/ids", "broker", "rack", "state", "leads", term, *extra_columns, right=right
+            "Brokers", "broker", "rack", "state", "leads", "role", *extra_columns, right=right
         )
         for broker, info in sorted(monitor.known_brokers.items()):
             registration, rack = monitor.brokers.get(broker), info.rack or ""
             role = "[yellow]controller[/]" if broker == monitor.controller else ""
             if registration is None:
-                table.add_row(f"[dim]{broker}[/]", rack, "[red]gone[/]", "", role)
+                table.add_row(f"[dim]{broker}[/]", rack, "[red]down[/]", "", role)
             else:
                 led = str(len(monitor.led_by(broker)))
                 epoch = self._if_large(f"{registration.epoch:#x}")
-                table.add_row(str(broker), rack, "[green]registered[/]", led, role, *epoch)
+                table.add_row(str(broker), rack, "[green]up[/]", led, role, *epoch)
         return table
 
     def _partitions(self) -> RenderableType:
         monitor = self._monitor
         extra_columns = self._if_large("epoch")
-        table = self._table("/brokers/topics", "partition", "leader", "in sync", *extra_columns)
+        message_column = ("messages",) if monitor.messages else ()
+        headings = ("partition", "leader", "ISR", *message_column, *extra_columns)
+        table = self._table("Partitions", *headings, right=message_column)
         for partition, replicas in monitor.assignments.items():
             state = monitor.partitions.get(partition)
             if state is None:
@@ -224,7 +226,8 @@ class LiveView:
             isr = " ".join(
                 str(replica) if replica in state.isr else f"[dim strike]{replica}[/]" for replica in replicas
             )
-            table.add_row(str(partition), leader, isr, *self._if_large(str(state.leader_epoch)))
+            messages = [str(monitor.messages.get(partition, ""))] if message_column else []
+            table.add_row(str(partition), leader, isr, *messages, *self._if_large(str(state.leader_epoch)))
         return table
 
     def _if_large(self, *cells: str) -> tuple[str, ...]:
@@ -262,7 +265,7 @@ class LiveView:
         if not self._is_large:
             text.stylize("dim")
             return text
-        return Panel(text, title="seen", title_align="left", border_style="dim")
+        return Panel(text, title="Events", title_align="left", border_style="dim")
 
 
 def _wrapped(prefix: str, text: str) -> str:

@@ -2,29 +2,22 @@
 
 The demo runs Kafka's protocol for brokers, controllers and partitions on an ensemble of three coord servers.
 Four brokers in two racks register as ephemeral znodes and elect a controller, which assigns the partition
-leaders. Then:
+leaders. The brokers hold a replicated log in memory, and a producer appends to it during these steps:
 
 - A second topic is created, and one broker shuts down cleanly and restarts.
 - The leader of the ensemble is killed, and no broker loses its session.
 - One broker is killed. Another is frozen until its session expires, and then resumes.
 - The controller is frozen. When it resumes, its writes are rejected. The next controller is killed.
 - All brokers and servers restart, the preferred leaders take over again, and a topic is deleted.
+- Every acknowledged message is read back from all in-sync replicas.
 
-`_scenario` has the steps and their checks. The exit status is 0 only if all of them passed.
+`_log` has the broker, and `_scenario` has the steps. The exit status is 0 only if all checks have passed.
 
 Synopsis::
 
     coord demo                               # or: python -m demos.broker_cluster
     coord demo --serve                       # keeps running afterwards, for kazoo or the command `coord`
     coord demo --kafka                       # with three brokers of Apache Kafka, which Maven downloads
-
-Four brokers in two racks register as ephemeral znodes and elect a controller, partition gives the partitions
-of a
-topic their leaders. Another topic is created while they run. One broker shuts down cleanly and returns. Then
-the leading server is killed, and no broker loses its session. One broker is killed; another one is frozen
-until its session has expired, and comes back. The controller is frozen, and when it is woken, its writes are
-refused. The next controller is killed. In the end all brokers and servers are back, every broker leads its
-preferred partitions, and a topic is deleted.
 """
 
 from __future__ import annotations
@@ -106,7 +99,7 @@ async def run(options: Options) -> int:
                 await scenario.run()
             status = 0 if scenario.done else 1
             if options.serve and scenario.done:
-                monitor.note("serving until Ctrl-C; to see it in a browser, run")
+                monitor.note("The cluster runs until you press Ctrl-C. To see it in a browser, run:")
                 monitor.note(f"coord console --server {ensemble.connect_string}")
                 await trio.sleep_forever()
             nursery.cancel_scope.cancel()
@@ -117,7 +110,7 @@ async def run(options: Options) -> int:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run `coord demo`; returns the exit status, which is 0 if every step was observed."""
+    """Run `coord demo`; returns the exit status, which is 0 if every check has passed."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     if arguments[:1] == ["broker"]:
         return _run_broker(arguments[1:])
@@ -128,9 +121,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("--serve", action="store_true", help="keep running afterwards, for other clients")
     parser.add_argument(
-        "--kafka", action="store_true", help="with Apache Kafka's brokers (needs Java and mvn)"
+        "--kafka", action="store_true", help="use Apache Kafka's brokers (needs Java and Maven)"
     )
-    parser.add_argument("--plain", action="store_true", help="print plain lines, also on a terminal")
+    parser.add_argument("--plain", action="store_true", help="print plain lines instead of the live view")
     parser.add_argument(
         "--port",
         type=int,

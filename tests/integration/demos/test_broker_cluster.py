@@ -22,7 +22,7 @@ from tests.support.extent import nightly_only
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 ROOT = Path(__file__).parents[3]
-STEPS = 14
+STEPS = 15
 ADDRESSES = r"127\.0\.0\.1:\d+(?:,127\.0\.0\.1:\d+){2}"
 
 
@@ -69,7 +69,7 @@ def start(*arguments: str, directory: Path = ROOT) -> subprocess.Popen[str]:
 def servers_of(process: subprocess.Popen[str]) -> str:
     """The addresses of its servers, from the second line of its output."""
     assert process.stdout is not None
-    assert "Brokers and servers leave, hang and die" in process.stdout.readline()
+    assert "A replicated log keeps its messages" in process.stdout.readline()
     line = process.stdout.readline()
     match = re.fullmatch(rf"servers: ({ADDRESSES})\n", line)
     assert match is not None, line
@@ -87,16 +87,21 @@ def test_every_step_is_observed() -> None:
     assert errors == ""
     lines = output.splitlines()
     assert sum(line.startswith("✓") for line in lines) == STEPS
-    assert "late write was refused" in output
-    assert re.search(r"controller \d in epoch 3 after \d in epoch 2", output)
-    (first,) = re.findall(r"server (\d) leads", output)[:1]
-    assert f"server {first} is gone" in output
-    assert re.search(rf"server [^{first}] leads, zxid 0x", output)  # perhaps before that
+    (first,) = re.findall(r"server (\d) is the leader", output)[:1]
+    assert f"server {first} is down" in output
+    assert re.search(rf"server [^{first}] is the leader, zxid 0x", output)  # perhaps before that
     text = " ".join(output.split())  # because lines are wrapped
-    assert "same broker epochs, same controller" in text
-    assert "replicas on racks a, b" in text
-    assert "after one election each; only then it went" in text
-    assert "/brokers/topics/payments, its partitions and the request to delete it are gone" in text
+    assert re.search(r"The server rejected the write that broker \d made in controller epoch 1", text)
+    assert re.search(r"Broker \d replaced broker \d as the controller, in epoch 3", text)
+    assert "No broker lost its session" in text
+    assert "replicas in racks a and b" in text
+    assert "before it deregistered" in text
+    assert "The controller deleted /brokers/topics/payments and its partitions" in text
+    totals = [int(total) for total in re.findall(r"(\d+) messages are acknowledged", text)]
+    assert len(set(totals)) == STEPS
+    checked = re.search(r"All (\d+) messages are on every in-sync replica, in order", text)
+    assert checked is not None
+    assert int(checked[1]) >= totals[-2]
     assert max(map(len, lines)) <= 80
     assert brokers_of(servers) + servers_in(directory) == []
     assert not directory.exists()
@@ -150,7 +155,7 @@ def test_the_live_view_restores_the_terminal() -> None:
     assert process.wait(WAIT_SECONDS) == 130
     assert FIRST_SCREEN in after
     assert after.rindex(CURSOR_SHOWN) > after.rfind(CURSOR_HIDDEN)
-    assert "proven by watching the znodes" in after[after.index(FIRST_SCREEN) :]
+    assert "Results of the checks" in after[after.index(FIRST_SCREEN) :]
     assert brokers_of(server[0]) + servers_in(directory) == []
 
 

@@ -1,0 +1,197 @@
+"""A broker that keeps a replicated log in memory for each partition. It shows how to use the broker registry.
+
+A producer appends a message to the partition's leader. The leader sends it to the followers, and acknowledges
+it once all in-sync replicas (ISR) have it. The controller elects only in-sync replicas, so the next leader
+has every acknowledged message.
+
+To stay small, a new leader sends its whole log instead of finding the common prefix, and no log is deleted.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+import trio
+from trio_util import AsyncValue
+
+import coord
+from coord.recipes import BrokerRegistry, PartitionGrant, Registration, TopicPartition
+
+from ._cluster_client import (
+    REQUEST_SECONDS,
+    RETRY_SECONDS,
+    ClusterClient,
+    Json,
+    RequestFailed,
+    Send,
+    log_name,
+)
+
+LAG_SECONDS: Final = 4.0
+"""A follower that does not answer for this long is removed from the ISR."""
+
+
+@dataclass
+class Log:
+    """One replica of a partition. Its messages are a prefix of those of the leader in `leader_epoch`."""
+
+    leader_epoch: int = -1
+    messages: list[str] = field(default_factory=list)
+
+
+class LogBroker:
+    """A registered broker. Pass each request from the network to `handle`; `send` sends its own requests."""
+
+    def __init__(self, zk: coord.Client, me: Registration, send: Send) -> None:
+        self._registry = BrokerRegistry(zk)
+        self._me = me
+        self._cluster = ClusterClient(zk, send)
+        self._logs: dict[str, Log] = {}
+        self._leaders: dict[str, Leader] = {}
+
+    async def run(self) -> None:
+        """Lead the partitions that the controller gives to this broker, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._cluster.follow)
+            await self._registry.run_leader(self._me, self._lead)
+
+    async def _lead(self, partition: TopicPartition, grant: PartitionGrant) -> None:
+        name = log_name(grant.topic_id, partition)
+        log = self._logs.setdefault(name, Log())
+        if log.leader_epoch > grant.leader_epoch:
+            return  # the next leader has already contacted this broker
+        log.leader_epoch = grant.leader_epoch  # from now on, `_copy` rejects earlier leaders
+        self._leaders[name] = Leader(self._cluster, self._me.id, partition, grant, log.messages)
+        try:
+            await self._leaders[name].run()
+        finally:
+            del self._leaders[name]
+
+    async def handle(self, request: Json) -> Json:
+        """Return the reply to a request. Raises `RequestFailed`."""
+        match request:
+            case {"type": "append", "log": name, "message": message} if name in self._leaders:
+                return {"offset": await self._leaders[name].append(message)}
+            case {"type": "copy", "log": name, "leader_epoch": epoch, "start": start, "messages": messages}:
+                return {"length": self._copy(name, epoch, start, messages), "broker_epoch": self._me.epoch}
+            case {"type": "read", "log": name}:
+                return {"messages": list(self._logs.get(name, Log()).messages)}
+        raise RequestFailed(f"broker {self._me.id} does not lead this partition")
+
+    def _copy(self, name: str, leader_epoch: int, start: int, messages: list[str]) -> int:
+        """As a follower, store the leader's messages from the offset `start`, and return the log's length."""
+        log = self._logs.get(name, Log())
+        if leader_epoch < log.leader_epoch:
+            raise RequestFailed(f"leader epoch {leader_epoch} has ended")
+        if leader_epoch > log.leader_epoch:
+            log = self._logs[name] = Log(leader_epoch)
+        if start <= len(log.messages):
+            log.messages += messages[len(log.messages) - start :]
+        return len(log.messages)
+
+
+class Leader:
+    """The leader of one partition in one leader epoch."""
+
+    def __init__(
+        self,
+        cluster: ClusterClient,
+        broker_id: int,
+        partition: TopicPartition,
+        grant: PartitionGrant,
+        messages: list[str],
+    ) -> None:
+        self._cluster = cluster
+        self._id = broker_id
+        self._partition = partition
+        self._grant = grant
+        self._messages = messages
+        self._length = AsyncValue(len(messages))
+        self._high_watermark = AsyncValue(len(messages))
+        """The messages below this offset may have been acknowledged."""
+        self._copied = Counter[int]()
+        """The length of each follower's log."""
+        self._in_sync = {follower: grant.token for follower in grant.isr if follower != broker_id}
+        """The followers that may be in the ISR. One whose broker epoch exceeds its value has restarted."""
+
+    async def append(self, message: str) -> int:
+        """Append a message, and return its offset once all in-sync replicas have it."""
+        offset = len(self._messages)
+        self._messages.append(message)
+        self._length.value = len(self._messages)
+        self._advance_high_watermark()
+        with trio.move_on_after(REQUEST_SECONDS):
+            await self._high_watermark.wait_value(lambda high_watermark: high_watermark > offset)
+            return offset
+        raise RequestFailed("not all in-sync replicas have copied the message in time")
+
+    def _advance_high_watermark(self) -> None:
+        copied = min((self._copied[follower] for follower in self._in_sync), default=len(self._messages))
+        self._high_watermark.value = max(self._high_watermark.value, copied)
+
+    async def run(self) -> None:
+        """Replicate to each follower, including those that a reassignment adds later."""
+        started = {self._id}
+        async with trio.open_nursery() as nursery:
+            while True:
+                for follower in {*self._grant.isr, *self._cluster.replicas(self._partition)} - started:
+                    started.add(follower)
+                    nursery.start_soon(self._replicate, follower)
+                await self._cluster.view.wait_transition()
+
+    async def _replicate(self, follower: int) -> None:
+        while True:
+            reply = await self._send_new_messages(follower)
+            if reply is not None and follower not in self._in_sync:
+                self._copied[follower] = reply["length"]
+                if reply["length"] >= self._high_watermark.value:
+                    await self._add_to_isr(follower, reply["broker_epoch"])
+            elif reply is not None and reply["broker_epoch"] <= self._in_sync[follower]:
+                self._copied[follower] = reply["length"]
+                self._advance_high_watermark()
+                await self._length.wait_value(lambda length: length > self._copied[follower])
+            elif follower in self._in_sync:
+                await self._remove_from_isr(follower)
+
+    async def _send_new_messages(self, follower: int) -> Json | None:
+        """Return the follower's reply, or None if it has not accepted the messages for too long."""
+        start = self._copied[follower]
+        request = {
+            "type": "copy",
+            "log": log_name(self._grant.topic_id, self._partition),
+            "leader_epoch": self._grant.leader_epoch,
+            "start": start,
+        }
+        with trio.move_on_after(LAG_SECONDS):
+            while True:
+                with suppress(RequestFailed):
+                    return await self._cluster.call(follower, request | {"messages": self._messages[start:]})
+                await trio.sleep(RETRY_SECONDS)
+        return None
+
+    async def _add_to_isr(self, follower: int, broker_epoch: int) -> None:
+        # The controller may elect the follower before `change_isr` returns, so writes wait for it from now.
+        self._in_sync[follower] = broker_epoch
+        state = await self._cluster.topics.change_isr(
+            self._partition,
+            leader=self._id,
+            leader_epoch=self._grant.leader_epoch,
+            add=[follower],
+            broker_epochs={follower: broker_epoch},
+        )
+        if follower not in state.isr:  # it has restarted, or is shutting down
+            self._stop_waiting_for(follower)
+            await trio.sleep(RETRY_SECONDS)
+
+    async def _remove_from_isr(self, follower: int) -> None:
+        await self._cluster.topics.change_isr(
+            self._partition, leader=self._id, leader_epoch=self._grant.leader_epoch, remove=[follower]
+        )
+        self._stop_waiting_for(follower)  # only now can the controller no longer elect it
+
+    def _stop_waiting_for(self, follower: int) -> None:
+        del self._in_sync[follower]
+        self._advance_high_watermark()

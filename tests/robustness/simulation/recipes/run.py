@@ -55,7 +55,7 @@ class RecipeRun:
     def run(self) -> None:
         """Raise an error, usually an AssertionError, if the recipe violates its guarantee."""
         try:
-            with _repeatable(self._seed, self._clock):
+            with repeatable(self._seed, self._clock):
                 trio.run(self._main, clock=self._clock)
         except Exception as error:
             first, *_ = leaf_exceptions(ExceptionGroup("", [error]))
@@ -102,7 +102,7 @@ def _ephemerals(ensemble: EmbeddedEnsemble) -> list[str]:
 
 
 @contextmanager
-def _repeatable(seed: int, clock: MockClock) -> Iterator[None]:
+def repeatable(seed: int, clock: MockClock) -> Iterator[None]:
     """Derive trio's scheduling, the system's randomness and its clocks from the seed and `clock`.
 
     Worker threads would finish at any virtual time, so their work runs in the event loop.

@@ -1,0 +1,58 @@
+"""Run seeds of the replicated log's model, and stop at the first one that fails.
+
+A seed repeats exactly if the hash seed is fixed.
+
+Synopsis::
+
+    PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --seeds 100
+    PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --first 7 --seeds 1 --trace
+    PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --bug no-broker-epoch
+"""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import sys
+from collections import Counter
+
+from demos._runner import CheckFailed
+from tests.robustness.replicated_log.model import ModelRun, Program
+from tests.robustness.replicated_log.planted_bugs import BUGS, program_with
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.robustness.replicated_log", description=__doc__.split("\n")[0]
+    )
+    parser.add_argument("--seeds", type=int, default=100, help="the number of seeds (default 100)")
+    parser.add_argument("--first", type=int, default=0, help="the first seed (default 0)")
+    parser.add_argument("--bug", choices=BUGS, help="plant this bug in the brokers")
+    parser.add_argument("--trace", action="store_true", help="print the faults and the recipes' log")
+    options = parser.parse_args()
+    logging.getLogger().addHandler(
+        logging.StreamHandler(sys.stdout) if options.trace else logging.NullHandler()
+    )
+    logging.getLogger("recipes").setLevel(logging.INFO)
+    program = program_with(options.bug) if options.bug else Program()
+    counts = Counter()
+    for seed in range(options.first, options.first + options.seeds):
+        run = ModelRun(seed, program, print) if options.trace else ModelRun(seed, program)
+        try:
+            run.run()
+        except CheckFailed as failure:
+            print(f"seed {seed}: {failure}")
+            return 1
+        except Exception as error:
+            error.add_note(f"seed {seed}")
+            raise
+        counts += run.counts
+    print(
+        f"{options.seeds} seeds passed:",
+        ", ".join(f"{count} {what}" for what, count in sorted(counts.items())),
+    )
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,33 @@
+"""Mistakes that a user of the broker registry can make. The model must find the messages that they lose."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from types import ModuleType
+from typing import Final
+
+from demos import _log
+from tests.robustness.replicated_log import model
+
+BUGS: Final = {
+    "no-broker-epoch": (_log, "broker_epochs={follower: broker_epoch},", ""),
+    "no-caught-up": (model, ", caught_up=())", ")"),
+    "no-fencing": (_log, "if leader_epoch < log.leader_epoch:", "if False:"),
+    "early-acknowledgement": (_log, "high_watermark > offset", "True"),
+    "early-isr": (_log, 'if reply["length"] >= self._high_watermark.value:', "if True:"),
+}
+"""For each bug: a module, a text that occurs once in its source, and the replacement."""
+
+
+def program_with(bug: str) -> model.Program:
+    original, old, new = BUGS[bug]
+    source = inspect.getsource(original)
+    assert source.count(old) == 1, f"{original.__name__} must contain {old!r} once"
+    changed = ModuleType(f"{original.__name__}_with_bug")
+    changed.__package__ = original.__package__
+    sys.modules[changed.__name__] = changed  # for `dataclass`
+    exec(source.replace(old, new), vars(changed))
+    if original is _log:
+        return model.Program(broker=changed.LogBroker)
+    return model.Program(own_controller=changed.run_own_controller)

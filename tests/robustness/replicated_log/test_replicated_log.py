@@ -1,0 +1,51 @@
+"""A few seeds of the replicated log's model, and the planted bugs that it must detect.
+
+The seeds run in a process with a fixed hash seed, so that a failure can be replayed.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.robustness.replicated_log.model import Program
+from tests.robustness.replicated_log.planted_bugs import BUGS, program_with
+from tests.support.extent import extent, nightly_only
+
+ROOT = Path(__file__).parents[3]
+FAULTS = ("kills", "quick restarts", "pauses", "controller changes", "reassignments", "outdated views")
+REGISTRY_BUGS = ("no-broker-epoch", "no-caught-up")
+
+
+def run_model(*arguments):
+    command = [sys.executable, "-m", "tests.robustness.replicated_log", *arguments]
+    environment = {**os.environ, "PYTHONHASHSEED": "0"}
+    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 3 * extent(5), 3))
+def test_no_acknowledged_message_is_lost(first):
+    run = run_model(f"--first={first}", "--seeds=3")
+    assert run.returncode == 0, run.stdout + run.stderr
+    counts = {what: int(count) for count, what in re.findall(r"(\d+) ([a-z ]+)", run.stdout)}
+    assert counts["checked messages"] > counts.get("excused messages", 0)
+    assert first > 0 or counts.keys() >= set(FAULTS)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", [bug if bug in REGISTRY_BUGS else nightly_only(bug) for bug in BUGS])
+def test_a_planted_bug_loses_a_message(bug):
+    run = run_model(f"--bug={bug}", "--seeds=30")
+    assert re.match(r"seed \d+: orders-\d on broker \d has lost ", run.stdout), run.stdout + run.stderr
+    assert run.returncode == 1
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_still_matches_the_source(bug):
+    assert program_with(bug) != Program()

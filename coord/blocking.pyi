@@ -535,9 +535,11 @@ class Term(Grant):
     def transaction(self) -> _FencedTransaction: ...
 
 class PartitionGrant(Grant):
+    partition: TopicPartition
     leader_epoch: int
     topic_id: str | None
-    isr: tuple[int, ...]
+    initial_isr: tuple[int, ...]
+    def change_isr(self, *, add: Mapping[int, int] | None=..., remove: Collection[int]=..., timeout: Duration | None=...) -> PartitionState: ...
     def transaction(self) -> _CollectedWrites: ...
 
 class Item:

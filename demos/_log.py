@@ -64,7 +64,7 @@ class LogBroker:
         if log.leader_epoch > grant.leader_epoch:
             return  # the next leader has already contacted this broker
         log.leader_epoch = grant.leader_epoch  # from now on, `_copy` rejects earlier leaders
-        self._leaders[name] = Leader(self._cluster, self._me.id, partition, grant, log.messages)
+        self._leaders[name] = Leader(self._cluster, self._me.id, grant, log.messages)
         try:
             await self._leaders[name].run()
         finally:
@@ -97,16 +97,10 @@ class Leader:
     """The leader of one partition in one leader epoch."""
 
     def __init__(
-        self,
-        cluster: ClusterClient,
-        broker_id: int,
-        partition: TopicPartition,
-        grant: PartitionGrant,
-        messages: list[str],
+        self, cluster: ClusterClient, broker_id: int, grant: PartitionGrant, messages: list[str]
     ) -> None:
         self._cluster = cluster
         self._id = broker_id
-        self._partition = partition
         self._grant = grant
         self._messages = messages
         self._length = AsyncValue(len(messages))
@@ -114,7 +108,7 @@ class Leader:
         """The messages below this offset may have been acknowledged."""
         self._copied = Counter[int]()
         """The length of each follower's log."""
-        self._in_sync = {follower: grant.token for follower in grant.isr if follower != broker_id}
+        self._in_sync = {follower: grant.token for follower in grant.initial_isr if follower != broker_id}
         """The followers that may be in the ISR. One whose broker epoch exceeds its value has restarted."""
 
     async def append(self, message: str) -> int:
@@ -137,7 +131,10 @@ class Leader:
         started = {self._id}
         async with trio.open_nursery() as nursery:
             while True:
-                for follower in {*self._grant.isr, *self._cluster.replicas(self._partition)} - started:
+                for follower in {
+                    *self._grant.initial_isr,
+                    *self._cluster.replicas(self._grant.partition),
+                } - started:
                     started.add(follower)
                     nursery.start_soon(self._replicate, follower)
                 await self._cluster.view.wait_transition()
@@ -161,7 +158,7 @@ class Leader:
         start = self._copied[follower]
         request = {
             "type": "copy",
-            "log": log_name(self._grant.topic_id, self._partition),
+            "log": log_name(self._grant.topic_id, self._grant.partition),
             "leader_epoch": self._grant.leader_epoch,
             "start": start,
         }
@@ -175,21 +172,13 @@ class Leader:
     async def _add_to_isr(self, follower: int, broker_epoch: int) -> None:
         # The controller may elect the follower before `change_isr` returns, so writes wait for it from now.
         self._in_sync[follower] = broker_epoch
-        state = await self._cluster.topics.change_isr(
-            self._partition,
-            leader=self._id,
-            leader_epoch=self._grant.leader_epoch,
-            add=[follower],
-            broker_epochs={follower: broker_epoch},
-        )
+        state = await self._grant.change_isr(add={follower: broker_epoch})
         if follower not in state.isr:  # it has restarted, or is shutting down
             self._stop_waiting_for(follower)
             await trio.sleep(RETRY_SECONDS)
 
     async def _remove_from_isr(self, follower: int) -> None:
-        await self._cluster.topics.change_isr(
-            self._partition, leader=self._id, leader_epoch=self._grant.leader_epoch, remove=[follower]
-        )
+        await self._grant.change_isr(remove=[follower])
         self._stop_waiting_for(follower)  # only now can the controller no longer elect it
 
     def _stop_waiting_for(self, follower: int) -> None:

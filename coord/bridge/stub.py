@@ -108,7 +108,12 @@ ATTRIBUTES: Final = {
     "LiveSession": {"state": "AsyncValue[SessionState]", "server": "str", "outage": "str"},
     "Grant": {"path": "str", "token": "int", "session_id": "int"},
     "Term": {"broker_id": "int", "epoch": "int", "zk_version": "int", "chroot": "str"},
-    "PartitionGrant": {"leader_epoch": "int", "topic_id": "str | None", "isr": "tuple[int, ...]"},
+    "PartitionGrant": {
+        "partition": "TopicPartition",
+        "leader_epoch": "int",
+        "topic_id": "str | None",
+        "initial_isr": "tuple[int, ...]",
+    },
     "Item": {"name": "str", "raw": "bytes", "token": "int"},
     "ReadWriteLock": {"read": "ReadLock", "write": "WriteLock"},
     "DoubleBarrier": {"path": "str", "data": "bytes"},

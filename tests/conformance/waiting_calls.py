@@ -184,7 +184,8 @@ OTHER_CALLS = {
         Timetable.remove Timetable.resume Timetable.skip Timetable.start Topics.add_partitions
         Topics.assignments Topics.cancel_reassignment Topics.change_isr Topics.create Topics.delete
         Topics.elect_preferred Topics.reassign Topics.records Topics.settle Topics.state Topics.states
-        PartitionGrant.verify Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
+        PartitionGrant.change_isr PartitionGrant.verify
+        Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
         BrokerRegistry.watch Topics.watch CacheEvents.aclose PartyChanges.aclose ServiceChanges.aclose""",
     "It has no timeout. It waits for a former owner of its name for a limited time.": """
         BrokerRegistry.register Discovery.register EphemeralNode.keep Party.join""",

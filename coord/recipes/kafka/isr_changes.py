@@ -1,4 +1,4 @@
-"""A leader's change to the in-sync replicas (ISR) of its partition, for `Topics.change_isr`.
+"""A leader's change to the in-sync replicas (ISR) of its partition, for the `change_isr` methods.
 
 - The write is a compare-and-set of the state. The same transaction notifies the controller.
 - The transaction checks the version of `/brokers/ids`, which every registration increments. A broker
@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -62,10 +62,14 @@ class IsrWriter:
         """The latest record of each topic that was needed, with its mzxid."""
         self._records_lock = trio.Lock()  # so that concurrent calls do not each read a large record
 
-    async def apply(self, change: IsrChange) -> PartitionState:
+    async def apply(
+        self, change: IsrChange, read_fences: Callable[[], Awaitable[Mapping[str, int]]] | None = None
+    ) -> PartitionState:
+        """Write the change. `read_fences` returns further versions that the write must check, by path."""
         path = self._chroot + state_path(*change.which)
         while True:
             current, stat = await self._read_own_state(change, path)
+            fences = {} if read_fences is None else await read_fences()
             concerned = {change.leader, *current.isr, *change.add}
             registrations = await read_registrations(self._zk, self._chroot, concerned)
             restarted = restarted_replicas(current, stat.mzxid, registrations.epochs)
@@ -78,6 +82,8 @@ class IsrWriter:
             new = with_isr(replicas, current, eligible, change.remove | restarted)
             with Retry(BadVersion, new_session=False):
                 transaction = self._zk.transaction()
+                for fence, version in fences.items():
+                    transaction.check(fence, version)
                 transaction.set(path, encode_state(new), version=stat.version)
                 registrations.check_unchanged(transaction)
                 for broker in {change.leader, *eligible}:

@@ -9,6 +9,7 @@ writes. The leader's own changes to the ISR also write that znode, but do not en
 from __future__ import annotations
 
 import logging
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -17,7 +18,8 @@ from coord.proxy_markers import internal_members
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.nested_guard import NestedGuard
-from coord.recipes.errors import LeadershipLost
+from coord.recipes.errors import LeadershipLost, NotLeader
+from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.records import (
     NO_LEADER,
     TOPICS,
@@ -26,23 +28,22 @@ from coord.recipes.kafka.records import (
     decode_state,
     state_path,
 )
+from coord.recipes.kafka.topic_cache import StoredState
 from coord.recipes.kafka.views import decode_or_none
 
 logger = logging.getLogger("recipes")
 
-StoredState = tuple[PartitionState | None, Stat]
-"""A partition's state (None if it cannot be parsed), and the Stat of its znode."""
-
 
 @dataclass(frozen=True, slots=True)
 class GuardedBroker:
-    """A registered broker, and the session guard that all its grants share."""
+    """A registered broker, and the objects that all its grants share."""
 
     zk: Client
     chroot: str
     id: int
     registration: OwnZnode
     guard: Guard
+    isr_writer: IsrWriter
 
 
 @internal_members("check_state", "nested_guard")
@@ -58,22 +59,45 @@ class PartitionGrant(Grant):
         broker: GuardedBroker,
         partition: TopicPartition,
         topic_id: str | None,
-        state: PartitionState,
-        stat: Stat,
+        stored: StoredState,
     ) -> None:
+        state = stored.state
+        assert state is not None
         path = broker.chroot + state_path(*partition)
-        znode = OwnZnode(path, stat.czxid, broker.registration.session_id, token=stat.mzxid)
+        znode = OwnZnode(path, stored.czxid, broker.registration.session_id, token=stored.mzxid)
         what = f"leadership of {partition} in epoch {state.leader_epoch}"
         self.nested_guard: Final = NestedGuard(broker.guard)
         super().__init__(broker.zk, znode, self.nested_guard, LeadershipLost, what)
+        self.partition: Final = partition
         self.leader_epoch: Final = state.leader_epoch
         """The partition's leader epoch. Followers must reject a leader with an earlier one."""
         self.topic_id: Final = topic_id
         """Distinguishes the topic from earlier ones with its name. None if an old tool created it."""
-        self.isr: Final = state.isr
+        self.initial_isr: Final = state.isr
         """The in-sync replicas when the grant began. In this epoch, only the leader changes them."""
         self._broker = broker
-        self._partition = partition
+
+    async def change_isr(
+        self, *, add: Mapping[int, int] | None = None, remove: Collection[int] = ()
+    ) -> PartitionState:
+        """Add and remove in-sync replicas, and return the new state. Raises `LeadershipLost` if the leader
+        epoch has ended.
+
+        `add` maps each follower to the broker epoch in which it has caught up. A follower is not added if it
+        has restarted since then, is shutting down or has no replica, so check the returned `isr`.
+        """
+        if not isinstance(add, Mapping | None):
+            raise TypeError(f"add must map each follower's id to its broker epoch, got {add!r}")
+        self.ensure()
+        epochs = dict(add or {})
+        broker = self._broker
+        change = IsrChange(
+            self.partition, broker.id, self.leader_epoch, frozenset(epochs), frozenset(remove), epochs
+        )
+        try:
+            return await broker.isr_writer.apply(change, self._read_fences)
+        except NotLeader as error:
+            raise self._mark_lost(str(error)) from error
 
     def transaction(self) -> CollectedWrites:
         """Return a transaction that the server applies only while the partition is in this leader epoch.
@@ -82,9 +106,9 @@ class PartitionGrant(Grant):
 
     def check_state(self, stored: StoredState | None) -> None:
         """Mark the grant as lost unless `stored`, the partition's latest state, still backs it."""
-        if stored is None or stored[1].czxid != self._czxid:
+        if stored is None or stored.czxid != self._czxid:
             self._mark_lost("the topic was deleted")
-        elif (state := stored[0]) is None:
+        elif (state := stored.state) is None:
             self._mark_lost("the partition's state is invalid")
         elif (state.leader, state.leader_epoch) != (self._broker.id, self.leader_epoch):
             leader = "no broker" if state.leader == NO_LEADER else f"broker {state.leader}"
@@ -103,9 +127,23 @@ class PartitionGrant(Grant):
         if node is None:
             raise self._mark_lost("the topic was deleted")
         data, stat = node
-        self.check_state((decode_or_none(decode_state, *self._partition, data), stat))
+        state = decode_or_none(decode_state, *self.partition, data)
+        self.check_state(StoredState(state, stat.version, stat.czxid, stat.mzxid))
         self.ensure()
         return stat.version
+
+    async def _read_fences(self) -> dict[str, int]:
+        """Return the versions that a write must check, by path.
+
+        The versions of a recreated state repeat, so the controller increments the version of
+        `/brokers/topics` when it deletes a topic. That version must be read before the state.
+        """
+        self.ensure()
+        topics_path = self._broker.chroot + TOPICS
+        topics = await self._client.exists(topics_path)
+        if topics is None:
+            raise self._mark_lost("the topic was deleted")
+        return {topics_path: topics.version, self.path: await self._read_state_version()}
 
     def _log_loss(self) -> None:
         """Leadership moves in normal operation. `kafka.leadership` warns once if all grants are lost."""
@@ -126,7 +164,7 @@ class _LeaderTransaction(CollectedWrites):
             raise RuntimeError("the transaction was already committed: create a new one")
         self.done = True
         while True:
-            fences = await self._read_fences()
+            fences = await self._grant._read_fences()
             transaction = self._grant._client.transaction()
             for path, version in fences.items():
                 transaction.check(path, version)
@@ -142,17 +180,3 @@ class _LeaderTransaction(CollectedWrites):
             else:
                 self.results = results[len(fences) :]
                 return self.results
-
-    async def _read_fences(self) -> dict[str, int]:
-        """Return the versions that the transaction must check, by path.
-
-        The versions of a recreated state repeat, so the controller increments the version of
-        `/brokers/topics` when it deletes a topic. That version must be read before the state.
-        """
-        grant = self._grant
-        grant.ensure()
-        topics_path = grant._broker.chroot + TOPICS
-        topics = await grant._client.exists(topics_path)
-        if topics is None:
-            raise grant._mark_lost("the topic was deleted")
-        return {topics_path: topics.version, grant.path: await grant._read_state_version()}

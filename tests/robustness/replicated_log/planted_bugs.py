@@ -11,7 +11,12 @@ from demos import _log
 from tests.robustness.replicated_log import model
 
 BUGS: Final = {
-    "no-broker-epoch": (_log, "broker_epochs={follower: broker_epoch},", ""),
+    "no-broker-epoch": (
+        _log,
+        "self._grant.change_isr(add={follower: broker_epoch})",
+        """self._cluster.topics.change_isr(
+            self._grant.partition, leader=self._id, leader_epoch=self._grant.leader_epoch, add=[follower])""",
+    ),
     "no-caught-up": (model, ", caught_up=())", ")"),
     "no-fencing": (_log, "if leader_epoch < log.leader_epoch:", "if False:"),
     "early-acknowledgement": (_log, "high_watermark > offset", "True"),

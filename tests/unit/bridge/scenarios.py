@@ -452,8 +452,9 @@ async def brokers(c: Any, zk: Any) -> None:
 
         async def lead(partition: Any, grant: Any) -> None:
             assert isinstance(grant, c.PartitionGrant)
-            assert (grant.leader_epoch, grant.isr, grant.lost) == (0, (1,), False)
+            assert (grant.leader_epoch, grant.initial_isr, grant.lost) == (0, (1,), False)
             if partition == c.TopicPartition("orders", 1):
+                assert (await grant.change_isr(add={1: me.epoch})).isr == (1,)
                 await grant.verify()
                 async with grant.transaction() as transaction:
                     transaction.create("/led", grant.topic_id)

@@ -17,7 +17,7 @@ from recipes import BrokerRegistry, LeadershipLost, NotLeader, PartitionState, T
 from tests.support.ensemble.lag import lagging
 from tests.support.proxy import open_proxy
 from tests.support.waiting import until
-from tests.unit.recipes.kafka_cluster import ORDERS, broker, controlled
+from tests.unit.recipes.kafka_cluster import ORDERS, broker, controlled, until_gone, until_led
 
 SESSION_SECONDS = 6
 
@@ -74,6 +74,13 @@ async def elect(zk, leader, epoch, isr=(1, 2), partition=ORDERS):
         await zk.create(state_path(*partition), data, make_parents=True)
 
 
+async def recreate(topics, replicas):
+    await topics.delete("orders")
+    await until_gone(topics.zk, "/admin/delete_topics/orders")
+    await topics.create("orders", {0: replicas})
+    assert (await until_led(topics, replicas[0])).leader_epoch == 0
+
+
 async def write(grant, path="/written"):
     async with grant.transaction() as transaction:
         transaction.create(path)
@@ -94,10 +101,10 @@ async def test_the_function_restarts_with_each_epoch_and_stops_when_the_leader_m
         await elect(zk, 1, 0)
         first = await leader.grant(1)
         topic_id = (await Topics(zk).view()).topics["orders"].topic_id
-        assert (first.leader_epoch, first.isr, first.topic_id) == (0, (1, 2), topic_id)
+        assert (first.leader_epoch, first.initial_isr, first.topic_id) == (0, (1, 2), topic_id)
         await elect(zk, 1, 1, isr=(1,))
         second = await leader.grant(2)
-        assert (first.lost, second.lost, second.leader_epoch, second.isr) == (True, False, 1, (1,))
+        assert (first.lost, second.lost, second.leader_epoch, second.initial_isr) == (True, False, 1, (1,))
         assert second.token > first.token
         await elect(zk, 2, 2)
         assert await second.wait_lost()
@@ -138,9 +145,10 @@ async def test_the_next_epoch_waits_for_a_slow_function_and_other_partitions_do_
         assert [grant.leader_epoch for grant in leader.grants] == [0, 7, 2]
 
 
-async def test_an_invalid_state_ends_the_grant(zk):
+async def test_an_invalid_state_ends_the_grant_and_a_stray_znode_is_ignored(zk):
     async with leading(zk) as leader:
         await elect(zk, 1, 0)
+        await zk.create("/brokers/topics/orders/partitions/x/state", make_parents=True)
         grant = await leader.grant(1)
         await zk.set(state_path(*ORDERS), b"not JSON")
         assert await grant.wait_lost()
@@ -166,13 +174,19 @@ async def test_no_grant_has_the_state_of_one_topic_and_the_id_of_the_next(zk, ho
     async with behind_proxy(hosts) as (proxy, own), leading(own) as leader:
         await elect(zk, 1, 0, partition=TopicPartition("other", 0))
         await leader.grant(1)
-        held = proxy.hold(Op.EXISTS)  # the read of the topic's znode
+        await elect(zk, 2, 4)
+        await trio.sleep(1)
+        held = proxy.hold(Op.MULTI_READ)  # the read of the state
         await elect(zk, 1, 5)
         await held.wait()
         await zk.delete_recursive(topic_path("orders"))
         await elect(zk, 1, 0)
         proxy.let_pass()
-        assert (await leader.grant(2)).leader_epoch == 0
+        grant = await leader.grant(2)
+        assert (grant.leader_epoch, grant.topic_id) == (
+            0,
+            (await Topics(zk).view()).topics["orders"].topic_id,
+        )
 
 
 # -- registrations and sessions -------------------------------------------------------------------------
@@ -291,12 +305,14 @@ async def test_an_error_stops_all_functions_and_is_raised_without_a_group(zk, er
 
 
 @pytest.mark.parametrize("in_group", [False, True])
-@pytest.mark.parametrize("how", ["change_isr", "transaction", "verify"])
+@pytest.mark.parametrize("how", ["Topics.change_isr", "change_isr", "transaction", "verify"])
 async def test_a_function_that_finds_the_loss_itself_ends_only_its_grant(zk, how, in_group):
     async def find_loss(grant):
         await elect(zk, 2, 1)
         with trio.CancelScope(shield=True):
             if how == "change_isr":
+                await grant.change_isr(remove=[2])
+            if how == "Topics.change_isr":
                 await Topics(zk).change_isr(ORDERS, leader=1, leader_epoch=0, remove=[2])
             await (write(grant) if how == "transaction" else grant.verify())
         pytest.fail("the loss was not reported")
@@ -356,6 +372,51 @@ async def test_the_server_rejects_a_transaction_that_arrives_in_the_next_epoch(z
             await elect(zk, 2, 1)
         assert isinstance(outcome[0], LeadershipLost)
         assert await zk.exists("/written") is None
+
+
+async def test_the_server_rejects_a_transaction_that_arrives_after_the_topic_was_recreated(zk, hosts):
+    async with behind_proxy(hosts) as (proxy, own), leading(own) as leader, controlled(zk) as topics:
+        await topics.create("orders", {0: [1]})
+        async with delayed_write(proxy, await leader.grant(1)) as outcome:
+            await recreate(topics, [1])
+        assert isinstance(outcome[0], LeadershipLost)
+        assert await zk.exists("/written") is None
+        assert await write(await leader.grant(2)) == ["/written"]
+
+
+# -- changing the ISR -----------------------------------------------------------------------------------
+
+
+async def test_a_follower_is_added_only_in_the_broker_epoch_in_which_it_caught_up(zk):
+    async with broker(zk, 2) as earlier:
+        pass
+    async with leading(zk) as leader, broker(zk, 2) as follower:
+        await elect(zk, 1, 0, isr=(1,))
+        grant = await leader.grant(1)
+        assert (await grant.change_isr(add={2: earlier.epoch})).isr == (1,)
+        assert (await grant.change_isr(add={2: follower.epoch})).isr == (1, 2)
+        assert (await grant.change_isr(remove=[2])).isr == (1,)
+        with pytest.raises(TypeError, match="broker epoch"):
+            await grant.change_isr(add=[2])
+        assert (grant.lost, grant.partition) == (False, ORDERS)
+
+
+@pytest.mark.parametrize("delayed", [Op.SYNC, Op.MULTI], ids=["read", "write"])
+async def test_the_leader_of_a_deleted_topic_cannot_change_the_isr_of_its_successor(zk, hosts, delayed):
+    async def shrink_isr(grant):
+        with pytest.raises(LeadershipLost):
+            await grant.change_isr(remove=[2])
+
+    async with behind_proxy(hosts) as (proxy, own), leading(own) as leader, broker(zk, 2):
+        async with controlled(zk) as topics, trio.open_nursery() as nursery:
+            await topics.create("orders", {0: [1, 2]})
+            grant = await leader.grant(1)
+            held = proxy.hold(delayed)
+            nursery.start_soon(shrink_isr, grant)
+            await held.wait()
+            await recreate(topics, [1, 2])
+            proxy.let_pass()
+        assert (await topics.state(ORDERS)).isr == (1, 2)
 
 
 # -- a lagging member -----------------------------------------------------------------------------------

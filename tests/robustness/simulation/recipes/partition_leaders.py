@@ -59,7 +59,9 @@ class Leaders:
             assert broker != me.id, f"broker {broker} runs two functions for {partition}"
             # In this scenario, a broker leaves the ISR only when its registration has ended.
             has_failed = (
-                other.token < grant.token and other.topic_id == grant.topic_id and broker not in grant.isr
+                other.token < grant.token
+                and other.topic_id == grant.topic_id
+                and broker not in grant.initial_isr
             )
             assert not has_failed, f"{grant!r} starts while the failed broker {broker} still has {other!r}"
 

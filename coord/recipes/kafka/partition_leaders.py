@@ -90,7 +90,9 @@ class LeaderElector:
 
     def set_cluster(self, cluster: ClusterState, registrations: Registrations) -> set[TopicPartition]:
         """Queue the partitions of the brokers that differ from the last call, and return them."""
-        old, self.cluster, self.registrations = self.cluster, cluster, registrations
+        old = self.cluster
+        self.cluster = cluster
+        self.registrations = registrations
         bounced = frozenset(
             broker for broker, epoch in cluster.epochs.items() if old.epochs.get(broker, epoch) != epoch
         )

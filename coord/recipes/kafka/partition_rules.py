@@ -175,7 +175,9 @@ def select_partition(record: TopicRecord, partition: int) -> TopicRecord:
 
 def merge_partitions(record: TopicRecord, parts: Iterable[TopicRecord]) -> TopicRecord:
     """Return `record` with the partitions of `parts` in place of its own."""
-    replicas, adding, removing = dict(record.replicas), dict(record.adding), dict(record.removing)
+    replicas = dict(record.replicas)
+    adding = dict(record.adding)
+    removing = dict(record.removing)
     for part in parts:
         for partition in part.replicas:
             adding.pop(partition, None)
@@ -314,7 +316,8 @@ def decide_state(
     In this order: a failed leader is replaced, replicas that have caught up are in sync again, the preferred
     leader leads again if it can (and `preferred` is true), and leaving brokers give up their leadership.
     """
-    live, leaving, staying = cluster.live, cluster.leaving, cluster.staying
+    live, leaving = cluster.live, cluster.leaving
+    staying = cluster.staying
     if state is None:
         return first_state(replicas, staying, controller_epoch) or first_state(
             replicas, live, controller_epoch

@@ -31,7 +31,7 @@ LONG_NAME = "x" * 249
 
 
 class LongestStep(trio.abc.Instrument):
-    """Measures the longest time for which a task holds the event loop, in seconds of processor time."""
+    """Measures the longest time for which a task holds the event loop, in seconds of CPU time."""
 
     def __init__(self) -> None:
         self.seconds = self._began = 0.0

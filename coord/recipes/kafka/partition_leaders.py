@@ -100,7 +100,7 @@ class LeaderElector:
         affected = self._partitions_on(changed) if changed else set()
         for key in affected if bounced else ():
             self._bounced[key] = bounced.union(self._bounced.get(key, ()))
-        self.enqueue(affected)
+        self.enqueue(sorted(affected))
         return affected
 
     def _partitions_on(self, brokers: frozenset[int]) -> set[TopicPartition]:
@@ -117,12 +117,12 @@ class LeaderElector:
         )
 
     def enqueue(self, keys: Iterable[TopicPartition]) -> None:
-        for key in sorted(keys):
+        for key in keys:
             self._queues[self._priority(key)][key] = None
 
     def request_preferred(self, keys: Collection[TopicPartition]) -> None:
         self.preferred.update(keys)
-        self.enqueue(keys)
+        self.enqueue(sorted(keys))
 
     def _priority(self, key: TopicPartition) -> _Priority:
         stored = self._cache.states.get(key)

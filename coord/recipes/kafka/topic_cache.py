@@ -19,7 +19,7 @@ Synopsis::
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Set
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Final, NamedTuple
 
@@ -87,7 +87,7 @@ class TopicCache:
         self._is_all_outdated = True
         self._outdated_topics: set[str] = set()
         self._outdated_states: dict[TopicPartition, None] = {}  # an ordered set
-        self._changed: set[TopicPartition] = set()
+        self._changed: dict[TopicPartition, None] = {}  # an ordered set
         self._changed_topics: set[str] = set()
         self._must_repeat = False  # whether the results of the current reads may not belong together
         self._reread_timer = RereadTimer()
@@ -103,7 +103,7 @@ class TopicCache:
         stored = self.topics.get(topic)
         return [] if stored is None else [TopicPartition(topic, number) for number in stored.record.replicas]
 
-    async def refresh(self, *, sync: bool = False) -> set[TopicPartition]:
+    async def refresh(self, *, sync: bool = False) -> Set[TopicPartition]:
         """Read the outdated znodes, and return the partitions that have changed since the last refresh.
 
         The cache is then at least as new as every earlier reply to this client. With `sync`, it includes
@@ -122,8 +122,8 @@ class TopicCache:
                 if not self._must_repeat:
                     self.session_id = session_id
                     self.changed_topics, self._changed_topics = self._changed_topics, set()
-                    changed, self._changed = self._changed, set()
-                    return changed
+                    changed, self._changed = self._changed, {}
+                    return changed.keys()
 
     async def wait(self) -> None:
         """Wait until `refresh` may have something to report, or `observe` has been called."""
@@ -143,7 +143,7 @@ class TopicCache:
     def store(self, key: TopicPartition, stored: StoredState) -> None:
         """Record the result of our own write, which then need not be read."""
         self.states[key] = stored
-        self._changed.add(key)
+        self._changed[key] = None
 
     def invalidate_topic(self, topic: str) -> None:
         self._outdated_topics.add(topic)
@@ -229,14 +229,14 @@ class TopicCache:
             self._remove_partitions(self.partitions(topic))
         self.topics[topic] = StoredTopic(record, node.stat.version, node.stat.czxid, node.stat.mzxid)
         changed = [TopicPartition(topic, number) for number in _changed_partitions(previous, record)]
-        self._changed.update(changed)
+        self._changed.update(dict.fromkeys(changed))
         if node.stat.num_children:  # otherwise there are no states yet, and events will announce them
             self.invalidate_states(key for key in changed if key.partition not in previous.replicas)
 
     def _remove_partitions(self, keys: Iterable[TopicPartition]) -> None:
         for key in keys:
             self.states.pop(key, None)
-            self._changed.add(key)
+            self._changed[key] = None
 
     def _update_state(self, key: TopicPartition, node: Node | None) -> None:
         old = self.states.get(key)

@@ -27,6 +27,7 @@ from coord.wire.server_status import UNREACHABLE, ServerStatus, parse_status
 CONFIG_PATH = "/zookeeper/config"
 POLL_SECONDS = 0.05
 TIMEOUT_SECONDS = 2.0
+_ZXID_WIDTH_MIN = 12
 
 
 class CommandFailed(CoordError):
@@ -45,15 +46,20 @@ class Server:
 
 @dataclass(frozen=True)
 class MemberResult:
-    """One server's line in the output of `coord members`. `width` is the width of the address column."""
+    """One server's line in the output of `coord members`.
+
+    `width` and `zxid_width` are the widths of the address and zxid columns.
+    """
 
     server: Server
     width: int
+    zxid_width: int
 
     def text(self) -> str:
         status = self.server.status
         clients = "-" if status.connections is None else status.connections
-        line = f"{self.server.name:{self.width}}  {status.mode:10}  zxid {self._zxid:12}  clients {clients}"
+        zxid = self._zxid.ljust(self.zxid_width)
+        line = f"{self.server.name:{self.width}}  {status.mode:10}  zxid {zxid}  clients {clients}"
         return f"{line}  {status.reason}" if status.reason else line
 
     def json(self) -> dict[str, Any]:
@@ -86,8 +92,9 @@ async def members(servers: str, out: Output, *, for_people: bool = False) -> Non
     """
     results = await query_servers(servers, in_detail=True)
     width = max(len(server.name) for server in results)
+    zxid_width = max(_ZXID_WIDTH_MIN, *(len(in_hex(server.status.zxid or 0)) for server in results))
     for server in results:
-        out(MemberResult(server, width))
+        out(MemberResult(server, width, zxid_width))
     statuses = {server.name: server.status for server in results}
     if for_people and (line := ensemble_summary(statuses.values())):
         out(Message(line))

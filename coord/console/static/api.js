@@ -14,8 +14,8 @@ const UNREACHABLE = {
 };
 
 // A zxid has 64 bits, and a Number only 53. Inside a JSON string, the quotes of this pattern would be escaped.
-const ZXID_FIELD = /([{,]\s*"[cmp]zxid":\s*)(-?\d+)/g;
-const ZXID_NAME = /^[cmp]zxid$/;
+const ZXID_FIELD = /([{,]\s*"[cmp]?zxid":\s*)(-?\d+)/g;
+const ZXID_NAME = /^[cmp]?zxid$/;
 
 /** Parses a message of the API. Its zxids become BigInts. */
 export function parseMessage(text) {

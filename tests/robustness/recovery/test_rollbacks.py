@@ -190,6 +190,17 @@ def use_virtual_wall_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(new_ensemble, "time", wall_clock)
 
 
+async def set_up(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, *, has_log_dir: bool
+) -> tuple[Site, Copies]:
+    """Start an ensemble of two, and make copies of it."""
+    use_virtual_wall_clock(monkeypatch)
+    site = Site(cluster, has_log_dir=has_log_dir)
+    site.configure(site.pair)
+    await site.start_pair()
+    return site, await site.make_copies("original")
+
+
 async def roll_back_and_check(site: Site, procedure: Procedure, copies: Copies) -> None:
     await site.stop_all()
     site.empty_pair()
@@ -209,11 +220,7 @@ def test_rollback(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, joined: bool, procedure: Procedure, has_log_dir: bool
 ) -> None:
     async def scenario(cluster: Cluster) -> None:
-        use_virtual_wall_clock(monkeypatch)
-        site = Site(cluster, has_log_dir=has_log_dir)
-        site.configure(site.pair)
-        await site.start_pair()
-        original = await site.make_copies("original")
+        site, original = await set_up(cluster, monkeypatch, has_log_dir=has_log_dir)
         site.configure(cluster.machines)
         await site.add(site.third)
         await site.elect_again()
@@ -247,11 +254,7 @@ def test_a_member_that_is_restored_after_the_others_have_started_joins(
     """Its clock gives it a later accepted epoch than the leader has."""
 
     async def scenario(cluster: Cluster) -> None:
-        use_virtual_wall_clock(monkeypatch)
-        site = Site(cluster, has_log_dir=False)
-        site.configure(site.pair)
-        await site.start_pair()
-        copies = await site.make_copies("original")
+        site, copies = await set_up(cluster, monkeypatch, has_log_dir=False)
         await site.stop_all()
         site.empty_pair()
         site.configure(cluster.machines)

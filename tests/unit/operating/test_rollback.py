@@ -9,13 +9,18 @@ import pytest
 
 import coord
 from coord.__main__ import main
+from coord.config.loading import load_config
 from coord.limits import EPOCHS_SKIPPED
+from coord.server.disk.saved_membership import SavedMembership
 from coord.storage import metadata_files
 from coord.testing import embedded_server
+from coord.tools.server_queries import members
 from coord.wire.records import CreateSessionRequest, Op
 from coord.zab.clock_epochs import epoch_at, start_of
+from tests.integration.cli.recorder import Recorder
+from tests.support.servers import free_port
 from tests.support.waiting import until
-from tests.unit.operating.test_restore import a_backup, zoo_cfg
+from tests.unit.operating.test_restore import MEMBERS, a_backup, zoo_cfg
 from tests.unit.state.applier import Applier
 
 NOW = 75_000_000
@@ -118,3 +123,21 @@ def test_a_salvage_forgets_what_the_disk_knew_of_the_old_ensemble(tmp_path: Path
         (coord_dir / name).touch()
     assert main(["salvage", zoo_cfg(tmp_path), "--write"]) == 0
     assert not {"former", "recovering"} & {path.name for path in coord_dir.iterdir()}
+
+
+async def test_the_list_of_members_has_room_for_a_large_zxid(tmp_path: Path, clock: Clock) -> None:
+    async with embedded_server(data_dir=restore(tmp_path, state_in(NOW))) as server:
+        listed = Recorder()
+        await members(f"{server.connect_string},127.0.0.1:{free_port()}", listed)
+    serving, silent = map(str, listed.lines)
+    assert serving.index("clients") == silent.index("clients")
+
+
+def test_a_restore_says_when_the_voters_are_not_those_of_zoo_cfg(
+    tmp_path: Path, clock: Clock, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The ensemble had grown after the backup, and the machine has kept the saved member list."""
+    config = load_config(Path(zoo_cfg(tmp_path, 1)), lambda note: None)
+    SavedMembership(config, is_new=True).save(f"{MEMBERS}server.4=127.0.0.1:4:14;1\nversion=500000009")
+    restore(tmp_path, state_in(5), 1)
+    assert f"1, 2, 3, 4\nThese voters are from {config.members_file}." in capsys.readouterr().out

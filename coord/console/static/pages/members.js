@@ -173,7 +173,7 @@ function metrics(server, all) {
     const leader = all.find((other) => other.mode === "leader");
     const lag =
         leader && leader !== server && leader.epoch === server.epoch
-            ? Math.max(0, leader.zxid - server.zxid)
+            ? Math.max(0, Number(leader.zxid - server.zxid))
             : null;
     const { avg, max } = server.latency_ms;
     const rows = [

@@ -1,54 +1,262 @@
 """Runs every procedure of the runbook as written, each on a new static and a new joined ensemble.
 
-The caption of a console block names the kinds of ensemble that it applies to.
+The page has only the operator's steps. The set-up, the failures and the final checks are here. As for a
+reader, a step's text says where it applies: it may begin with **Static.** or **Joined.**, and "on `zk1` and
+`zk2`" names its machines. A command must succeed and print the lines that the page shows, among others.
 """
 
 from __future__ import annotations
 
-from dataclasses import replace
+import re
+import shutil
+import signal
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
-from tests.repository.docs.documents import ROOT, Block, Page, blocks, commands
+from tests.repository.docs.documents import ROOT, Block, Command, blocks, commands, pattern_of
+from tests.repository.docs.runbook_machines import Machine, Site
+from tests.support.waiting import wait_until
 
-RUNBOOK = ROOT / "docs" / "howto" / "recovery.md"
-TEXT = RUNBOOK.read_text(encoding="utf-8")
-SETUP, *PROCEDURES = dict.fromkeys(block.title for block in blocks(TEXT))
+TEXT = (ROOT / "docs" / "howto" / "recovery.md").read_text(encoding="utf-8")
 KINDS = ("static", "joined")
+PRODUCTION = ("zk1", "zk2", "zk3")
+STAGING = ("staging1", "staging2", "staging3")
+RESTORE = "Restore from a backup"
+RECONFIG = "coord --server zk1 --auth digest:super:PASSWORD reconfig"
+REPEATABLE = re.compile(r"coord --server .* (members$|config$|reconfig |get |set )|journalctl ")
+"""Commands that an operator repeats until they show the expected result."""
 
 
-def steps(section: str, kind: str) -> list[Block]:
-    """Return the blocks of a section that apply to this kind of ensemble, all for one terminal."""
-    return [
-        replace(block, options={"caption": kind}) if block.language == "console" else block
-        for block in blocks(TEXT)
-        if block.title == section and (block.language != "console" or kind in block.caption.split())
-    ]
+@dataclass(frozen=True)
+class Step:
+    number: int
+    text: str
+    block: Block
+
+    def applies_to(self, kind: str) -> bool:
+        marker = re.match(r"\*\*(Static|Joined)\.\*\*", self.text)
+        return marker is None or marker[1].lower() == kind
+
+    @property
+    def machines(self) -> list[str]:
+        """A step that names no machine can run anywhere."""
+        named = re.search(r"\b[Oo]n ((?:`zk\d`(?:, | and )?)+)", self.text)
+        return re.findall(r"zk\d", named[1]) if named else ["zk1"]
+
+
+def steps_of(section: str) -> Iterator[Step]:
+    for block in blocks(TEXT):
+        if block.title == section:
+            before = "\n".join(TEXT.splitlines()[: block.line - 1])
+            *_, start = re.finditer(r"^(\d+)\. ", before, re.MULTILINE)
+            yield Step(int(start[1]), " ".join(before[start.end() :].split()), block)
+
+
+class Drill:
+    """A healthy ensemble, on which a test causes a failure and then follows the page."""
+
+    def __init__(self, site: Site, kind: str) -> None:
+        self.site, self.kind = site, kind
+        self.is_joined = kind == "joined"
+        self.zk1, self.zk2, self.zk3 = self.production = self.install(PRODUCTION, "production's secret")
+        self.zk1.start()
+        self.zk2.start()
+        if self.is_joined:  # The third starts later, so that each machine gets the id in its name.
+            self.type("coord init --expect 2 /etc/coord/zoo.cfg")
+            self.type("coord --server zk1 config", "server.2=…")
+        self.zk3.start()
+        self.type("coord --server zk1 --timeout 60 create /orders 17")
+        self.check_healthy(PRODUCTION, "17")
+
+    def install(self, names: tuple[str, ...], secret: str) -> list[Machine]:
+        machines = [self.site.machines[name] for name in names]
+        for number, machine in enumerate(machines, 1):
+            machine.install(machines, secret, joined=self.is_joined)
+            if not self.is_joined:
+                (machine.data_dir / "myid").write_text(f"{number}\n")
+        return machines
+
+    def type(self, command: str, expected: str = "", on: Machine | None = None) -> str:
+        printed = ""
+
+        def succeeds() -> bool:
+            nonlocal printed
+            status, printed = self.site.run(on or self.zk1, command)
+            is_diagnosis = command.endswith(" members")  # It fails if a member does not serve.
+            return (status == 0 or is_diagnosis) and bool(re.search(pattern_of(expected), printed))
+
+        def describe() -> str:
+            return f"{command}\nprinted\n{printed}\nand not\n{expected}"
+
+        if REPEATABLE.match(command):
+            wait_until(succeeds, describe, interval=0.5)
+        else:
+            assert succeeds(), describe()
+        return printed
+
+    def follow(self, section: str, first: int = 1, last: int = 99, prefix: str = "zk") -> None:
+        """Run these steps of a section, on the machines whose names begin with `prefix`."""
+        for step in steps_of(section):
+            if first <= step.number <= last and step.applies_to(self.kind):
+                for name in step.machines:
+                    self._run(step.block, self.site.machines[name.replace("zk", prefix)])
+
+    def _run(self, block: Block, machine: Machine) -> None:
+        if block.language == "properties":
+            machine.replace_setting(self.site.to_actual(machine, block.text.strip()))
+        else:
+            for command in commands(block.text):
+                self.type(command.text, command.expected, machine)
+
+    def check_healthy(self, names: tuple[str, ...], orders: str) -> None:
+        """Wait until exactly these machines are the voters, and all of them serve the data."""
+
+        def voters() -> list[str]:
+            config = self.type(f"coord --server {names[0]} config")
+            return sorted(re.findall(r"=(\S+?):[\d:]+participant", config))
+
+        wait_until(lambda: voters() == sorted(names), f"the voters are {names}", interval=0.5)
+        for name in names:
+            self.type(f"coord --server {name} get /orders", orders)
+
+    def next_token(self) -> int:
+        """Write, and return the zxid, which a lock would have granted as its token."""
+        self.type("coord --server zk1 set / token")
+        return int(re.search(r"mZxid = (\w+)", self.type("coord --server zk1 stat /"))[1], 16)
+
+
+def lost_member(drill: Drill) -> None:
+    drill.zk2.stop(signal.SIGKILL)
+    drill.site.machines["zk4"].install(drill.production, "production's secret", joined=drill.is_joined)
+    drill.follow("A lost member")
+    drill.check_healthy(("zk1", "zk3", "zk4"), "17")
+
+
+def lost_disk(drill: Drill) -> None:
+    drill.zk2.stop(signal.SIGKILL)
+    (drill.zk2.data_dir / "myid").unlink(missing_ok=True)
+    drill.follow("A lost disk")
+    drill.check_healthy(PRODUCTION, "17")
+
+
+def network_partition(drill: Drill) -> None:
+    """Two suspended processes stand for machines that zk1 cannot reach."""
+    for machine in (drill.zk2, drill.zk3):
+        machine.process.send_signal(signal.SIGSTOP)
+    drill.follow("A network partition", last=1)
+    for machine in (drill.zk2, drill.zk3):
+        machine.process.send_signal(signal.SIGCONT)
+    drill.follow("A network partition", first=2)
+    drill.type("coord --server zk1 set /orders 18")
+    drill.check_healthy(PRODUCTION, "18")
+
+
+def lost_quorum(drill: Drill) -> None:
+    token = drill.next_token()
+    for machine in (drill.zk2, drill.zk3):
+        machine.stop(signal.SIGKILL)
+        shutil.rmtree(machine.data_dir / "coord")
+        (machine.data_dir / "coord").mkdir()
+    drill.follow("A lost quorum")
+    drill.check_healthy(PRODUCTION, "17")
+    assert drill.next_token() > token
+
+
+def split_brain(drill: Drill) -> None:
+    """zk1 is copied while it is the only voter. The copy later starts before the other members."""
+    zk1, *others = drill.production
+    if drill.is_joined:
+        for machine in reversed(others):
+            drill.type("coord leave /etc/coord/zoo.cfg", on=machine)
+            machine.stop()
+    else:
+        drill.type(f"{RECONFIG} --remove 2 --remove 3")
+    zk1.stop()
+    shutil.copytree(zk1.directory / "var", zk1.directory / "old")
+    zk1.start()
+    if drill.is_joined:
+        for machine in others:
+            machine.start()
+    else:
+        drill.type(f'{RECONFIG} --add "server.2=zk2:2888:3888;2181" --add "server.3=zk3:2888:3888;2181"')
+    drill.check_healthy(PRODUCTION, "17")
+    drill.type("coord --server zk1 set /orders 18")
+    for machine in drill.production:
+        machine.stop()
+    shutil.rmtree(zk1.directory / "var")
+    (zk1.directory / "old").rename(zk1.directory / "var")
+    zk1.start()
+    drill.type("coord --server zk1 --timeout 60 create /refunds 3")
+    for machine in others:
+        machine.start()
+    wait_until(lambda: "has diverged" in zk1.log.read_text(), "the stale member notices the others")
+    drill.follow("Split brain")
+    drill.check_healthy(PRODUCTION, "18")
+    drill.type("coord --server zk1 get /refunds", "3")
+
+
+def restore_from_backup(drill: Drill) -> None:
+    drill.type("coord --server zk1 backup /backup/monday")
+    drill.type("coord --server zk1 delete /orders")
+    token = drill.next_token()
+    drill.follow(RESTORE)
+    drill.check_healthy(PRODUCTION, "17")
+    assert drill.next_token() > token
+
+
+def restore_from_disk_copies(drill: Drill) -> None:
+    for machine in drill.production:
+        machine.process.send_signal(signal.SIGSTOP)
+        drill.type("mkdir -p /mnt/copy && cp -a /var/lib/coord/. /mnt/copy", on=machine)
+        machine.process.send_signal(signal.SIGCONT)
+    drill.type("coord --server zk1 set /orders 18")
+    token = drill.next_token()
+    drill.follow("From copies of all disks")
+    drill.follow(RESTORE)
+    drill.check_healthy(PRODUCTION, "17")
+    assert drill.next_token() > token
+
+
+def copy_for_staging(drill: Drill) -> None:
+    drill.install(STAGING, "the secret of staging")
+    drill.follow("Copy production for staging")
+    first_step = int(re.search(r"\(#restore-from-a-backup\) from step (\d)", TEXT)[1])
+    drill.follow(RESTORE, first=first_step, prefix="staging")
+    drill.check_healthy(STAGING, "17")
+    drill.type("coord --server staging1 set /orders 18")
+    drill.check_healthy(PRODUCTION, "17")
+
+
+DRILLS: dict[str, Callable[[Drill], None]] = {
+    "A lost member": lost_member,
+    "A lost disk": lost_disk,
+    "A network partition": network_partition,
+    "A lost quorum": lost_quorum,
+    "Split brain": split_brain,
+    RESTORE: restore_from_backup,
+    "From copies of all disks": restore_from_disk_copies,
+    "Copy production for staging": copy_for_staging,
+}
 
 
 def test_no_block_is_left_out() -> None:
-    captions = {(block.language, block.caption) for block in blocks(TEXT)}
-    consoles = {("console", caption) for caption in (*KINDS, "static or joined")}
-    assert captions == {*consoles, ("properties", "zoo.cfg")}
+    assert {block.title for block in blocks(TEXT)} == DRILLS.keys()
+    assert {block.language for block in blocks(TEXT)} == {"console", "properties"}
 
 
-@pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("procedure", PROCEDURES)
-def test_a_procedure_ends_by_reading_the_data(procedure: str, kind: str) -> None:
-    *_, last = commands(steps(procedure, kind)[-1].text)
-    assert " get /" in last.text
-    assert last.expected.strip().isdecimal()
+def test_the_page_has_commands_and_no_scripts() -> None:
+    typed: list[Command] = [
+        command for block in blocks(TEXT) if block.language == "console" for command in commands(block.text)
+    ]
+    assert [command.text for command in typed if re.search(r"\(\)|\b(for|until|eval) ", command.text)] == []
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("procedure", PROCEDURES)
-def test_a_procedure_works_as_written(procedure: str, kind: str, tmp_path: Path) -> None:
-    with Page(TEXT, "recovery", tmp_path, hosts="") as page:
-        for block in (*steps(SETUP, kind), *steps(procedure, kind)):
-            try:
-                page.run(block)
-            except Exception as error:
-                error.add_note(f"{RUNBOOK.name}:{block.line}; the servers' logs are in {tmp_path}")
-                raise
+@pytest.mark.parametrize("section", DRILLS)
+def test_a_procedure_works_as_written(section: str, kind: str, tmp_path: Path) -> None:
+    with Site(tmp_path) as site:
+        DRILLS[section](Drill(site, kind))

@@ -124,7 +124,8 @@ spec:
             - coord
             - serve
             - /conf/zoo.cfg
-            - --join=coord-members
+            # The namespace distinguishes this ensemble from a copy of it in another namespace.
+            - --join=coord-members.$(POD_NAMESPACE).svc
             # Clients such as Curator read this name from /zookeeper/config, so it must resolve in every namespace.
             - --advertise=$(POD_NAME).coord-members.$(POD_NAMESPACE).svc
             - --log-format=json

@@ -210,6 +210,8 @@ class Config:
     joins: bool = False
     """Whether this member discovered its ensemble (`--join`). If so, it never bootstraps from an empty
     disk."""
+    join_name: str = ""
+    """The value of `--join`, as ``host:port,host:port``."""
     quorum_listen_on_all_ips: bool = False
     """Whether the member ports listen on all interfaces, instead of the address in the server line."""
     standalone_enabled: bool = True

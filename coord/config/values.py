@@ -22,6 +22,10 @@ class InvalidValue(ValueError):
     """The value is not of the expected kind. The message completes "expected …"."""
 
 
+WILDCARD_HOSTS = ("0.0.0.0", "::")
+"""The hosts in a server line that stand for all interfaces."""
+
+
 class Member(NamedTuple):
     """One server: ``server.X=host:peer_port:election_port[:role][;[address:]client_port]``."""
 
@@ -39,7 +43,7 @@ class Member(NamedTuple):
     @property
     def has_reachable_host(self) -> bool:
         """Whether the host is a real address, rather than a wildcard for all interfaces."""
-        return self.host not in ("0.0.0.0", "::")
+        return self.host not in WILDCARD_HOSTS
 
     def __str__(self) -> str:
         """The line as in zoo.cfg, always with the role."""

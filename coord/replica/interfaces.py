@@ -49,3 +49,6 @@ class KnownStarts(Protocol):
     @property
     def met(self) -> str:
         """The starts of other members that this member's disk has recorded."""
+
+    def unknown_starts(self, met: str) -> list[int]:
+        """Return this member's starts that another member's `met` lists, and that this disk has lost."""

@@ -27,14 +27,17 @@ from typing import TYPE_CHECKING
 import trio
 
 from coord.config import Config
+from coord.config.membership import Membership
 from coord.logs import fields
 from coord.replica import iteration
 from coord.replica.audit import Audit
+from coord.replica.members.deployment import addresses_in, former_at_start
 from coord.replica.members.divergence import DivergenceMonitor
 from coord.replica.members.peer_info import PeerInfo
 from coord.replica.replica import Replica
 from coord.server.client_processes import ClientProcesses
 from coord.server.disk.code_version import code_hash, installed_version
+from coord.server.disk.former_addresses import FormerAddressFile, log_move
 from coord.server.disk.free_space import limit_segment_size
 from coord.server.disk.history_reader import HistoryReader
 from coord.server.disk.maintenance import PurgeLimit, Scrubber, run_snapshots
@@ -165,11 +168,7 @@ class Server:
             stats=recovered.stats,
             begin_sasl=_begin_sasl(config.sasl) if config.sasl else None,
         )
-        self._starts = recovered.starts
-        self.replica.members.load_disk_state(
-            recovered.ensemble, recovered.disk_id, recovered.starts, recovered.zookeeper
-        )
-        self._divergence = DivergenceMonitor(config, recovered.peer, self.replica.members.peer_info)
+        self._load_member_state(recovered)
         if config.is_ensemble:
             recovered.peer.update_policy(PeerPolicy(new_epoch_tag=self._new_tag))
         self._recovered = True
@@ -188,6 +187,7 @@ class Server:
                 self._disk.wake_loop = sockets.waker(self._take_completed_write)
                 nursery.start_soon(sockets.run)
                 if config.is_ensemble:
+                    await self._check_for_move(saved.in_use if saved else None)
                     await self._start_member_network(nursery, sockets)
                     nursery.start_soon(run_zab_timer, self)
                 nursery.start_soon(self._run_pending_work)  # applying a long log takes several iterations
@@ -201,6 +201,16 @@ class Server:
                     self._start_maintenance(nursery, recovered.snapshot_directory)
                 task_status.started(self)
                 nursery.start_soon(_record_installation, recovered.snapshot_directory)
+
+    def _load_member_state(self, recovered: Recovered) -> None:
+        """Load what the disk says about this member's identity and its past."""
+        members = self.replica.members
+        members.load_disk_state(recovered.ensemble, recovered.disk_id, recovered.starts, recovered.zookeeper)
+        members.why_recovering = recovered.why_recovering
+        self._starts = recovered.starts
+        coord_dir = recovered.snapshot_directory and recovered.snapshot_directory.parent
+        self._former_file = FormerAddressFile(coord_dir, members.deployment)
+        self._divergence = DivergenceMonitor(self.config, recovered.peer, members.peer_info)
 
     async def _accept_clients(
         self, nursery: trio.Nursery, ports: ClientPorts, sockets: SocketSelector
@@ -231,6 +241,24 @@ class Server:
             writes = disk.monitor.watermark_writes
             nursery.start_soon(save_watermark_periodically, replica.peer, directory.parent, writes)
 
+    async def _check_for_move(self, saved: Membership | None) -> None:
+        """Determine a static member's former addresses, before it connects to anyone. `saved` is the member
+        list that applies instead of the log's. A joined member makes this check before its server starts."""
+        from coord.server.network.member_addresses import has_moved
+
+        if self.config.joins:
+            return
+        members = self.replica.members
+        deployment = members.deployment
+        recorded = (saved or members.current).members
+        moved = await has_moved(self.config, recorded)
+        deployment.former = former_at_start(
+            deployment.former, deployment.configured, addresses_in(recorded), has_moved=moved
+        )
+        if moved:
+            log_move(deployment.former)
+        await self._former_file.save()
+
     async def _start_member_network(self, nursery: trio.Nursery, sockets: SocketSelector) -> None:
         """Start the connections to the other members. Every iteration updates them from now on."""
         # Imported lazily, because a standalone server does not need them.
@@ -244,7 +272,7 @@ class Server:
             self.config,
             sockets,
             self._environment,
-            listed=lambda: members.current,
+            deployment=members.deployment,
             own_info=members.peer_info,
             on_handshake=self._on_handshake,
             serve_client=partial(serve_as_superuser, replica, sockets),
@@ -260,10 +288,22 @@ class Server:
         returns. Raises `NewerMembership`, `DiskRestored` or `StorageFailed`."""
         if self.config.members_file is not None and self.replica.peer.status().is_new:
             check_for_newer_membership(self.config, member, peer_info)
+        if self._take_evidence(member, peer_info):
+            self._check_divergence()
+            if self._starts is not None:
+                await self._starts.record_peer(member, peer_info)
+        await self._former_file.save()
+
+    def _take_evidence(self, member: int, peer_info: PeerInfo) -> bool:
+        """Learn from another member's `PeerInfo`. Return False if it is an outsider, whose reports must not
+        mark this member's disk."""
+        members = self.replica.members
+        own_info = members.peer_info()
+        members.deployment.learn_from(own_info, member, peer_info)
+        if members.deployment.is_outsider(own_info, member, peer_info):
+            return False
         self._divergence.on_handshake(member, peer_info)
-        self._check_divergence()
-        if self._starts is not None:
-            await self._starts.record_peer(member, peer_info)
+        return True
 
     def _check_divergence(self) -> None:
         """Raise `DiskRestored` if the other members' histories show that this member's disk is stale."""
@@ -304,7 +344,7 @@ class Server:
 
     def update_peer_info(self, member: int, peer_info: PeerInfo) -> None:
         """Record a member's self-description, with its address, that arrived outside the member network."""
-        self._divergence.on_handshake(member, peer_info)
+        self._take_evidence(member, peer_info)
         if self._network is not None and member != self.config.my_id and member > 0:
             self._network.update_peer_info(member, peer_info)
 

@@ -224,14 +224,12 @@ class Looking:
     def _broadcast_vote(self) -> None:
         """Send this member's vote to all other members, even those added after the end of its log.
 
-        An added member is known from its own vote or, if it leads, from its followers' votes. A recovering
-        member also sends to every member that it has had contact with, because its log may name no other
-        member.
+        An added member is known from its own vote or, if it leads, from its followers' votes. The policy
+        names further members, because the log may name none, or only members that have been replaced.
         """
         peer = self._peer
         named = {*self._senders, *(claim.leader for claim in self._decided_votes.values())}
-        if not peer.may_vote:
-            named.update(peer.policy.contacted_members())
+        named.update(peer.policy.contacted_members())
         for other in sorted({*peer.other_members, *filter(peer.is_known, named)} - {peer.my_id}):
             peer.send(other, self._vote)
 

@@ -146,7 +146,7 @@ class PeerPolicy(NamedTuple):
     is_known: Callable[[int], bool] | None = None
     """Whether the caller has the member's address. By default, it knows the members that the log names."""
     contacted_members: Callable[[], Collection[int]] = tuple
-    """Returns the members that the caller has had contact with, whether or not the log names them."""
+    """Returns further members to ask for the leader, whether or not the log names them."""
     can_bootstrap_with: Callable[[int], bool] = _always
     """Whether the member, whose disk is empty, would bootstrap an ensemble with this one."""
     may_vote_for: Callable[[int], bool] = _always

@@ -119,6 +119,8 @@ class Network(trio.abc.HostnameResolver):
         """NAT: addresses that lead other hosts to a host which does not have them itself."""
         self.is_flat = False
         """Whether all hosts share one loopback interface, where only their ports tell them apart."""
+        self.contacts: set[tuple[Host, Host]] = set()
+        """The source and the target of each attempt to connect."""
         self._addresses = (f"{_REAL_PREFIX}{number}" for number in count(1))
         self._sources: WeakKeyDictionary[socket.socket, str] = WeakKeyDictionary()
 
@@ -220,6 +222,8 @@ class Network(trio.abc.HostnameResolver):
         if _is_host_local(ip) and (source is None or self.is_flat):
             return ip, port
         if target := self._host_at(ip, source):
+            if source is not None:
+                self.contacts.add((source, target))
             for ports in (_DEFAULT_PORTS, *(host.ports for host in self.hosts)):
                 if port in ports:
                     return target.real_address, target.ports[ports.index(port)]

@@ -23,7 +23,6 @@ import trio
 from coord.config import Config, Member
 from coord.config.values import InvalidValue, parse_member
 from coord.errors import ConfigError, CoordError
-from coord.limits import MEMBER_CONNECT_SECONDS
 from coord.listening import endpoint_ip, is_ip_address
 from coord.logs import fields
 from coord.operating.joining.discovery import (
@@ -34,8 +33,9 @@ from coord.operating.joining.discovery import (
     ProbeResults,
     non_member_info,
 )
+from coord.replica.members.deployment import Deployment, MemberAddress
 from coord.replica.members.peer_info import OwnPeerInfo
-from coord.server.network.member_sockets import CONNECT_ERRORS
+from coord.server.network.member_sockets import is_this_machine, local_addresses_of
 
 if TYPE_CHECKING:
     from coord.server.server import Server
@@ -88,16 +88,8 @@ def is_loopback(host: str) -> bool:
 
 async def is_local_host(host: str) -> bool | None:
     """Return whether the host resolves to a local address, or None if it does not resolve."""
-    try:
-        with trio.fail_after(MEMBER_CONNECT_SECONDS):
-            entries = await trio.socket.getaddrinfo(host, 0, type=trio.socket.SOCK_STREAM)
-    except CONNECT_ERRORS:
-        return None
-    for family, kind, _, _, address in entries:
-        with suppress(OSError), trio.socket.socket(family, kind) as sock:
-            await sock.bind(address)
-            return True
-    return False
+    addresses = await local_addresses_of(host)
+    return None if addresses is None else bool(addresses)
 
 
 async def candidate_addresses(probed: ProbeResults, disk: str) -> list[str]:
@@ -175,6 +167,7 @@ class AdvertisedAddress:
         self._last_topology: object = None
         self._review_at = -inf  # The trio time at which the address is checked again.
         self._failing_since = inf
+        self._deployment: Deployment | None = None  # It has the running server's former addresses.
 
     @property
     def ports(self) -> Member:
@@ -201,6 +194,12 @@ class AdvertisedAddress:
                 self._explain(check)
             )
         return check.address
+
+    async def is_at(self, listed: Member) -> bool:
+        """Whether this server is still at the address that its saved configuration lists."""
+        if self.is_explicit:
+            return MemberAddress.of(0, listed) == MemberAddress.of(0, self.current)
+        return await is_this_machine(listed.host)
 
     async def resume(self, listed: Member | None) -> Member:
         """Return the address for a member that restarts. `listed` is its entry in the saved configuration.
@@ -253,9 +252,12 @@ class AdvertisedAddress:
         while True:
             probed, server = await next_results(), running()
             if server is not None and server.has_recovered:  # It has loaded its data.
+                self._deployment = server.replica.members.deployment
                 await self._review(
                     probed, server.replica.members.peer_info, has_leader=server.replica.serving
                 )
+                if not self.problem:
+                    self._deployment.confirm(self.current)
                 if server is running():
                     server.advertise(str(self.current))
 
@@ -302,6 +304,10 @@ class AdvertisedAddress:
         return best
 
     async def _check(self, address: Member, probed: ProbeResults, own_info: OwnPeerInfo) -> _Check:
+        is_former = self._deployment is not None and self._deployment.is_own_former(address)
+        if is_former and not self.is_explicit and not await is_this_machine(address.host):
+            # If this server is a copy, its original would answer there, with the same disk id.
+            return _Check(address, 0, ["this machine does not have that address"])
         peers = [peer for peer in probed.responses if peer.info.disk != self._disk]
         at_address = await self._discovery.probe_address(address, own_info)
         for peer in at_address.responses:

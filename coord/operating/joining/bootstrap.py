@@ -32,6 +32,7 @@ from coord.operating.joining.discovery import (
     ProbeResults,
     non_member_info,
 )
+from coord.replica.members.divergence import how_to_compare
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected
 from coord.server.network.handshake import UNKNOWN_ID, Identity, Purpose, accept_handshake
 from coord.server.network.member_tls import MemberTls
@@ -89,10 +90,12 @@ class WaitingServer:
         timings: JoinTimings,
         *,
         has_data: bool,
+        why_no_vote: str = "",
     ) -> None:
         """`disk` is the id of its data directory, and `port` its election port. `has_data` says that it has
         the data of a standalone server. It can then bootstrap an ensemble, but joins none, because that would
-        replace its data."""
+        replace its data. `why_no_vote` is set if it is a member that has lost its vote."""
+        self._why_no_vote = why_no_vote
         self._discovery = discovery
         self._disk = disk
         self._port = port
@@ -136,24 +139,26 @@ class WaitingServer:
         Return None if this server bootstraps one instead."""
         logged, remind_at = "", -inf
         while not self._bootstrapped.is_set():
-            probed = await self._probe()
+            probed = self._discovery.without_strays(await self._probe())
             ensembles = probed.ensembles
             if len(ensembles) == 1 and not self._has_data:
                 return probed.members
             why = "; ".join(f"{ensemble} at {address}" for ensemble, address in sorted(ensembles.items()))
             if len(ensembles) == 1:
                 why = (
-                    f"this server has data that joining the ensemble {why} would replace; empty its data "
-                    "directory to join"
+                    f"this server has data that joining the ensemble {why} would replace; "
+                    f"{how_to_compare(self._config.data_dir)}. To join, move this server's data away"
                 )
             else:
                 why = f"found several ensembles: {why}" if ensembles else _why_no_ensemble(probed)
             now = trio.current_time()
             if why != logged or now >= remind_at:
                 logged, remind_at = why, now + REMINDER_SECONDS
-                can_bootstrap = not (ensembles or probed.rejected) and probed.responses
+                can_bootstrap = not (ensembles or probed.rejected or self._why_no_vote) and probed.responses
                 advice = {"to_found_one": "run coord init once"} if can_bootstrap else {}
                 hint = "; run `coord init` once to bootstrap one" if can_bootstrap else ""
+                if self._why_no_vote:
+                    hint = f"; it has no vote because {self._why_no_vote}"
                 self.status = f"the server is waiting for an ensemble at {self._discovery}{hint}"
                 log.warning(
                     "waiting for an ensemble", extra=fields(behind=self._discovery, reason=why, **advice)
@@ -229,7 +234,8 @@ class WaitingServer:
         for peer in others:
             if peer.info.ensemble == HAS_DATA:
                 raise CannotBootstrap(
-                    f"the server at {peer.address} has data: run `coord init` there, or move its data away"
+                    f"the server at {peer.address} has data: run `coord init` there to keep it. If "
+                    "`coord inspect` shows that you do not need that data, move it away instead"
                 )
             if peer.is_member:
                 raise CannotBootstrap(

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field, replace
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -29,10 +29,14 @@ from coord.errors import (
 )
 from coord.limits import FEATURE_LEVEL_MAX, MEMBER_CONNECT_SECONDS
 from coord.listening import endpoint_ip, is_ip_address
+from coord.replica.members.deployment import share_join_host
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected
 from coord.server.network.handshake import UNKNOWN_ID, Identity, dial_back_result, initiate_client_handshake
 from coord.server.network.member_sockets import CONNECT_ERRORS, describe_connect_error
 from coord.server.network.member_tls import MemberTls
+
+if TYPE_CHECKING:
+    from coord.replica.members.membership import Members
 
 
 class JoinTimings(NamedTuple):
@@ -115,7 +119,9 @@ class ProbeResults:
     rejected: dict[str, str] = field(default_factory=dict)
     """The reason why the handshake was rejected, by address."""
     resolved: set[str] = field(default_factory=set)
-    """All IP addresses that were probed."""
+    """All IP addresses that were probed, or skipped as former addresses."""
+    copies: list[ProbeResponse] = field(default_factory=list)
+    """The responses of a copy of this member's ensemble, which are not in `responses`."""
 
     @property
     def ensembles(self) -> dict[str, str]:
@@ -139,6 +145,10 @@ class Discovery:
     def __str__(self) -> str:
         return ",".join(map(str, self._hosts))
 
+    def lists_any(self, members: Iterable[Member]) -> bool:
+        """Whether --join has the host and the election port of one of these members."""
+        return any(Host(member.host, member.election_port) in self._hosts for member in members)
+
     def is_from_join_name(self, response: ProbeResponse) -> bool:
         """Return whether the response came from the --join name rather than a configured address."""
         return response.address.host in self._hosts
@@ -152,6 +162,42 @@ class Discovery:
             for host in dict.fromkeys((*self._hosts, *listed)):
                 nursery.start_soon(self._probe_host, host, own_info, results)
         return results
+
+    async def probe_ensemble(
+        self, members: Members, extra: Iterable[Member] = (), own_info: OwnPeerInfo | None = None
+    ) -> ProbeResults:
+        """Probe the --join name, the addresses that a running member uses, and `extra`. The responses of a
+        copy of its ensemble are set aside. `own_info` returns a `PeerInfo` to send instead of its own."""
+        deployment = members.deployment
+        recorded = deployment.usable(members.current.members)
+        results = await self.probe(own_info or members.peer_info, [*recorded.values(), *extra])
+        # The route to a former address can still reveal this machine's own address.
+        results.resolved.update(address.host for address in deployment.former if is_ip_address(address.host))
+        ours = members.peer_info()
+        for peer in results.members:
+            is_outsider = deployment.is_outsider(ours, peer.member, peer.info)
+            if peer.info.ensemble != ours.ensemble or not is_outsider:
+                continue
+            if deployment.has_moved and not deployment.has_own_history(peer.info):
+                # This member's --join name has led to a peer that was started with other hosts.
+                deployment.use_addresses_of(peer.member, peer.info)
+            else:
+                results.responses.remove(peer)
+                results.copies.append(peer)
+        return results
+
+    def without_strays(self, probed: ProbeResults) -> ProbeResults:
+        """If some members were started with this --join name, omit those that were started with another one.
+        They are probably in the DNS record by mistake."""
+        ours = PeerInfo(join=str(self))
+        named = [peer for peer in probed.members if share_join_host(ours, peer.info)]
+        strays = [peer for peer in probed.members if peer.info.join and peer not in named]
+        if not named:
+            return probed
+        # Members of one deployment may have different lists of hosts, but record the same configuration.
+        configurations = {(peer.info.ensemble, peer.info.members) for peer in named}
+        strays = [peer for peer in strays if (peer.info.ensemble, peer.info.members) not in configurations]
+        return replace(probed, responses=[peer for peer in probed.responses if peer not in strays])
 
     async def probe_address(self, address: Member, own_info: OwnPeerInfo) -> ProbeResults:
         results = ProbeResults()

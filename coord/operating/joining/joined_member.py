@@ -137,8 +137,9 @@ class JoinedMember:
         process stays alive, so that `/ready` can give the reason."""
         reason, remedy = self._fenced, disk.how_to_recover()
         self._fenced = f"this member has stopped serving: {reason}; {remedy}"
-        own_info = partial(non_member_info, disk.owner.disk, self.probe.ensemble or disk.owner.ensemble)
-        async with answering_probes(self.config, port, own_info):
+        own_info = non_member_info(disk.owner.disk, self.probe.ensemble or disk.owner.ensemble)
+        own_info = replace(own_info, join=str(self._discovery))
+        async with answering_probes(self.config, port, lambda: own_info):
             while True:
                 log.error("this member has stopped serving", extra=fields(reason=reason, remedy=remedy))
                 await trio.sleep(REMINDER_SECONDS)
@@ -213,7 +214,7 @@ class JoinedMember:
     async def _client(self, server: Server) -> AbstractAsyncContextManager[Client]:
         """Return a super user's client of this member's ensemble. Raises `ConnectionLost`."""
         members = server.replica.members
-        probed = await self._discovery.probe(members.peer_info, members.current.members.values())
+        probed = await self._discovery.probe_ensemble(members)
         return self._discovery.client(probed.members, members.peer_info)
 
     async def status(self) -> str:

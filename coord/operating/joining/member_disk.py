@@ -18,9 +18,12 @@ from typing import TYPE_CHECKING, Final, Self
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import ConfigError, CoordError, NodeExists, NoNode
+from coord.replica.members.deployment import Addresses
+from coord.replica.members.divergence import how_to_compare
 from coord.replica.members.peer_info import DISK_RECORDS
 from coord.server.disk.disk_owner import claim_disk, lock_directories, write_owner_files
-from coord.server.disk.recovering_voter import INITIALIZE, has_initialize_file
+from coord.server.disk.former_addresses import load_former, save_former
+from coord.server.disk.recovering_voter import INITIALIZE, has_initialize_file, recorded_vote_loss
 from coord.server.disk.saved_membership import parse_members_file
 from coord.storage import metadata_files
 from coord.storage.files import StorageDamaged, delete_files, has_data, replace_durably, wrap_os_errors
@@ -85,9 +88,25 @@ class MemberDisk:
         move = " && ".join(shlex.join(["mv", str(path), f"{path}.{self.owner.disk}"]) for path in directories)
         fence_file = shlex.quote(str(self.directory / FENCE_FILE))
         return (
-            f"to join the other side as a new member, run `{move}` and restart this server. If this server "
-            f"has the right data, stop the other side, run `rm {fence_file}` and restart this server"
+            f"{how_to_compare(self.directory.parent)}. If this server has the right data, stop the other "
+            f"side, run `rm {fence_file}` and restart this server. Otherwise run `{move}` and restart this "
+            "server, which then joins the other side as a new member"
         )
+
+    def why_no_vote(self) -> str:
+        """Return why a disk with a member's data has no vote, or "" if that is not the case."""
+        if not self.lost_vote:
+            return ""
+        return recorded_vote_loss(self.directory) or "its disk has lost data"
+
+    def former_addresses(self) -> Addresses:
+        """Return the recorded addresses that this member must not use. Raises `StorageFailed`."""
+        return load_former(self.directory)
+
+    def set_former_addresses(self, former: Addresses) -> None:
+        """Raises `StorageFailed`."""
+        if former != self.former_addresses():
+            save_former(self.directory, former)
 
     def saved_membership(self) -> Membership:
         return saved_membership_in(self.directory)

@@ -2,10 +2,12 @@
 
 Every few seconds, the member probes the --join name and the configured members. A probe is only a member
 handshake. It opens no session and names no ensemble, so that members of another ensemble answer instead of
-rejecting it. Both sides of a conflict apply the same rules, and the side that loses stops serving. A *run id*
-(`PeerInfo.start`) is a random number that tells two servers with the same disk apart.
+rejecting it. Both sides of a conflict apply the same rules, and the side that loses stops serving. A server
+that was started with another --join name is in the DNS record by mistake, and stops nobody.
+
+A *run id* (`PeerInfo.start`) is a random number that tells two servers with the same disk apart.
 Also in `PeerInfo`, `listed` is the version of the configuration `members`, `place` is the sender's server
-line, `created` is when its data was first bootstrapped, and `generation` counts the restores of its data.
+line, `created` is when its data was first bootstrapped, and `generation` grows with each rollback.
 docs/design/membership.md explains the rules.
 """
 
@@ -27,6 +29,7 @@ from coord.logs import fields
 from coord.operating.joining.bootstrap import BOOTSTRAPPING, HAS_DATA
 from coord.operating.joining.discovery import Discovery, JoinTimings, ProbeResponse, ProbeResults
 from coord.replica.log_throttle import LogThrottle
+from coord.replica.members.deployment import is_same_deployment, share_join_host, used_lines
 from coord.replica.members.peer_info import PeerInfo
 
 if TYPE_CHECKING:
@@ -74,10 +77,10 @@ class ConflictProbe:
         members, me = server.replica.members, server.config.my_id
         before = members.peer_info()
         # The leader of another ensemble may not be at the --join name, but its followers list it.
-        foreign = self._foreign(before, self.results)
-        listed = [line for peer in foreign for line in _membership(peer.info).members.values()]
-        probed = await self._discovery.probe(
-            lambda: replace(members.peer_info(), ensemble=""), [*members.current.members.values(), *listed]
+        foreign = self._rivals(me, before, self.results)
+        listed = [line for peer in foreign for line in used_lines(peer.info).values()]
+        probed = await self._discovery.probe_ensemble(
+            members, listed, lambda: replace(members.peer_info(), ensemble="")
         )
         if server is not self._server():
             return None  # The restarted server has a new run id, and would look like a clone.
@@ -87,13 +90,15 @@ class ConflictProbe:
         same = [peer for peer in probed.members if peer.info.ensemble == mine.ensemble]
         own_responses = [peer for peer in same if peer.info.start in own_runs]
         others = [peer for peer in same if peer.info.start not in own_runs]
-        foreign = self._foreign(mine, probed)
-        self._report(me, mine, foreign, others)
+        insiders = [peer for peer in others if is_same_deployment(me, mine, peer.member, peer.info)]
+        foreign = self._rivals(me, mine, probed)
+        self._report(me, mine, foreign, insiders)
+        self._report_strays(mine, foreign, probed)
         # This member may lag behind its ensemble, so use the configuration with the highest version.
-        newest = max([mine, *(peer.info for peer in others)], key=attrgetter("listed", "members"))
+        newest = max([mine, *(peer.info for peer in insiders)], key=attrgetter("listed", "members"))
         mine = replace(mine, members=newest.members)
         if conflict := _preferred_ensemble(mine, foreign) or _preferred_clone(
-            me, mine, own_responses, others
+            me, mine, own_responses, insiders
         ):
             return conflict
         # A member with an empty disk does not know its ensemble yet, and its configuration may be outdated.
@@ -106,13 +111,31 @@ class ConflictProbe:
         self._finished.unpark_all()
         return None
 
-    def _foreign(self, mine: PeerInfo, probed: ProbeResults) -> list[ProbeResponse]:
-        """Return the responses of other ensembles that have a server at the --join name, or none while this
-        member does not know its own ensemble. A configured address alone does not count, because it may have
-        passed to an unrelated server."""
-        named = {peer.info.ensemble for peer in probed.responses if self._discovery.is_from_join_name(peer)}
-        rivals = named - {"", BOOTSTRAPPING, HAS_DATA, mine.ensemble}
-        return [peer for peer in probed.responses if mine.ensemble and peer.info.ensemble in rivals]
+    def _other_ensembles(self, mine: PeerInfo, probed: ProbeResults) -> list[ProbeResponse]:
+        """Return the responses of other ensembles at the --join name, or none while this member does not know
+        its own ensemble. A configured address does not count, because it may have passed to an unrelated
+        server."""
+        ignored = {"", BOOTSTRAPPING, HAS_DATA, mine.ensemble}
+        named = filter(self._discovery.is_from_join_name, probed.responses)
+        return [peer for peer in named if mine.ensemble and peer.info.ensemble not in ignored]
+
+    def _rivals(self, me: int, mine: PeerInfo, probed: ProbeResults) -> list[ProbeResponse]:
+        """Return all responses of the other ensembles that were deployed under this member's --join name."""
+        rivals = {
+            peer.info.ensemble for peer in self._other_ensembles(mine, probed) if _is_rival(me, mine, peer)
+        }
+        return [peer for peer in probed.responses if peer.info.ensemble in rivals]
+
+    def _report_strays(self, mine: PeerInfo, rivals: Sequence[ProbeResponse], probed: ProbeResults) -> None:
+        """Log the servers that are at the --join name by mistake, each once a minute."""
+        now_ms = int(trio.current_time() * 1000)
+        copies = filter(self._discovery.is_from_join_name, probed.copies)
+        for peer in (*self._other_ensembles(mine, probed), *copies):
+            if peer not in rivals and self._log_throttle.admit(peer.address, now_ms) is not None:
+                log.warning(
+                    "the --join name resolves to a server of another deployment, which is ignored",
+                    extra=fields(at=peer.address, its_join=peer.info.join or "unknown"),
+                )
 
     def _report(
         self, me: int, mine: PeerInfo, foreign: Sequence[ProbeResponse], others: Sequence[ProbeResponse]
@@ -128,6 +151,14 @@ class ConflictProbe:
         for peer in others:
             if peer.member == me and self._log_throttle.admit(peer.info.start, now_ms) is not None:
                 log.error("another server has this member's id", extra=fields(member=me, at=peer.address))
+
+
+def _is_rival(me: int, mine: PeerInfo, peer: ProbeResponse) -> bool:
+    """Whether a server of another ensemble was deployed in this ensemble's place. A static member and an
+    older version report no --join name, so their addresses decide."""
+    if peer.info.join:
+        return share_join_host(mine, peer.info)
+    return is_same_deployment(me, mine, peer.member, peer.info)
 
 
 def running_clone(owner: Owner, probed: ProbeResults) -> Conflict | None:

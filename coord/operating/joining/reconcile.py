@@ -159,9 +159,8 @@ class Reconciler:
         )
         if (is_correct and self._is_recorded) or not replica.peer.status().may_vote:
             return False
-        probed = await self._discovery.probe(
-            replica.members.peer_info, [*membership.members.values(), self._address.current]
-        )
+        own_line = replica.members.deployment.usable({self._me: self._address.current})
+        probed = await self._discovery.probe_ensemble(replica.members, own_line.values())
         absent = self._absent_members(membership, probed)
         if not (
             self._was_listed or self._me in membership.members or self._plan(replica, membership, absent)

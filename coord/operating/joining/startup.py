@@ -33,7 +33,18 @@ from coord.operating.joining.discovery import (
 )
 from coord.operating.joining.member_disk import MEMBERS_FILE, DiskRecords, MemberDisk
 from coord.operating.joining.probe import Conflict, running_clone
-from coord.server.disk.recovering_voter import INITIALIZE
+from coord.replica.members.deployment import (
+    addresses_in,
+    format_addresses,
+    former_at_start,
+    is_same_deployment,
+    parse_addresses,
+    without_former,
+)
+from coord.replica.members.divergence import how_to_compare
+from coord.replica.members.membership import PROTOCOL_VERSION
+from coord.replica.members.peer_info import PeerInfo
+from coord.server.disk.former_addresses import log_move
 from coord.storage.metadata_files import parse_peer_starts
 
 if TYPE_CHECKING:
@@ -90,8 +101,7 @@ class MemberStartup:
             # A bootstrap would make it member 1, with the log of its former ensemble.
             raise CannotBootstrap(
                 f"member {self._disk.owner.member} has lost its vote, but still has the data of an ensemble. "
-                "Start the other members. If every member has lost its vote, either create the file "
-                f"{INITIALIZE} in each dataDir and restart the members, or use `coord salvage`"
+                "Start the other members. If every member has lost its vote, use `coord salvage`"
             )
         await self._address.choose()
 
@@ -102,7 +112,9 @@ class MemberStartup:
             return await self._restart(disk.owner.member)
         port = self._address.ports.election_port
         self._waiting = waiting = WaitingServer(
-            *(self._config, self._discovery, disk.owner.disk, port, self._timings), has_data=disk.has_data
+            *(self._config, self._discovery, disk.owner.disk, port, self._timings),
+            has_data=disk.has_data,
+            why_no_vote=disk.why_no_vote(),
         )
         async with waiting.listening():
             while (members := await waiting.wait_for_ensemble()) is not None:
@@ -118,8 +130,9 @@ class MemberStartup:
 
     async def _restart(self, me: int) -> Config:
         saved = self._disk.saved_membership()
+        await self._check_for_move(me, saved)
         config = self._member_config(me, await self._address.resume(saved.members.get(me)))
-        probed = await self._wait_for_clone_to_stop(saved)
+        probed = await self._wait_for_clone_to_stop(config, saved)
         if not saved.voters <= {me}:  # The checks below are for a member that is its own quorum.
             return config
         own_ensemble = self._disk.owner.ensemble
@@ -129,8 +142,9 @@ class MemberStartup:
         if rival is not None and not related:
             raise CannotJoin(
                 f"{self._disk.directory} contains data from a different ensemble than the one led by "
-                f"{rival.address}. To keep this data, stop the other ensemble, or pass a different DNS name "
-                "to --join. To join the other ensemble, move this directory away"
+                f"{rival.address}; {how_to_compare(self._config.data_dir)}. To keep this data, stop the "
+                "other ensemble, or pass a different DNS name to --join. To join the other ensemble, move "
+                "this directory away"
             )
         # This disk may be an old copy from before other members joined. They have the newer configuration.
         # `listed` is the version of a peer's configuration.
@@ -140,13 +154,44 @@ class MemberStartup:
             return replace(config, kept_members=members)
         return config
 
-    async def _wait_for_clone_to_stop(self, saved: Membership) -> ProbeResults:
+    async def _check_for_move(self, me: int, saved: Membership) -> None:
+        """Store this member's former addresses, before it connects to any recorded address."""
+        listed = saved.members.get(me)
+        own = {me: listed} if listed is not None and await self._address.is_at(listed) else {}
+        others = [line for member, line in saved.members.items() if member != me]
+        moved = not own and not self._discovery.lists_any(others)
+        former = former_at_start(
+            self._disk.former_addresses(), addresses_in(own), addresses_in(saved.members), has_moved=moved
+        )
+        self._disk.set_former_addresses(former)
+        if moved and former:
+            log_move(former)
+
+    async def _probe_deployment(self, config: Config, saved: Membership) -> ProbeResults:
+        """Probe the --join name and the saved addresses, and omit the servers of other deployments."""
+        former = self._disk.former_addresses()
+        ours = PeerInfo(
+            members="\n".join(saved.lines()),
+            place=str(config.own_line),
+            speaks=PROTOCOL_VERSION,
+            former=format_addresses(former),
+            join=config.join_name,
+        )
+        probed = await self._discovery.probe(
+            self._non_member_info, without_former(saved.members, former).values()
+        )
+        insiders = [
+            peer for peer in probed.members if is_same_deployment(config.my_id, ours, peer.member, peer.info)
+        ]
+        return replace(probed, responses=insiders)
+
+    async def _wait_for_clone_to_stop(self, config: Config, saved: Membership) -> ProbeResults:
         """Probe until no other server has this member's id, or set `conflict`. The other server may be this
         member's previous process, which is about to end."""
         deadline = trio.current_time() + self._timings.replace_after
         is_logged = False
         while True:
-            probed = await self._discovery.probe(self._non_member_info, saved.members.values())
+            probed = await self._probe_deployment(config, saved)
             conflict = running_clone(self._disk.owner, probed)
             if conflict is None or trio.current_time() >= deadline:
                 self.conflict = conflict
@@ -159,7 +204,7 @@ class MemberStartup:
             await trio.sleep(self._timings.retry_interval)
 
     async def _join(self, own_line: Member, members: Sequence[ProbeResponse]) -> Config:
-        former = self._disk.owner.member or 0
+        earlier_id = self._disk.owner.member or 0
         async with self._discovery.client(members, self._non_member_info) as zk:
             membership = await read_membership(zk)
             if not membership.members:
@@ -167,10 +212,10 @@ class MemberStartup:
                     "a standalone server is becoming an ensemble and is not in the configuration yet"
                 )
             records = await DiskRecords.read(zk)
-            if former in membership.members and not records.belongs_to_other_disk(
-                former, self._disk.owner.disk
+            if earlier_id in membership.members and not records.belongs_to_other_disk(
+                earlier_id, self._disk.owner.disk
             ):
-                me = former  # This member has lost its data, and may predate the disk records.
+                me = earlier_id  # This member has lost its data, and may predate the disk records.
                 await records.set_disk(me, self._disk.owner.disk)
             else:
                 # `met` lists the members whose starts a peer has recorded.
@@ -179,6 +224,7 @@ class MemberStartup:
                 me = await records.register(
                     self._disk.owner.disk, membership.members, limit, avoided=seen_ids
                 )
+        self._disk.set_former_addresses(parse_addresses(" ".join(peer.info.former for peer in members)))
         self._disk.set_member_id(me)
         log.info("joining", extra=fields(member=me, at=own_line, ensemble=members[0].info.ensemble))
         return replace(self._member_config(me, own_line), kept_members=membership)
@@ -193,6 +239,7 @@ class MemberStartup:
             reconfig_enabled=True,
             quorum_listen_on_all_ips=True,
             joins=True,
+            join_name=str(self._discovery),
         )
 
 

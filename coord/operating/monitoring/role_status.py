@@ -107,9 +107,10 @@ def _leader_metrics(replica: Replica, role: Leading, now_ms: int, *, disk_hangs:
     ]
 
 
-def why_waiting(peer: Peer, unreachable: Mapping[int, str]) -> str:
+def why_waiting(peer: Peer, unreachable: Mapping[int, str], why_recovering: str = "") -> str:
     """Return why a member is not serving, such as "no quorum; it cannot reach 2 (Connection refused)".
-    `unreachable` has the reason for each member to which this one cannot connect."""
+    `unreachable` has the reason for each member to which this one cannot connect, and `why_recovering` the
+    reason why it has lost its vote, if that is known."""
     if (refusal := peer.status().refusal) is not None:
         return f"its history has diverged from that of leader {refusal.leader}"
     if peer.leader is not None and not peer.elected:
@@ -123,7 +124,10 @@ def why_waiting(peer: Peer, unreachable: Mapping[int, str]) -> str:
     elif peer.status().abstains:
         why = "it could not keep a quorum synchronized, and is waiting for another leader"
     elif peer.epochs.recovering and peer.is_voter:
-        why = "its disk was empty, so it needs either a leader or all voters"
+        loss = why_recovering or "its disk was empty, damaged or an old copy"
+        why = f"{loss}, so it needs either a leader or all voters"
+        if not peer.status().is_new:  # Only new members can bootstrap an ensemble.
+            why = f"{loss}, so it has no vote until it has caught up with a leader"
     elif not peer.quorum.reached(voters - unreachable_voters.keys()):
         why = "no quorum"
     else:

@@ -253,7 +253,7 @@ class ServerView:
         """Why this member is not serving clients, or "" if it is serving or standalone."""
         if self.is_serving or not self.config.is_ensemble:
             return ""
-        return why_waiting(self._replica.peer, self.unreachable())
+        return why_waiting(self._replica.peer, self.unreachable(), self._replica.members.why_recovering)
 
     @property
     def peer_state(self) -> str:

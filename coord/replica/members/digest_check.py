@@ -80,6 +80,7 @@ class DigestCheck:
     def fail(self, zxid: int) -> None:
         """Raise `StateDiverged`, because this member's state differs from that of a quorum."""
         raise StateDiverged(
-            f"this member's state at zxid 0x{zxid:x} differs from the quorum's; if all members run the same "
-            "version of coord, its memory or disk has failed; restart it with an empty data directory"
+            f"this member's state at zxid 0x{zxid:x} differs from the quorum's; check that all members run "
+            "the same version of coord, and that `coord members` shows a leader. If so, this member's "
+            "memory or disk has failed: move its data directory away, and restart it"
         )

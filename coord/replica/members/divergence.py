@@ -15,6 +15,7 @@ import logging
 import re
 import shlex
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from coord.config import Config
@@ -50,6 +51,15 @@ def parse_lineage(text: str) -> Lineage:
         return UNKNOWN
     committed, *numbers = (int(number, 16) for number in re.split("[ =]", text))
     return Lineage(tuple(numbers[::2]), tuple(numbers[1::2]), committed)
+
+
+def how_to_compare(data_dir: Path | None) -> str:
+    """Return the advice that must precede any advice to discard the data of one side of a conflict."""
+    command = shlex.join(["coord", "inspect", str(data_dir or "DATA_DIR"), "--log"])
+    return (
+        f"first check which side is right: `{command}` lists a member's writes, so run it on both sides, and "
+        "compare the latest writes with what your applications did"
+    )
 
 
 def is_stale(ours: PeerInfo, theirs: PeerInfo) -> bool:
@@ -162,9 +172,9 @@ class DivergenceMonitor:
             "it_lacks": f"{missing:#x}",
             "its_history": _describe(theirs),
             "own_history": _describe(ours),
-            "to_recover": "decide which history to keep. Stop each member that has the other one, move its "
-            f"data away (here: {moves or 'it has none'}), and start it again. If the kept history has no "
-            "quorum, run `coord salvage --write` on one of its members",
+            "to_recover": f"{how_to_compare(config.data_dir)}. Then stop each member that has the wrong "
+            f"history, move its data away (here: {moves or 'it has none'}), and start it again. If the right "
+            "history has no quorum, run `coord salvage --write` on one of its members",
         }
 
 

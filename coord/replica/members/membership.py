@@ -21,6 +21,7 @@ from coord.errors import ConfigError, ErrorCode
 from coord.logs import fields
 from coord.replica.clients.session_tracker import is_local
 from coord.replica.interfaces import KnownStarts
+from coord.replica.members.deployment import Deployment
 from coord.replica.members.divergence import format_lineage
 from coord.replica.members.membership_changes import (
     LacksQuorum,
@@ -38,6 +39,7 @@ from coord.state.machine import Machine, Refused
 from coord.wire.jute import pack_int
 from coord.wire.log_entry import Batch, Request
 from coord.wire.records import Op
+from coord.zab.clock_epochs import is_clock_epoch
 from coord.zab.interfaces import PeerPolicy
 from coord.zab.leading import Leading
 from coord.zab.learner import LearnerPhase
@@ -69,6 +71,9 @@ class Members:
         """The server line that this member advertises."""
         self.starts: KnownStarts | None = None  # the server starts that the disk records; None without a disk
         self.zookeeper = MigrationZxids()
+        self.deployment = Deployment(config, peer, lambda: self.current)
+        self.why_recovering = ""
+        """What has happened to this member's disk, if it started without a vote and the reason is known."""
         peer.update_policy(
             PeerPolicy(
                 contacted_members=self.contacts,
@@ -84,6 +89,7 @@ class Members:
         self, ensemble: str, disk: str, starts: KnownStarts | None, zookeeper: MigrationZxids
     ) -> None:
         self.ensemble, self.disk, self.starts, self.zookeeper = ensemble, disk, starts, zookeeper
+        self.deployment.starts = starts
 
     def reload(self, unapplied: Iterable[Batch]) -> None:
         """Recompute the members from the state and the unapplied log, at startup or after a log rewrite."""
@@ -109,11 +115,11 @@ class Members:
         listed = self.are_in_log or (status.is_new and config.rules_max > FIRST)
         level = max(machine.feature_level, MEMBERS_LISTED if listed else FIRST)
         records = machine.tree.nodes.get(DISK_RECORDS)
-        ensembles = (records.data or b"").split() if records else []  # the ensemble's ids, past and present
+        configured, former = self.deployment.describe()
         return PeerInfo(
             ensemble=machine.ensemble or self.ensemble,
             created=records.ctime if records else 0,
-            generation=len(set(ensembles) - {machine.ensemble.encode()}),
+            generation=self._generation(),
             rules=level,
             rules_known=max(level, config.rules_max),
             members="\n".join(self.current.lines()),
@@ -127,7 +133,20 @@ class Members:
             guards=self._security,
             followed_by=" ".join(map(str, self._followed_by())),
             lineage=format_lineage(status.lineage),
+            configured=configured,
+            former=former,
+            join=config.join_name,
         )
+
+    def _generation(self) -> int:
+        """Return `PeerInfo.generation`. A count of earlier ids cannot order two restores of one backup."""
+        machine = self._machine
+        epoch = self._peer.epochs.accepted
+        if is_clock_epoch(epoch):
+            return epoch
+        records = machine.tree.nodes.get(DISK_RECORDS)
+        ensembles = (records.data or b"").split() if records else []  # the ensemble's ids, past and present
+        return len(set(ensembles) - {machine.ensemble.encode()})
 
     def missing_security(self) -> dict[int, list[str]]:
         """Return, for each member including this one, the security features that it lacks and another member
@@ -164,7 +183,10 @@ class Members:
         return self.peer_infos.get(member, PeerInfo()).speaks >= _CLIENT_NAMES_VERSION
 
     def contacts(self) -> Collection[int]:
-        return self.peer_infos.keys()
+        """Return the servers to ask for the leader, besides the members in the log. Those may all have been
+        replaced, and the log of a recovering member may list none."""
+        met = self.peer_infos.keys() if self._peer.epochs.recovering else self.connected()
+        return {*met, *self._config.members}
 
     def can_bootstrap_with(self, member: int) -> bool:
         """Whether the other member, whose disk is also empty, lists this one as a voter or sends no list."""

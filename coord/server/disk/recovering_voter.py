@@ -8,12 +8,17 @@ its vote when a leader has sent it the history, or when all other voters also ha
 An operator who knows that nothing was lost can override this, as in ZooKeeper: with a file ``initialize`` in
 dataDir, which counts for one start, or with ``db.autocreate=true`` (the default in ZooKeeper, not in coord).
 
+The file `recovering` has the reason in words, so that it can be reported after a restart, too.
+
 A sole voter cannot get its data from other members, so it refuses to start if it has lost any.
 """
 
 from __future__ import annotations
 
 import logging
+import re
+from contextlib import suppress
+from enum import Enum
 from pathlib import Path
 
 from coord.config import Config
@@ -22,8 +27,16 @@ from coord.logs import fields
 from coord.replica.members.membership_changes import membership_in
 from coord.state.machine import Machine
 from coord.storage import damaged_log, snapshots
-from coord.storage.files import StorageDamaged, UnknownFormat, fsync_directory, wrap_os_errors
-from coord.storage.metadata_files import SNAPSHOT_DIR, SavedEpochs, load_epochs, save_epochs, save_extent
+from coord.storage.files import StorageDamaged, UnknownFormat, delete_files, fsync_directory, wrap_os_errors
+from coord.storage.metadata_files import (
+    SNAPSHOT_DIR,
+    SavedEpochs,
+    load_epochs,
+    load_line,
+    save_epochs,
+    save_extent,
+    save_line,
+)
 from coord.wire.log_entry import Batch
 from coord.zab.history import epoch_of
 from coord.zab.interfaces import Epochs
@@ -31,6 +44,44 @@ from coord.zab.interfaces import Epochs
 log = logging.getLogger("coord.storage")
 
 INITIALIZE = "initialize"
+RECOVERING = "recovering"
+_SALVAGE = "stop all members, and run `coord salvage` on each to find the newest data"
+
+
+class VoteLoss(Enum):
+    """Why a member is recovering. The file `recovering` contains the name."""
+
+    EMPTY = "its disk was empty"
+    DAMAGED = "its disk was damaged or had lost files"
+    RESTORED = "its disk was restored from an old copy"
+    STALE = "its disk lacks writes that another member has committed"
+
+
+def record_vote_loss(coord_dir: Path, loss: VoteLoss) -> None:
+    """Raises `StorageFailed`."""
+    save_line(coord_dir / RECOVERING, loss.name)
+
+
+def why_recovering(coord_dir: Path, epochs: Epochs, *, is_empty: bool) -> str:
+    """Return why a starting member has no vote, or "" if it has one or the reason is unknown. Raises
+    `StorageFailed`."""
+    if not epochs.recovering:
+        delete_files([coord_dir / RECOVERING])
+        return ""
+    reason = recorded_vote_loss(coord_dir)
+    if not reason and is_empty:
+        record_vote_loss(coord_dir, VoteLoss.EMPTY)
+        return VoteLoss.EMPTY.value
+    return reason
+
+
+def recorded_vote_loss(coord_dir: Path) -> str:
+    """Return the reason in the file `recovering`, or "" if there is none. Raises `StorageFailed`."""
+    with suppress(StorageDamaged):
+        names = re.compile("|".join(VoteLoss.__members__))
+        if match := load_line(coord_dir / RECOVERING, names, "a reason"):
+            return VoteLoss[match[0]].value
+    return ""
 
 
 def has_other_voters(config: Config, machine: Machine, log_directory: Path) -> bool:
@@ -62,13 +113,14 @@ def repair_disk(coord_dir: Path, log_directory: Path, machine: Machine, damage: 
         raise
     except StorageDamaged:
         saved = None
+    record_vote_loss(coord_dir, VoteLoss.DAMAGED)
     # An accepted epoch of 0 would mean a new member, but this one has made promises.
     accepted = max(saved.accepted if saved else 0, epoch_of(machine.zxid), 1)
     save_epochs(coord_dir, SavedEpochs(accepted, saved.current if saved else accepted, recovering=True))
     # The damaged files of a member that could vote may be the last copy of a write, so keep them.
     voted = saved is None or not saved.recovering
     for path in reversed(damaged_snapshots):
-        with wrap_os_errors(path):
+        with wrap_os_errors(path), suppress(FileNotFoundError):
             if voted:
                 path.rename(path.with_name("snapshot.damaged"))  # the newest one is kept
             else:
@@ -112,7 +164,8 @@ def apply_initialize_file(config: Config, coord_dir: Path, saved: Epochs, *, wai
         elif not config.has_other_voters:
             log.info("the disk is empty: checking for an existing ensemble before bootstrapping one")
         else:
-            remedies = {"if_nobody_has_the_data": f"create {marker} and start again"}
+            remedy = f"create {marker} and start again" if saved.accepted == 0 else _SALVAGE
+            remedies = {"if_nobody_has_the_data": remedy}
             if config.kept_members is not None:
                 remedies["to_found_another_ensemble"] = f"delete {config.members_file} and start again"
             log.warning(

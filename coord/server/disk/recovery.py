@@ -32,11 +32,13 @@ from coord.replica.stats import ServerStats
 from coord.server.disk.disk_owner import claim_disk, ensemble_id_from_log, lock_directories, write_owner_files
 from coord.server.disk.migration_checks import check_migration, require_migrated_data
 from coord.server.disk.recovering_voter import (
-    INITIALIZE,
+    VoteLoss,
     apply_initialize_file,
     has_initialize_file,
     has_other_voters,
+    record_vote_loss,
     repair_disk,
+    why_recovering,
 )
 from coord.server.disk.restored_backup import REPORTED_BY_PEERS, StartTracker, record_start, restore_evidence
 from coord.server.disk.saved_membership import SavedMembership
@@ -84,6 +86,8 @@ class Recovered:
     """The random id in the file `owner`."""
     saved_membership: SavedMembership | None = None
     """The copy of the member list outside the data directory."""
+    why_recovering: str = ""
+    """What has happened to the disk, if the member has no vote and the reason is known."""
 
 
 @contextmanager
@@ -133,7 +137,8 @@ def recover(
             ensemble = machine.ensemble or owner.ensemble or ensemble_id_from_log(history)
             if ensemble and not owner.ensemble:
                 write_owner_files(*directories, owner._replace(ensemble=ensemble))
-            details = ensemble, starts, migration.zookeeper, stats, owner.disk, members
+            reason = why_recovering(coord_dir, epochs, is_empty=is_empty)
+            details = ensemble, starts, migration.zookeeper, stats, owner.disk, members, reason
             yield Recovered(peer, machine, disk, history, directory, *details)
 
 
@@ -207,11 +212,10 @@ def _open_log(
         if evidence and not saved.recovering and not has_initialize_file(coord_dir):
             # If other members reported the restore, other voters exist, even if this old log lists none.
             if evidence != REPORTED_BY_PEERS and not others_vote():
-                remedy = (
-                    f"restore the other one as well, or create {coord_dir.parent / INITIALIZE} if no data is "
-                    "missing"
-                )
+                remedy = "mount the matching disk, or run `coord salvage` to continue from what they contain"
                 raise StorageDamaged(coord_log_dir / "starts", 0, f"{evidence}; {remedy}")
+            if evidence != REPORTED_BY_PEERS:  # Otherwise the previous run has recorded the exact reason.
+                record_vote_loss(coord_dir, VoteLoss.RESTORED)
             log.warning("this disk has lost acknowledged writes", extra=fields(reason=evidence))
             saved = Epochs(max(saved.accepted, 1), saved.current, recovering=True)
     except BaseException:

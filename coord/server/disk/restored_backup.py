@@ -30,6 +30,7 @@ from coord.config.membership import Membership
 from coord.errors import ConfigError
 from coord.logs import fields
 from coord.replica.members.peer_info import PeerInfo
+from coord.server.disk.recovering_voter import VoteLoss, record_vote_loss
 from coord.server.threads import in_thread
 from coord.storage import metadata_files
 from coord.storage.files import RestartRequired, StorageDamaged, UnknownFormat
@@ -154,10 +155,14 @@ class StartTracker:
                 _save_starts(self._coord_dir, self._coord_log_dir, starts)
                 self._starts = starts
 
-    def _check_for_restore(self, member: int, peer_info: PeerInfo) -> None:
+    def unknown_starts(self, met: str) -> list[int]:
+        """Return this member's starts that another member's `met` lists, and that this disk has lost."""
         numbers = self._starts.numbers
-        reported = metadata_files.parse_peer_starts(peer_info.met).get(self._my_id, ())
-        unknown = [number for number in reported if number > numbers[0] and number not in numbers]
+        reported = metadata_files.parse_peer_starts(met).get(self._my_id, ())
+        return [number for number in reported if number > numbers[0] and number not in numbers]
+
+    def _check_for_restore(self, member: int, peer_info: PeerInfo) -> None:
+        unknown = self.unknown_starts(peer_info.met)
         if not unknown or self._is_restarting:
             return
         voters: frozenset[int] = frozenset()
@@ -169,7 +174,7 @@ class StartTracker:
                 extra=fields(told_by=member),
             )
             return
-        self._mark_restored(max(unknown))
+        self._mark_restored(VoteLoss.RESTORED, max(unknown))
         raise DiskRestored(
             f"member {member} has seen a later state of {self._coord_dir}, so it was restored from a backup"
         )
@@ -178,14 +183,15 @@ class StartTracker:
         """Record that the disk is an old copy, on evidence other than start numbers, and raise `DiskRestored`
         to restart the member. Do nothing if it is already restarting. Also raises `StorageFailed`."""
         if not self._is_restarting:
-            self._mark_restored()
+            self._mark_restored(VoteLoss.STALE)
             raise DiskRestored(f"{self._coord_dir} is stale: {reason}")
 
-    def _mark_restored(self, *unknown: int) -> None:
+    def _mark_restored(self, loss: VoteLoss, *unknown: int) -> None:
         self._is_restarting = True
         # Block the event loop, so that this member sends nothing until the mark is durable. The evidence may
         # not be reported again, because other members remember only the latest start numbers.
         with self._writing:
+            record_vote_loss(self._coord_dir, loss)
             _save_starts(
                 self._coord_dir, self._coord_log_dir, Starts((*self._starts.numbers, *unknown), restored=True)
             )

@@ -29,7 +29,7 @@ from coord.config.membership import Membership, have_same_quorums
 from coord.errors import ConfigError, CoordError
 from coord.logs import fields
 from coord.replica.members.peer_info import PeerInfo
-from coord.server.disk.recovering_voter import has_initialize_file
+from coord.server.disk.recovering_voter import VoteLoss, has_initialize_file, record_vote_loss
 from coord.storage.files import (
     RestartRequired,
     StorageDamaged,
@@ -80,13 +80,18 @@ class SavedMembership:
         """Whether the disk was restored from a time when this member was the sole voter."""
 
     @property
+    def in_use(self) -> Membership | None:
+        """The saved list without the changes from zoo.cfg, if it applies instead of a list in the log."""
+        return self._list if self.config.kept_members is not None else None
+
+    @property
     def must_wait_for_peers(self) -> bool:
         """Whether the disk is empty, and an existing ensemble may have yet to contact this member."""
         return self._is_new and self._file is not None and self.config.is_ensemble and not self._is_from_peer
 
     def reconcile(self, listed: Membership | None, coord_dir: Path, saved: Epochs) -> Epochs:
         """Compare the saved list with `listed`, the membership on the disk. Return the member's epochs,
-        marked as recovering if the member must not vote. Raises `MembershipMismatch`."""
+        marked as recovering if the member must not vote. Raises `MembershipMismatch` and `StorageFailed`."""
         known, where = (self._list, self._file) if self._is_new else (listed, coord_dir)
         if self._list is not None and listed is not None and self._list.version > listed.version:
             known, where = self._list, self._file
@@ -101,6 +106,7 @@ class SavedMembership:
                 f"{lines}"
             )
         if self.disk_is_outdated:
+            record_vote_loss(coord_dir, VoteLoss.RESTORED)
             log.warning(
                 "this disk has lost acknowledged writes",
                 extra=fields(reason=f"{self._file} lists members that joined later"),

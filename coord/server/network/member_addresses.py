@@ -3,28 +3,27 @@
 All members share the member list in the transaction log, but a member may be reachable under a different
 name, so its line in zoo.cfg is tried as well. If a member has moved or is in neither list, its address comes
 from its own handshake or from the lists of other members. The last resort is the host that it connected from.
+A *former address* is never used: it belongs to the original, if this member is a copy.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from coord.config import Config, Member
-from coord.config.membership import Membership
 from coord.config.values import InvalidValue, parse_member
-from coord.errors import ConfigError
+from coord.replica.members.deployment import Deployment, is_confirmed_by_file, used_lines
 from coord.replica.members.peer_info import PeerInfo
+from coord.server.network.member_sockets import is_this_machine
 from coord.zab.following import Following
 from coord.zab.peer import Peer
 
 
 class MemberAddresses:
-    def __init__(self, config: Config, in_log: Callable[[], Membership]) -> None:
-        """`in_log` returns the current membership in the log."""
+    def __init__(self, config: Config, deployment: Deployment) -> None:
+        self._deployment = deployment
         self._config = config
-        self._in_log = in_log
         self.peer_infos: dict[int, PeerInfo] = {}
         """By member id, the `PeerInfo` from the latest handshake."""
         self.source_hosts: dict[int, str] = {}
@@ -33,11 +32,18 @@ class MemberAddresses:
     def candidates(self, member: int) -> list[Member]:
         """Return the addresses at which to try the member. `PeerInfo.place` is its own server line."""
         advertised = _parse_server_line(self.peer_infos.get(member, PeerInfo()).place)
-        addresses = _distinct([*(members.get(member) for members in self._own_lists()), advertised])
-        addresses = addresses or self.listed(member)
-        if not addresses and advertised and member in self.source_hosts:
-            return [advertised._replace(host=self.source_hosts[member])]
-        return addresses
+        lists = [*self._own_lists(), {member: advertised} if advertised else {}]
+        addresses = self._usable(member, lists) or self._usable(member, self._lists_of_others())
+        if advertised is None or member not in self.source_hosts:
+            return addresses
+        # Without the recorded address, an outdated line in zoo.cfg may be all that is left.
+        has_former = any(address.member == member for address in self._deployment.former)
+        if addresses and not has_former:
+            return addresses
+        return _distinct([*addresses, advertised._replace(host=self.source_hosts[member])])
+
+    def _usable(self, member: int, lists: Iterable[Mapping[int, Member]]) -> list[Member]:
+        return _distinct(self._deployment.usable(members).get(member) for members in lists)
 
     def listed(self, member: int) -> list[Member]:
         """Return the member's addresses in this server's lists or, failing that, in other members' lists."""
@@ -56,17 +62,25 @@ class MemberAddresses:
     def _own_lists(self) -> list[Mapping[int, Member]]:
         """Return this server's member lists: the one in the log, the one in zoo.cfg, and the copy saved
         outside the data directory if it is newer than the log's."""
-        present, saved = self._in_log(), self._config.kept_members
+        present, saved = self._deployment.recorded(), self._config.kept_members
         lists = [present.members, self._config.members]
         return [*lists, saved.members] if saved and saved.version > present.version else lists
 
     def _lists_of_others(self) -> list[Mapping[int, Member]]:
         """Return the lists from the other members' handshakes. This member's log may be lost or outdated."""
-        lists = []
-        for peer_info in self.peer_infos.values():
-            with suppress(ConfigError):
-                lists.append(Membership.from_text(peer_info.members).members)
-        return lists
+        return [used_lines(peer_info) for peer_info in self.peer_infos.values()]
+
+
+async def has_moved(config: Config, recorded: Mapping[int, Member]) -> bool:
+    """Whether a static member is no longer at the address that its data records."""
+    me = config.reader_of or config.my_id
+    if is_confirmed_by_file(me, config.members, recorded):
+        return False
+    own_line = config.members[me]
+    listed = recorded.get(me)
+    if own_line.has_reachable_host or listed is None or listed.election_port != own_line.election_port:
+        return True
+    return not await is_this_machine(listed.host)
 
 
 def advertised_host(server_line: str) -> str:

@@ -10,6 +10,7 @@ and end, and `update` carries that out in each loop iteration.
 - A follower without a link to its leader keeps trying to open one.
 - The peer is notified at once when a link closes, so a crashed process is detected without a timeout.
 - Host names are resolved for each attempt, and a member also listens on any new address of its own name.
+- A copy of this ensemble on other machines is rejected.
 - A client that connects to the election port and knows the members' secret is served there.
 """
 
@@ -25,7 +26,6 @@ from functools import partial
 import trio
 
 from coord.config import Config
-from coord.config.membership import Membership
 from coord.config.security_features import members_need_certificates
 from coord.errors import ProtocolError
 from coord.limits import (
@@ -37,6 +37,7 @@ from coord.limits import (
 from coord.listening import is_ip_address, warn_if_loopback
 from coord.logs import fields
 from coord.replica.interfaces import IterationRunner
+from coord.replica.members.deployment import Deployment
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected
 from coord.server.backoff import Backoff
 from coord.server.environment import Environment
@@ -82,12 +83,12 @@ class MemberNetwork:
         sockets: SocketSelector,
         environment: Environment,
         *,
-        listed: Callable[[], Membership] | None = None,
+        deployment: Deployment | None = None,
         own_info: OwnPeerInfo = PeerInfo,
         on_handshake: Callable[[int, PeerInfo], Awaitable[None]] | None = None,
         serve_client: Callable[[trio.abc.Stream, str], Awaitable[None]] | None = None,
     ) -> None:
-        """`sockets` watches the links. `listed` returns the membership in the log, and defaults to zoo.cfg's.
+        """`sockets` watches the links. `deployment` has the addresses in the log, and defaults to zoo.cfg's.
         `own_info` returns this member's `PeerInfo`. `on_handshake` is awaited after a member has
         authenticated, before any of its messages is processed. `serve_client` serves a client's stream, given
         its host; if it is None, clients are rejected."""
@@ -99,11 +100,11 @@ class MemberNetwork:
         self._me = Identity(config.my_id, config.member_secret)
         self._tls = MemberTls(config, trio.current_time)
         self._upstream = UpstreamChooser(config, peer)
-        self._own_info = lambda: replace(own_info(), dials_back=True)
+        self._own_info: OwnPeerInfo = lambda: replace(own_info(), dials_back=True)
         self._on_handshake = on_handshake or _ignore_handshake
-        is_authenticated = config.member_secret is not None or members_need_certificates(config)
-        self._serve_client = serve_client if is_authenticated else None
-        self._addresses = MemberAddresses(config, listed or (lambda: config.membership))
+        self._serve_client = serve_client if _members_authenticate(config) else None
+        self._deployment = deployment or Deployment(config, peer, lambda: config.membership)
+        self._addresses = MemberAddresses(config, self._deployment)
         self.peer_infos = self._addresses.peer_infos
         peer.update_policy(PeerPolicy(is_known=lambda member: bool(self._addresses.candidates(member))))
         self._nursery: trio.Nursery | None = None
@@ -195,6 +196,8 @@ class MemberNetwork:
         if role is not self._role:
             self._role = role
             self._link_scope.cancel()
+            if role.leader is not None:
+                self._close_vote_connections(keep=self._receiving)
             if isinstance(role, Following):
                 self._link_scope = trio.CancelScope()
                 self._nursery.start_soon(self._keep_link, role.leader, self._link_scope)
@@ -247,9 +250,10 @@ class MemberNetwork:
             self._nursery.start_soon(_run_in, scope, connection)
         return self._vote_connections[member][0]
 
-    def _close_vote_connections(self) -> None:
-        """Close the vote connections to removed members. One is reopened if such a member needs a reply."""
-        for member in self._vote_connections.keys() - self._other_members:
+    def _close_vote_connections(self, keep: Collection[int] = ()) -> None:
+        """Close the vote connections to servers that the log does not list, except those in `keep`. One is
+        reopened if such a server needs a reply, or is asked for the leader."""
+        for member in self._vote_connections.keys() - self._other_members.union(keep):
             _, scope = self._vote_connections.pop(member)
             scope.cancel()
 
@@ -288,10 +292,10 @@ class MemberNetwork:
         try:
             set_socket_options(stream)
             wrapped = await self._tls.connect(wrapped, member.host)
-            self.peer_infos[other] = await initiate_handshake(
-                wrapped, self._me, purpose, other, self._own_info
-            )
-            await self._on_handshake(other, self.peer_infos[other])
+            peer_info = await initiate_handshake(wrapped, self._me, purpose, other, self._own_info)
+            self._deployment.reject_copy(self._own_info(), other, peer_info)
+            self.peer_infos[other] = peer_info
+            await self._on_handshake(other, peer_info)
         except BaseException as error:
             await trio.aclose_forcefully(wrapped)
             if isinstance(error, (PeerRejected, OSError)):
@@ -365,8 +369,10 @@ class MemberNetwork:
     async def _check_peer(
         self, stream: trio.abc.Stream, address: str, member: int, peer_info: PeerInfo
     ) -> None:
-        """Raise `PeerRejected` if a different server with this id is already connected, or if the certificate
-        is not for the member's host."""
+        """Raise `PeerRejected` if the server is a copy, if a different server with this id is already
+        connected, or if the certificate is not for the member's host."""
+        if member != UNKNOWN_ID:
+            self._deployment.reject_copy(self._own_info(), member, peer_info)
         known, where = self._last_incoming.get(member, (PeerInfo(), ""))
         has_another_disk = known.disk and peer_info.disk and known.disk != peer_info.disk
         # A clone has the same disk id, but another `start` (a number unique to each run). A restarted server
@@ -462,6 +468,10 @@ class MemberNetwork:
         elif now - self._pinged >= 2 * self._config.heartbeat_ms / 1000:
             self._pinged = now
             self._peer.send(link, Pong(0))
+
+
+def _members_authenticate(config: Config) -> bool:
+    return config.member_secret is not None or members_need_certificates(config)
 
 
 async def _ignore_handshake(_member: int, _own_info: PeerInfo) -> None:

@@ -12,9 +12,9 @@ from typing import Final, TypeAlias
 
 import trio
 
-from coord.limits import MEMBER_TCP_TIMEOUT_SECONDS
+from coord.limits import MEMBER_CONNECT_SECONDS, MEMBER_TCP_TIMEOUT_SECONDS
+from coord.listening import is_ip_address, set_option
 from coord.listening import listen as open_port
-from coord.listening import set_option
 from coord.logs import fields
 
 log = logging.getLogger("coord.peers")
@@ -27,6 +27,8 @@ RESOLVE_SECONDS: Final = 2.0
 CONNECT_ERRORS = (OSError, UnicodeError, RuntimeError, trio.TooSlowError)
 """`UnicodeError` means an invalid name (zk..example), and `RuntimeError` no thread for the DNS lookup."""
 
+_OWN_NAME_ADDRESSES: Final = ("127.0.0.1", "127.0.1.1", "::1")
+"""The addresses to which distributions map a machine's own name in /etc/hosts."""
 _ADDRESS_UNAVAILABLE = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """The errors for an address that this host lacks, such as the IPv6 address of `localhost` without IPv6."""
 
@@ -43,6 +45,30 @@ async def listen(stack: AsyncExitStack, host: str | None, port: int) -> list[tri
     for listener in listeners:
         stack.push_async_callback(trio.aclose_forcefully, listener)
     return listeners
+
+
+async def local_addresses_of(host: str) -> list[str] | None:
+    """Return those addresses of the host that this machine has, or None if the host does not resolve."""
+    try:
+        with trio.fail_after(MEMBER_CONNECT_SECONDS):
+            entries = await trio.socket.getaddrinfo(host, 0, type=trio.socket.SOCK_STREAM)
+    except CONNECT_ERRORS:
+        return None
+    addresses = []
+    for family, kind, _, _, address in entries:
+        with suppress(OSError), trio.socket.socket(family, kind) as sock:
+            await sock.bind(address)
+            addresses.append(str(address[0]))
+    return addresses
+
+
+async def is_this_machine(host: str) -> bool:
+    """Whether other members that connect to the host reach this machine, as far as this machine can tell. A
+    host name that /etc/hosts maps to loopback does not count, because a cloned machine inherits that file."""
+    addresses = await local_addresses_of(host) or []
+    if is_ip_address(host) or host.lower() == "localhost":
+        return bool(addresses)
+    return any(address not in _OWN_NAME_ADDRESSES for address in addresses)
 
 
 async def listen_on_new_addresses(

@@ -43,7 +43,6 @@ from tests.support.network import (
     CLIENT_PORT,
     ELECTION_PORT,
     PEER_PORT,
-    SERVICE_NAME,
     Network,
     current_host,
 )
@@ -94,9 +93,11 @@ class Machine:
     """A host with a directory, which holds zoo.cfg, the saved members file and dataDir."""
 
     def __init__(self, cluster: Cluster, number: int) -> None:
-        self.name = f"zk{number}"
+        self.name = f"{cluster.name}{number}"
         self.member_id = number
         """Used only in a static ensemble."""
+        self.own_host = ""
+        """The host in its own line of its zoo.cfg, if the other members know it by another one."""
         self.host = cluster.network.add_host(f"{self.name}.test")
         self.directory = cluster.directory / self.name
         self.zoo_cfg = self.directory / "zoo.cfg"
@@ -115,7 +116,8 @@ class Machine:
         if self._cluster.joined:
             lines.append(f"clientPort={CLIENT_PORT}")
         else:
-            lines += [member.server_line for member in members]
+            own_line = self.server_line.replace(self.host.name, self.own_host or self.host.name)
+            lines += [own_line if member is self else member.server_line for member in members]
             (self.data_dir / "myid").write_text(f"{self.member_id}\n")
         self.zoo_cfg.write_text(_SETTINGS + "\n".join(lines) + "\n")
 
@@ -155,7 +157,7 @@ class Machine:
         if not self._cluster.joined:
             await Supervisor(config, environment, hooks=OperatorHooks).run()
             return
-        member = create_joined_member(config, self.zoo_cfg, SERVICE_NAME, environment=environment)
+        member = create_joined_member(config, self.zoo_cfg, self._cluster.join_name, environment=environment)
 
         async def run_until(end: Callable[[], Awaitable[object]]) -> None:
             async with trio.open_nursery() as nursery:
@@ -176,7 +178,11 @@ class Machine:
 
 
 class Cluster:
-    def __init__(self, directory: Path, nursery: trio.Nursery, network: Network, *, joined: bool) -> None:
+    def __init__(
+        self, directory: Path, nursery: trio.Nursery, network: Network, *, joined: bool, name: str = "zk"
+    ) -> None:
+        self.name = name
+        self.join_name = f"{name}.test"
         self.directory, self.nursery, self.network, self.joined = directory, nursery, network, joined
         self.secret_file = directory / "secret"
         self.secret_file.touch(0o600)

@@ -75,6 +75,8 @@ class LeaderElector:
         self._bounced: dict[TopicPartition, frozenset[int]] = {}
         """The restarts that we have seen. Comparing zxids would miss one between our read and our write."""
         self._unconfirmed: dict[TopicPartition, Decision] = {}  # the write failed, or its reply was lost
+        self._bounced_before_write: set[TopicPartition] = set()
+        """The partitions whose unconfirmed write has taken all their `_bounced` brokers into account."""
         self._offline: set[TopicPartition] = set()  # the partitions that have been logged as offline
 
     @property
@@ -100,6 +102,7 @@ class LeaderElector:
         affected = self._partitions_on(changed) if changed else set()
         for key in affected if bounced else ():
             self._bounced[key] = bounced.union(self._bounced.get(key, ()))
+            self._bounced_before_write.discard(key)
         self.enqueue(sorted(affected))
         return affected
 
@@ -238,6 +241,7 @@ class LeaderElector:
         self._cache.invalidate_states(decision.key for decision in decisions)
         for decision in decisions:
             self._cache.invalidate_topic(decision.key.topic)
+            self._bounced_before_write.add(decision.key)
         self.enqueue(keys)
 
     # -- reporting ----------------------------------------------------------------------------------
@@ -249,6 +253,9 @@ class LeaderElector:
             decision, stored = self._unconfirmed.pop(key, None), self._cache.states.get(key)
             if decision is not None and stored is not None and stored.state == decision.new:
                 applied.append(decision)
+                if key in self._bounced_before_write:
+                    self._bounced.pop(key, None)  # or the same restart would depose the broker again
+            self._bounced_before_write.discard(key)
         self._report(applied)
 
     def _report(self, decisions: Sequence[Decision]) -> None:

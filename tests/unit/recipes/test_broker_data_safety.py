@@ -181,3 +181,27 @@ async def test_the_controller_logs_its_decisions(zk: Client, caplog: pytest.LogC
         "unclean election for orders-0: broker 2 leads, and loses any data that only the brokers [1] have",
     ]
     assert "the controller updated partitions: 1 with a new leader, 0 with only a new ISR" in caplog.messages
+
+
+async def test_a_restart_is_handled_once_although_the_replies_to_the_controller_are_lost(zk, hosts):
+    topics = Topics(zk)
+    async with (
+        open_proxy(hosts) as proxy,
+        coord.connect(proxy.hosts, timeout=30) as own,
+        controlled(own, assume_in_sync=True),
+        broker(zk, 2),
+    ):
+        async with broker(zk, 1):
+            await topics.create("orders", {0: [1, 2]})
+            before = await until_led(topics, 1)
+            await trio.sleep(1)
+            proxy.close()
+        async with broker(zk, 1):
+            for _ in range(2):  # the write that removes broker 1, and the one that elects it again
+                proxy.swallow_reply(Op.MULTI, then_closed=True)
+                proxy.reopen()
+                await proxy.lost.wait()
+            proxy.reopen()
+            await trio.sleep(5)
+            after = await topics.state(ORDERS)
+    assert (after.leader, after.leader_epoch) == (1, before.leader_epoch + 2)

@@ -44,6 +44,7 @@ api_modules = {
 # Classes that methods return, but that users never import.
 api_supporting_classes = {
     "recipes": [
+        "coord.recipes.base.fence.CollectedWrites",
         "coord.recipes.base.fence.FencedTransaction",
         "coord.recipes.queues.item.Consumption",
         "coord.recipes.timetables.run.RunTransaction",
@@ -64,6 +65,7 @@ autodoc_mock_imports = ["apscheduler", "celery", "django", "kombu", "torch"]
 nitpicky = True
 nitpick_ignore_regex = [  # internal or third-party types that appear in signatures
     ("py:class", r"coord\.recipes\.base\.grant\.OwnZnode"),
+    ("py:class", r"coord\.recipes\.kafka\.topic_cache\.StoredState"),
     ("py:class", r"coord\.(server|bridge|testing|contrib)\..*"),
     ("py:class", r"(starlette|torch)\..*"),
     ("py:class", r"coord\.security\.tls_settings\.Store"),

@@ -50,5 +50,6 @@ class KnownStarts(Protocol):
     def met(self) -> str:
         """The starts of other members that this member's disk has recorded."""
 
-    def unknown_starts(self, met: str) -> list[int]:
-        """Return this member's starts that another member's `met` lists, and that this disk has lost."""
+    def unknown_starts(self, met: str, *, as_outsider: bool = False) -> list[int]:
+        """Return this member's starts that another member's `met` lists, and that this disk has lost.
+        `as_outsider` includes those that it recorded while this member was in another deployment."""

@@ -27,7 +27,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from coord.config import Config
-from coord.config.membership import Membership
 from coord.logs import fields
 from coord.replica import iteration
 from coord.replica.audit import Audit
@@ -42,7 +41,7 @@ from coord.server.disk.free_space import limit_segment_size
 from coord.server.disk.history_reader import HistoryReader
 from coord.server.disk.maintenance import PurgeLimit, Scrubber, run_snapshots
 from coord.server.disk.recovery import Recovered, recover
-from coord.server.disk.saved_membership import check_for_newer_membership
+from coord.server.disk.saved_membership import SavedMembership, check_for_newer_membership
 from coord.server.disk.writer import Disk, MemoryDisk
 from coord.server.environment import Environment
 from coord.server.log_ages import LogAges
@@ -171,6 +170,7 @@ class Server:
         self._load_member_state(recovered)
         if config.is_ensemble:
             recovered.peer.update_policy(PeerPolicy(new_epoch_tag=self._new_tag))
+            await self._check_for_move(saved)
         self._recovered = True
         self._disk.has_only_writers = self.replica.clients.has_only_writers
         with (
@@ -187,7 +187,6 @@ class Server:
                 self._disk.wake_loop = sockets.waker(self._take_completed_write)
                 nursery.start_soon(sockets.run)
                 if config.is_ensemble:
-                    await self._check_for_move(saved.in_use if saved else None)
                     await self._start_member_network(nursery, sockets)
                     nursery.start_soon(run_zab_timer, self)
                 nursery.start_soon(self._run_pending_work)  # applying a long log takes several iterations
@@ -208,8 +207,7 @@ class Server:
         members.load_disk_state(recovered.ensemble, recovered.disk_id, recovered.starts, recovered.zookeeper)
         members.why_recovering = recovered.why_recovering
         self._starts = recovered.starts
-        coord_dir = recovered.snapshot_directory and recovered.snapshot_directory.parent
-        self._former_file = FormerAddressFile(coord_dir, members.deployment)
+        self._former_file = FormerAddressFile(self.config, members.deployment)
         self._divergence = DivergenceMonitor(self.config, recovered.peer, members.peer_info)
 
     async def _accept_clients(
@@ -241,16 +239,15 @@ class Server:
             writes = disk.monitor.watermark_writes
             nursery.start_soon(save_watermark_periodically, replica.peer, directory.parent, writes)
 
-    async def _check_for_move(self, saved: Membership | None) -> None:
-        """Determine a static member's former addresses, before it connects to anyone. `saved` is the member
-        list that applies instead of the log's. A joined member makes this check before its server starts."""
+    async def _check_for_move(self, saved: SavedMembership | None) -> None:
+        """Determine this member's former addresses, before it connects to anyone."""
         from coord.server.network.member_addresses import has_moved
 
-        if self.config.joins:
-            return
+        if self.config.joins and not (saved and saved.was_missing):
+            return  # The member has made this check with its saved list, before its first probe.
         members = self.replica.members
         deployment = members.deployment
-        recorded = (saved or members.current).members
+        recorded = ((saved.in_use if saved else None) or members.current).members
         moved = await has_moved(self.config, recorded)
         deployment.former = former_at_start(
             deployment.former, deployment.configured, addresses_in(recorded), has_moved=moved
@@ -288,15 +285,16 @@ class Server:
         returns. Raises `NewerMembership`, `DiskRestored` or `StorageFailed`."""
         if self.config.members_file is not None and self.replica.peer.status().is_new:
             check_for_newer_membership(self.config, member, peer_info)
-        if self._take_evidence(member, peer_info):
-            self._check_divergence()
-            if self._starts is not None:
-                await self._starts.record_peer(member, peer_info)
+        is_trusted = self._learn_from(member, peer_info)
+        self._check_divergence()
+        if self._starts is not None:
+            record = self._starts.record_peer if is_trusted else self._starts.record_outsider
+            await record(member, peer_info)
         await self._former_file.save()
 
-    def _take_evidence(self, member: int, peer_info: PeerInfo) -> bool:
-        """Learn from another member's `PeerInfo`. Return False if it is an outsider, whose reports must not
-        mark this member's disk."""
+    def _learn_from(self, member: int, peer_info: PeerInfo) -> bool:
+        """Update the former addresses, and keep the other member's lineage as evidence. Return False, and
+        ignore the lineage, if that member is an outsider."""
         members = self.replica.members
         own_info = members.peer_info()
         members.deployment.learn_from(own_info, member, peer_info)
@@ -344,7 +342,7 @@ class Server:
 
     def update_peer_info(self, member: int, peer_info: PeerInfo) -> None:
         """Record a member's self-description, with its address, that arrived outside the member network."""
-        self._take_evidence(member, peer_info)
+        self._learn_from(member, peer_info)
         if self._network is not None and member != self.config.my_id and member > 0:
             self._network.update_peer_info(member, peer_info)
 

@@ -35,7 +35,7 @@ from coord.operating.joining.discovery import (
 )
 from coord.replica.members.deployment import Deployment, MemberAddress
 from coord.replica.members.peer_info import OwnPeerInfo
-from coord.server.network.member_sockets import is_this_machine, local_addresses_of
+from coord.server.network.member_sockets import local_addresses_of, own_addresses_of
 
 if TYPE_CHECKING:
     from coord.server.server import Server
@@ -199,7 +199,7 @@ class AdvertisedAddress:
         """Whether this server is still at the address that its saved configuration lists."""
         if self.is_explicit:
             return MemberAddress.of(0, listed) == MemberAddress.of(0, self.current)
-        return await is_this_machine(listed.host)
+        return listed.has_reachable_host and bool(await own_addresses_of(listed.host))
 
     async def resume(self, listed: Member | None) -> Member:
         """Return the address for a member that restarts. `listed` is its entry in the saved configuration.
@@ -305,7 +305,7 @@ class AdvertisedAddress:
 
     async def _check(self, address: Member, probed: ProbeResults, own_info: OwnPeerInfo) -> _Check:
         is_former = self._deployment is not None and self._deployment.is_own_former(address)
-        if is_former and not self.is_explicit and not await is_this_machine(address.host):
+        if is_former and not self.is_explicit and not await own_addresses_of(address.host):
             # If this server is a copy, its original would answer there, with the same disk id.
             return _Check(address, 0, ["this machine does not have that address"])
         peers = [peer for peer in probed.responses if peer.info.disk != self._disk]

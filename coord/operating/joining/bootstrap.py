@@ -139,7 +139,7 @@ class WaitingServer:
         Return None if this server bootstraps one instead."""
         logged, remind_at = "", -inf
         while not self._bootstrapped.is_set():
-            probed = self._discovery.without_strays(await self._probe())
+            probed = self._discovery.without_outsiders(await self._probe())
             ensembles = probed.ensembles
             if len(ensembles) == 1 and not self._has_data:
                 return probed.members

@@ -120,8 +120,8 @@ class ProbeResults:
     """The reason why the handshake was rejected, by address."""
     resolved: set[str] = field(default_factory=set)
     """All IP addresses that were probed, or skipped as former addresses."""
-    copies: list[ProbeResponse] = field(default_factory=list)
-    """The responses of a copy of this member's ensemble, which are not in `responses`."""
+    outsiders: list[ProbeResponse] = field(default_factory=list)
+    """The responses of other deployments with this member's ensemble id, which are not in `responses`."""
 
     @property
     def ensembles(self) -> dict[str, str]:
@@ -141,6 +141,8 @@ class Discovery:
         self._tls = MemberTls(config, trio.current_time)
         self.advertised: Member | None = None
         """This server's address. If it has a host name, peers check the certificate against that."""
+        self.is_for_a_copy = False
+        """Whether this server has both another address and another --join value than its disk records."""
 
     def __str__(self) -> str:
         return ",".join(map(str, self._hosts))
@@ -166,8 +168,12 @@ class Discovery:
     async def probe_ensemble(
         self, members: Members, extra: Iterable[Member] = (), own_info: OwnPeerInfo | None = None
     ) -> ProbeResults:
-        """Probe the --join name, the addresses that a running member uses, and `extra`. The responses of a
-        copy of its ensemble are set aside. `own_info` returns a `PeerInfo` to send instead of its own."""
+        """Probe the --join name, the addresses that a running member uses, and `extra`. `own_info` returns a
+        `PeerInfo` to send instead of its own.
+
+        Outsiders with its ensemble's id are set aside. However, a member that has moved may be an outsider to
+        its own peers, if they have other --join hosts. It then takes their addresses.
+        """
         deployment = members.deployment
         recorded = deployment.usable(members.current.members)
         results = await self.probe(own_info or members.peer_info, [*recorded.values(), *extra])
@@ -178,26 +184,26 @@ class Discovery:
             is_outsider = deployment.is_outsider(ours, peer.member, peer.info)
             if peer.info.ensemble != ours.ensemble or not is_outsider:
                 continue
-            if deployment.has_moved and not deployment.has_own_history(peer.info):
-                # This member's --join name has led to a peer that was started with other hosts.
+            may_be_lost = deployment.awaits_new_address and not self.is_for_a_copy
+            if may_be_lost and not deployment.has_own_history(peer.info):
                 deployment.use_addresses_of(peer.member, peer.info)
             else:
                 results.responses.remove(peer)
-                results.copies.append(peer)
+                results.outsiders.append(peer)
         return results
 
-    def without_strays(self, probed: ProbeResults) -> ProbeResults:
+    def without_outsiders(self, probed: ProbeResults) -> ProbeResults:
         """If some members were started with this --join name, omit those that were started with another one.
         They are probably in the DNS record by mistake."""
         ours = PeerInfo(join=str(self))
         named = [peer for peer in probed.members if share_join_host(ours, peer.info)]
-        strays = [peer for peer in probed.members if peer.info.join and peer not in named]
+        others = [peer for peer in probed.members if peer.info.join and peer not in named]
         if not named:
             return probed
         # Members of one deployment may have different lists of hosts, but record the same configuration.
         configurations = {(peer.info.ensemble, peer.info.members) for peer in named}
-        strays = [peer for peer in strays if (peer.info.ensemble, peer.info.members) not in configurations]
-        return replace(probed, responses=[peer for peer in probed.responses if peer not in strays])
+        others = [peer for peer in others if (peer.info.ensemble, peer.info.members) not in configurations]
+        return replace(probed, responses=[peer for peer in probed.responses if peer not in others])
 
     async def probe_address(self, address: Member, own_info: OwnPeerInfo) -> ProbeResults:
         results = ProbeResults()

@@ -8,12 +8,14 @@ replicated side.
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
+from urllib.parse import quote, unquote
 
 from coord.config import Config
 from coord.config.membership import Membership
@@ -22,7 +24,7 @@ from coord.replica.members.deployment import Addresses
 from coord.replica.members.divergence import how_to_compare
 from coord.replica.members.peer_info import DISK_RECORDS
 from coord.server.disk.disk_owner import claim_disk, lock_directories, write_owner_files
-from coord.server.disk.former_addresses import load_former, save_former
+from coord.server.disk.former_addresses import FORMER, load_former, save_former
 from coord.server.disk.recovering_voter import INITIALIZE, has_initialize_file, recorded_vote_loss
 from coord.server.disk.saved_membership import parse_members_file
 from coord.storage import metadata_files
@@ -37,6 +39,8 @@ if TYPE_CHECKING:
 MEMBERS_FILE: Final = "members"
 """The saved configuration, in dataDir/coord. A member with server lines in zoo.cfg keeps it outside the data
 directory, because it cannot discover the other members after it has lost its disk."""
+JOIN_FILE: Final = "join"
+"""The --join value, in dataDir/coord. A member that has moved and has another value is a copy."""
 FENCE_FILE: Final = "stopped"
 """While this file is in dataDir/coord, the member does not serve. It contains the reason."""
 
@@ -101,12 +105,24 @@ class MemberDisk:
 
     def former_addresses(self) -> Addresses:
         """Return the recorded addresses that this member must not use. Raises `StorageFailed`."""
-        return load_former(self.directory)
+        return load_former(self.directory / FORMER)
 
     def set_former_addresses(self, former: Addresses) -> None:
         """Raises `StorageFailed`."""
         if former != self.former_addresses():
-            save_former(self.directory, former)
+            save_former(self.directory / FORMER, former)
+
+    def join_name(self) -> str:
+        """Return the --join value that this member had at its recorded address, or "" if it is unknown."""
+        with suppress(StorageDamaged):
+            match = metadata_files.load_line(self.directory / JOIN_FILE, re.compile(".*"), "a --join value")
+            return unquote(match[0]) if match else ""
+        return ""
+
+    def set_join_name(self, name: str) -> None:
+        """Raises `StorageFailed`."""
+        if name != self.join_name():
+            metadata_files.save_line(self.directory / JOIN_FILE, quote(name, safe=":,"))
 
     def saved_membership(self) -> Membership:
         return saved_membership_in(self.directory)

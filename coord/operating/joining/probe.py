@@ -90,15 +90,15 @@ class ConflictProbe:
         same = [peer for peer in probed.members if peer.info.ensemble == mine.ensemble]
         own_responses = [peer for peer in same if peer.info.start in own_runs]
         others = [peer for peer in same if peer.info.start not in own_runs]
-        insiders = [peer for peer in others if is_same_deployment(me, mine, peer.member, peer.info)]
+        trusted = [peer for peer in others if is_same_deployment(me, mine, peer.member, peer.info)]
         foreign = self._rivals(me, mine, probed)
-        self._report(me, mine, foreign, insiders)
-        self._report_strays(mine, foreign, probed)
+        self._report(me, mine, foreign, trusted)
+        self._report_outsiders(mine, foreign, probed)
         # This member may lag behind its ensemble, so use the configuration with the highest version.
-        newest = max([mine, *(peer.info for peer in insiders)], key=attrgetter("listed", "members"))
+        newest = max([mine, *(peer.info for peer in trusted)], key=attrgetter("listed", "members"))
         mine = replace(mine, members=newest.members)
         if conflict := _preferred_ensemble(mine, foreign) or _preferred_clone(
-            me, mine, own_responses, insiders
+            me, mine, own_responses, trusted
         ):
             return conflict
         # A member with an empty disk does not know its ensemble yet, and its configuration may be outdated.
@@ -126,10 +126,12 @@ class ConflictProbe:
         }
         return [peer for peer in probed.responses if peer.info.ensemble in rivals]
 
-    def _report_strays(self, mine: PeerInfo, rivals: Sequence[ProbeResponse], probed: ProbeResults) -> None:
+    def _report_outsiders(
+        self, mine: PeerInfo, rivals: Sequence[ProbeResponse], probed: ProbeResults
+    ) -> None:
         """Log the servers that are at the --join name by mistake, each once a minute."""
         now_ms = int(trio.current_time() * 1000)
-        copies = filter(self._discovery.is_from_join_name, probed.copies)
+        copies = filter(self._discovery.is_from_join_name, probed.outsiders)
         for peer in (*self._other_ensembles(mine, probed), *copies):
             if peer not in rivals and self._log_throttle.admit(peer.address, now_ms) is not None:
                 log.warning(

@@ -39,6 +39,7 @@ from coord.replica.members.deployment import (
     former_at_start,
     is_same_deployment,
     parse_addresses,
+    share_join_host,
     without_former,
 )
 from coord.replica.members.divergence import how_to_compare
@@ -110,6 +111,7 @@ class MemberStartup:
         disk = self._disk
         if disk.has_data and disk.owner.member is not None:
             return await self._restart(disk.owner.member)
+        disk.set_join_name(str(self._discovery))
         port = self._address.ports.election_port
         self._waiting = waiting = WaitingServer(
             *(self._config, self._discovery, disk.owner.disk, port, self._timings),
@@ -166,6 +168,12 @@ class MemberStartup:
         self._disk.set_former_addresses(former)
         if moved and former:
             log_move(former)
+        stored = PeerInfo(join=self._disk.join_name())
+        current = PeerInfo(join=str(self._discovery))
+        if moved and stored.join and not share_join_host(stored, current):
+            self._discovery.is_for_a_copy = True
+        else:
+            self._disk.set_join_name(current.join)
 
     async def _probe_deployment(self, config: Config, saved: Membership) -> ProbeResults:
         """Probe the --join name and the saved addresses, and omit the servers of other deployments."""
@@ -180,10 +188,10 @@ class MemberStartup:
         probed = await self._discovery.probe(
             self._non_member_info, without_former(saved.members, former).values()
         )
-        insiders = [
+        trusted = [
             peer for peer in probed.members if is_same_deployment(config.my_id, ours, peer.member, peer.info)
         ]
-        return replace(probed, responses=insiders)
+        return replace(probed, responses=trusted)
 
     async def _wait_for_clone_to_stop(self, config: Config, saved: Membership) -> ProbeResults:
         """Probe until no other server has this member's id, or set `conflict`. The other server may be this

@@ -72,16 +72,9 @@ def parse_addresses(text: str) -> Addresses:
 # -- former addresses ----------------------------------------------------------------------------------
 
 
-def is_confirmed_by_file(me: int, configured: Mapping[int, Member], recorded: Mapping[int, Member]) -> bool:
-    """Whether the server lines in zoo.cfg show that member `me` still belongs at the recorded addresses.
-
-    Its own line may have a wildcard or a private address. The other lines then decide: they must confirm at
-    least one recorded address, and at least as many as they contradict.
-    """
-    confirmed = {address.member for address in addresses_in(configured) & addresses_in(recorded)}
-    explicit = {member for member, line in configured.items() if line.has_reachable_host}
-    contradicted = (explicit & recorded.keys()) - confirmed
-    return me in confirmed or len(confirmed) >= max(len(contradicted), 1)
+def confirms_any(configured: Mapping[int, Member], recorded: Mapping[int, Member]) -> bool:
+    """Whether a server line in zoo.cfg has a recorded address. A wildcard confirms nothing."""
+    return any(not address.is_wildcard for address in addresses_in(configured) & addresses_in(recorded))
 
 
 def former_at_start(
@@ -118,7 +111,13 @@ def is_same_deployment(me: int, ours: PeerInfo, member: int, theirs: PeerInfo) -
     our_addresses = _used_addresses(me, ours)
     their_addresses = _used_addresses(member, theirs)
     verdicts = {_agree_on(subject, our_addresses, their_addresses) for subject in (me, member)}
+    if None in verdicts and _is_static_and_unmoved(me, ours) and _is_static_and_unmoved(member, theirs):
+        return True  # A stale disk may predate the other member, and the present spelling of its own address.
     return True in verdicts and False not in verdicts
+
+
+def _is_static_and_unmoved(member: int, info: PeerInfo) -> bool:
+    return not info.join and not info.former and not _is_moved_older_version(member, info)
 
 
 def share_join_host(ours: PeerInfo, theirs: PeerInfo) -> bool:
@@ -139,15 +138,25 @@ def _agree_on(member: int, ours: Addresses, theirs: Addresses) -> bool | None:
 
 def _used_addresses(member: int, info: PeerInfo) -> Addresses:
     """Return the addresses that the sender of `info` uses, for itself and for the other members."""
-    lines = _recorded_lines(info)
-    recorded = addresses_in(lines)
+    configured = _configured_addresses(member, info)
+    if _is_moved_older_version(member, info):
+        return configured
+    return (configured | addresses_in(_recorded_lines(info))) - parse_addresses(info.former)
+
+
+def _configured_addresses(member: int, info: PeerInfo) -> Addresses:
     configured = parse_addresses(info.configured)
     with suppress(InvalidValue):
         configured |= {MemberAddress.of(member, parse_member(info.place))}
-    configured = frozenset(address for address in configured if not address.is_wildcard)
-    if info.speaks < _DEPLOYMENT_VERSION and member in lines and not configured <= recorded:
-        return configured  # An older version has moved.
-    return (configured | recorded) - parse_addresses(info.former)
+    return frozenset(address for address in configured if not address.is_wildcard)
+
+
+def _is_moved_older_version(member: int, info: PeerInfo) -> bool:
+    """An older version has no former addresses, and reports only its own configured address."""
+    if info.speaks >= _DEPLOYMENT_VERSION:
+        return False
+    lines = _recorded_lines(info)
+    return member in lines and not _configured_addresses(member, info) <= addresses_in(lines)
 
 
 class Deployment:
@@ -167,7 +176,7 @@ class Deployment:
         return frozenset() if self._config.joins else addresses_in(self._config.members)
 
     @property
-    def has_moved(self) -> bool:
+    def awaits_new_address(self) -> bool:
         """Whether this member has moved, and the log does not list it at its new address yet."""
         own_line = self.recorded().members.get(self._config.my_id)
         return bool(self.former) if own_line is None else self.is_own_former(own_line)
@@ -185,7 +194,9 @@ class Deployment:
     def describe(self) -> tuple[str, str]:
         """Return `PeerInfo.configured` and `PeerInfo.former`."""
         recorded = addresses_in(self.recorded().members)
-        return format_addresses(self.configured - recorded), format_addresses(self.former & recorded)
+        # A joined member may move at every start, so its deployment must forget the addresses that are gone.
+        former = self.former & recorded if self._config.joins else self.former
+        return format_addresses(self.configured - recorded), format_addresses(former)
 
     def learn_from(self, ours: PeerInfo, member: int, theirs: PeerInfo) -> None:
         """Update the former addresses from another member's handshake."""
@@ -208,8 +219,8 @@ class Deployment:
         has_same_id = bool(ours.ensemble) and theirs.ensemble == ours.ensemble
         if not has_same_id or not self.is_outsider(ours, member, theirs):
             return
-        has_seen_later_start = self.starts is not None and self.starts.unknown_starts(theirs.met)
-        if has_seen_later_start or self.has_own_history(theirs):
+        unknown_starts = self.starts.unknown_starts(theirs.met, as_outsider=True) if self.starts else []
+        if unknown_starts or self.has_own_history(theirs):
             raise PeerRejected(
                 f"members {self._config.my_id} and {member} disagree about their addresses, and one of them "
                 "runs on a copy of another disk: check DNS and the server lines in zoo.cfg"

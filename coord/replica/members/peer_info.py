@@ -35,8 +35,8 @@ class PeerInfo:
     """The creation time of `DISK_RECORDS` in Unix milliseconds, or 0 without that znode. It helps to decide
     which ensemble is older when two ensembles discover each other."""
     generation: int = 0
-    """A number that grows with each rollback of a `--join` ensemble, by `coord restore` or `coord salvage`.
-    Of two ensembles with the same `created`, the one with the higher generation is the later rollback."""
+    """Of two `--join` ensembles with the same `created`, the one with the higher generation is the later
+    rollback. It is the accepted epoch, or the number of rollbacks if older versions have made them all."""
     rules: int = 1
     """The ensemble's current feature level, as far as the member knows."""
     rules_known: int = 1
@@ -71,7 +71,7 @@ class PeerInfo:
     configured: str = ""
     """The addresses in its zoo.cfg that `members` lacks, as ``1=zk1:3888 2=zk2:3888``."""
     former: str = ""
-    """The addresses in `members` that it does not use because it has moved, in the same format."""
+    """The recorded addresses that it does not use because it has moved, in the same format."""
     join: str = ""
     """Its `--join` hosts, as ``a:3888,b:3888``."""
 

@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import logging
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, unquote
 
 import trio
 
+from coord.config import Config
 from coord.logs import fields
 from coord.replica.members.deployment import Addresses, Deployment, format_addresses, parse_addresses
 from coord.server.threads import in_thread
-from coord.storage.files import StorageDamaged
-from coord.storage.metadata_files import load_line, save_line
+from coord.storage.files import StorageDamaged, StorageFailed
+from coord.storage.metadata_files import COORD_DIR, load_line, save_line
 
 log = logging.getLogger("coord.storage")
 
@@ -26,19 +28,19 @@ FORMER: Final = "former"
 _FORMAT: Final = re.compile(".*")
 
 
-def load_former(coord_dir: Path) -> Addresses:
+def load_former(file: Path) -> Addresses:
     """Return no addresses if the file is missing or corrupt. Raises `StorageFailed`."""
     try:
-        match = load_line(coord_dir / FORMER, _FORMAT, "former addresses")
+        match = load_line(file, _FORMAT, "former addresses")
     except StorageDamaged as damage:
         log.warning("lost the record of former addresses", extra=fields(reason=damage))
         return frozenset()
     return parse_addresses(unquote(match[0])) if match else frozenset()
 
 
-def save_former(coord_dir: Path, former: Addresses) -> None:
+def save_former(file: Path, former: Addresses) -> None:
     """Raises `StorageFailed`."""
-    save_line(coord_dir / FORMER, quote(format_addresses(former), safe=" =:"))
+    save_line(file, quote(format_addresses(former), safe=" =:"))
 
 
 def log_move(former: Addresses) -> None:
@@ -49,24 +51,39 @@ def log_move(former: Addresses) -> None:
 
 
 class FormerAddressFile:
-    """Keeps the file equal to a running server's former addresses."""
+    """Keeps the file equal to a running server's former addresses.
 
-    def __init__(self, coord_dir: Path | None, deployment: Deployment) -> None:
-        """Load the file into `deployment`. There is no file if `coord_dir` is None. Raises
-        `StorageFailed`."""
-        self._coord_dir = coord_dir
+    A static member also keeps a copy next to its saved member list. That list outlives the disk, and may
+    still have an address of the original.
+    """
+
+    def __init__(self, config: Config, deployment: Deployment) -> None:
+        """Load the file into `deployment`. Raises `StorageFailed`."""
         self._deployment = deployment
         self._saving = trio.Lock()
-        if coord_dir is not None:
-            deployment.former = load_former(coord_dir)
-        self._saved = deployment.former
+        self._file = config.data_dir / COORD_DIR / FORMER if config.data_dir else None
+        self._copy = None
+        if self._file is not None and config.members_file is not None and not config.joins:
+            self._copy = config.members_file.with_name(f"{config.members_file.name}.{FORMER}")
+        self._saved = load_former(self._file) if self._file else frozenset()
+        deployment.former = self._saved
+        if self._copy is not None and not self._saved:
+            with suppress(StorageFailed):
+                deployment.former = load_former(self._copy)
 
     async def save(self) -> None:
         """Return when the current addresses are durable. Raises `StorageFailed`."""
-        if self._coord_dir is None or self._deployment.former == self._saved:
+        if self._deployment.former == self._saved:
             return
         async with self._saving:
             former = self._deployment.former
             if former != self._saved:
-                await in_thread(save_former, self._coord_dir, former)
+                await in_thread(self._write, former)
                 self._saved = former
+
+    def _write(self, former: Addresses) -> None:
+        if self._file is not None:
+            save_former(self._file, former)
+        if self._copy is not None:
+            with suppress(StorageFailed):  # The member list cannot be saved there, either.
+                save_former(self._copy, former)

@@ -45,6 +45,9 @@ REPORTED_BY_PEERS: Final = (
 )
 """The result of `restore_evidence` if other members have revealed the restore."""
 
+OUTSIDER_ID_OFFSET: Final = 1000
+"""The file `met` lists an outsider under its id plus this number, which older versions ignore."""
+
 _RANDOM_BITS = 32
 
 
@@ -122,6 +125,15 @@ class StartTracker:
         """Check and durably record the start numbers in a member's handshake. The member's messages may be
         processed only after this returns. Raises `DiskRestored` or `StorageFailed`."""
         self._check_for_restore(member, peer_info)
+        await self._record_start(member, peer_info)
+
+    async def record_outsider(self, member: int, peer_info: PeerInfo) -> None:
+        """Durably record the start number of a server of another deployment, which may be a copy. It is kept
+        apart, so that it never marks the original's disk. Raises `StorageFailed`."""
+        is_replacement = not peer_info.ensemble  # A server without data is no copy.
+        await self._record_start(member if is_replacement else member + OUTSIDER_ID_OFFSET, peer_info)
+
+    async def _record_start(self, member: int, peer_info: PeerInfo) -> None:
         try:
             number = int(peer_info.start, 16)
         except ValueError:
@@ -155,10 +167,14 @@ class StartTracker:
                 _save_starts(self._coord_dir, self._coord_log_dir, starts)
                 self._starts = starts
 
-    def unknown_starts(self, met: str) -> list[int]:
-        """Return this member's starts that another member's `met` lists, and that this disk has lost."""
+    def unknown_starts(self, met: str, *, as_outsider: bool = False) -> list[int]:
+        """Return this member's starts that another member's `met` lists, and that this disk has lost.
+        `as_outsider` includes those that it recorded while this member was in another deployment."""
         numbers = self._starts.numbers
-        reported = metadata_files.parse_peer_starts(met).get(self._my_id, ())
+        peer_starts = metadata_files.parse_peer_starts(met)
+        reported = peer_starts.get(self._my_id, ())
+        if as_outsider:
+            reported += peer_starts.get(self._my_id + OUTSIDER_ID_OFFSET, ())
         return [number for number in reported if number > numbers[0] and number not in numbers]
 
     def _check_for_restore(self, member: int, peer_info: PeerInfo) -> None:

@@ -67,6 +67,8 @@ class SavedMembership:
         self._is_new = is_new
         self._saved = ""
         self._list = self._load()
+        self.was_missing = self._list is None and not is_new
+        """Whether the disk has data, but no list had been saved, as after a conversion to --join."""
         received = config.kept_members  # received in another member's handshake, perhaps long ago
         self._is_from_peer = received is not None and (
             self._list is None or received.version > self._list.version

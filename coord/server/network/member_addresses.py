@@ -3,7 +3,7 @@
 All members share the member list in the transaction log, but a member may be reachable under a different
 name, so its line in zoo.cfg is tried as well. If a member has moved or is in neither list, its address comes
 from its own handshake or from the lists of other members. The last resort is the host that it connected from.
-A *former address* is never used: it belongs to the original, if this member is a copy.
+A *former address* in any of these lists is skipped: it belongs to the original, if this member is a copy.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from typing import Final
 
 from coord.config import Config, Member
 from coord.config.values import InvalidValue, parse_member
-from coord.replica.members.deployment import Deployment, is_confirmed_by_file, used_lines
+from coord.replica.members.deployment import Deployment, confirms_any, used_lines
 from coord.replica.members.peer_info import PeerInfo
-from coord.server.network.member_sockets import is_this_machine
+from coord.server.network.member_sockets import own_addresses_of
 from coord.zab.following import Following
 from coord.zab.peer import Peer
 
@@ -50,6 +50,12 @@ class MemberAddresses:
         own = _distinct(members.get(member) for members in self._own_lists())
         return own or _distinct(members.get(member) for members in self._lists_of_others())
 
+    def is_recorded(self, member: int, server_line: str) -> bool:
+        """Whether the log has the member at the address in this server line."""
+        recorded = self._deployment.recorded().members.get(member)
+        advertised = _parse_server_line(server_line)
+        return recorded is not None and advertised is not None and recorded[:3] == advertised[:3]
+
     def hosts_of(self, member: int, claimed: str) -> set[str]:
         """Return the hosts whose certificates identify the member. An unlisted server or a client may claim
         the host of any listed member, because that member's certificate would admit it anyway."""
@@ -72,15 +78,21 @@ class MemberAddresses:
 
 
 async def has_moved(config: Config, recorded: Mapping[int, Member]) -> bool:
-    """Whether a static member is no longer at the address that its data records."""
-    me = config.reader_of or config.my_id
-    if is_confirmed_by_file(me, config.members, recorded):
+    """Whether neither the server lines nor the machine confirm a recorded address."""
+    if confirms_any(config.members, recorded):
         return False
+    me = config.reader_of or config.my_id
     own_line = config.members[me]
     listed = recorded.get(me)
-    if own_line.has_reachable_host or listed is None or listed.election_port != own_line.election_port:
+    if listed is None or listed.election_port != own_line.election_port:
         return True
-    return not await is_this_machine(listed.host)
+    if not listed.has_reachable_host:  # The member was once the only voter, so only the other lines can tell.
+        others = config.members.keys() & recorded.keys() - {me}
+        return bool(others) or (config.joins and len(recorded) > 1)
+    addresses = await own_addresses_of(listed.host)
+    if own_line.has_reachable_host and not config.quorum_listen_on_all_ips:
+        addresses &= await own_addresses_of(own_line.host)
+    return not addresses
 
 
 def advertised_host(server_line: str) -> str:

@@ -370,7 +370,8 @@ class MemberNetwork:
         self, stream: trio.abc.Stream, address: str, member: int, peer_info: PeerInfo
     ) -> None:
         """Raise `PeerRejected` if the server is a copy, if a different server with this id is already
-        connected, or if the certificate is not for the member's host."""
+        connected, or if the certificate is not for the member's host. The server at the recorded address
+        displaces one at another address."""
         if member != UNKNOWN_ID:
             self._deployment.reject_copy(self._own_info(), member, peer_info)
         known, where = self._last_incoming.get(member, (PeerInfo(), ""))
@@ -378,7 +379,9 @@ class MemberNetwork:
         # A clone has the same disk id, but another `start` (a number unique to each run). A restarted server
         # differs in that, too, but keeps its host and its `place` (the server line that it advertises).
         is_clone = known.start != peer_info.start and (known.place, where) != (peer_info.place, address)
-        if member in self._receiving and (has_another_disk or is_clone):
+        is_recorded = partial(self._addresses.is_recorded, member)
+        takes_precedence = is_recorded(peer_info.place) and not is_recorded(known.place)
+        if member in self._receiving and (has_another_disk or is_clone) and not takes_precedence:
             raise PeerRejected(
                 f"two servers claim to be member {member}: stop one of them; the other one is at {where}"
             )

@@ -62,13 +62,13 @@ async def local_addresses_of(host: str) -> list[str] | None:
     return addresses
 
 
-async def is_this_machine(host: str) -> bool:
-    """Whether other members that connect to the host reach this machine, as far as this machine can tell. A
-    host name that /etc/hosts maps to loopback does not count, because a cloned machine inherits that file."""
-    addresses = await local_addresses_of(host) or []
+async def own_addresses_of(host: str) -> set[str]:
+    """Return the addresses of this machine at which other members that connect to the host would arrive. A
+    host name that /etc/hosts maps to loopback has none, because a cloned machine inherits that file."""
+    addresses = set(await local_addresses_of(host) or ())
     if is_ip_address(host) or host.lower() == "localhost":
-        return bool(addresses)
-    return any(address not in _OWN_NAME_ADDRESSES for address in addresses)
+        return addresses
+    return addresses.difference(_OWN_NAME_ADDRESSES)
 
 
 async def listen_on_new_addresses(

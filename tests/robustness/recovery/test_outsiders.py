@@ -14,12 +14,16 @@ import shutil
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import cache, partial
+from itertools import product
 from pathlib import Path
 
 import pytest
 import trio
 
-from coord.operating.commands import init, restore
+from coord.config.loading import load_config
+from coord.operating.commands import init, restore, salvage
+from coord.storage import snapshots
+from coord.storage.metadata_files import SNAPSHOT_DIR
 from tests.robustness.recovery.cluster import Cluster, Machine, copy_directory, on_each, run_cluster
 from tests.robustness.recovery.faults import LATEST, History, grow, reconfig
 
@@ -65,6 +69,11 @@ class Site:
         for copy in self.other.machines:
             copy.configure(self.other.machines)
 
+    def contacts_with_original(self) -> list[tuple[str, str]]:
+        pairs = product(self.other.machines, self.original.machines)
+        contacts = self.network.contacts
+        return [(one.name, other.name) for one, other in pairs if (one.host, other.host) in contacts]
+
     async def write_for(self, seconds: float) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.original.write_for, seconds)
@@ -105,6 +114,29 @@ async def partial_clone(site: Site) -> None:
     await site.other.write_until(site.other.all_serve, "the new member serves")
 
 
+async def partial_clone_loses_a_disk(site: Site) -> None:
+    """The saved member list, which outlives the disk, still has the third original."""
+    await partial_clone(site)
+    first = site.other.machines[0]
+    await first.kill()
+    shutil.rmtree(first.data_dir / "coord")
+    first.start()
+
+
+async def clone_that_joins(site: Site) -> None:
+    """The copies of static members are started with --join."""
+    site.other.joined = True
+    await clone(site)
+
+
+async def clone_with_wrong_dns(site: Site) -> None:
+    """The copy has no quorum, and its own DNS name leads to the original."""
+    site.copy_disks(1)
+    site.other.machines[0].start()
+    self_and_original = (site.other.machines[0], site.original.machines[1])
+    site.network.records[site.other.join_name] = [machine.host.address for machine in self_and_original]
+
+
 async def clone_without_quorum(site: Site) -> None:
     """It has no history of its own, but has missed a start of its original."""
     site.copy_disks(1)
@@ -142,7 +174,7 @@ async def leftover_member(site: Site) -> None:
     original = site.original
     source = original.directory / "before-the-change"
     copy_directory(original.machines[0].data_dir, source)
-    kept, written = [*original.machines], len(original.writes)
+    written = len(original.writes)
     leftover = Machine(original, 4)
     original.machines.append(leftover)
     site.repair_dns()
@@ -159,7 +191,6 @@ async def leftover_member(site: Site) -> None:
     await restore_all(original, source)
     site.other.machines = [leftover]
     leftover.start()
-    assert original.machines == kept
 
 
 async def restore_all(cluster: Cluster, source: Path) -> None:
@@ -170,7 +201,8 @@ async def restore_all(cluster: Cluster, source: Path) -> None:
         if not cluster.joined or machine is cluster.machines[0]:
             status, output = await machine.command(lambda argv: restore.main([str(source), *argv]), *options)
             assert status == 0, output
-            options = options or re.findall(r"--token \S+", output + " --token none")[0].split()
+            if token := re.search(r"--token \S+", output):
+                options = token[0].split()
     for machine in cluster.machines:
         machine.start()
     if cluster.joined:
@@ -192,13 +224,16 @@ class Outsider:
     appear: Callable[[Site], Awaitable[None]]
     is_isolated: bool = False
     """Whether nothing but the copied data points from the outsider to the original, or back."""
-    static_only: bool = False
+    kinds: tuple[str, ...] = ("static", "joined")
 
 
 OUTSIDERS = [
     Outsider(clone, is_isolated=True),
-    Outsider(clone_with_wildcards, is_isolated=True, static_only=True),
+    Outsider(clone_with_wildcards, is_isolated=True, kinds=("static",)),
     Outsider(partial_clone, is_isolated=True),
+    Outsider(partial_clone_loses_a_disk, is_isolated=True, kinds=("static",)),
+    Outsider(clone_that_joins, is_isolated=True, kinds=("static",)),
+    Outsider(clone_with_wrong_dns, kinds=("joined",)),
     Outsider(clone_without_quorum),
     Outsider(wrong_dns_record),
     Outsider(restored_test_server),
@@ -210,10 +245,9 @@ RESTARTS = {"none_restarts": 0, "one_restarts": 1, "all_restart": 3}
 def cells() -> list:
     found = {
         f"{kind}-{outsider.appear.__name__}-{name}": (kind == "joined", outsider, restarts)
-        for kind in ("static", "joined")
         for outsider in OUTSIDERS
+        for kind in outsider.kinds
         for name, restarts in RESTARTS.items()
-        if kind == "static" or not outsider.static_only
     }
     assert found.keys() >= QUICK_CELLS
     return [
@@ -263,9 +297,7 @@ async def check_cell(history: History, outsider: Outsider, restarts: int, origin
 
     if outsider.is_isolated:
         await site.other.write_until(site.other.all_serve, "the copy serves, too")
-        originals = {machine.host for machine in original.machines}
-        copies = {machine.host for machine in site.other.machines}
-        assert not {pair for pair in site.network.contacts if pair[0] in copies and pair[1] in originals}
+        assert not site.contacts_with_original()
     for machine in site.other.machines:
         await machine.kill()
     site.repair_dns()
@@ -276,7 +308,42 @@ async def check_cell(history: History, outsider: Outsider, restarts: int, origin
     assert not [line for machine in original.machines for line in machine.host.log if LOST_VOTE.search(line)]
 
 
+async def grow_static(cluster: Cluster) -> None:
+    for count, machine in enumerate(cluster.machines, 1):
+        machine.configure(cluster.machines[:count])
+        if not machine.is_running:
+            machine.start()
+        await cluster.write_until(cluster.all_serve, f"{machine.name} serves")
+        if count > 1:
+            await reconfig(machine, machine.server_line)
+    await cluster.write_for(1)
+
+
+@pytest.mark.slow
+def test_a_recorded_wildcard_does_not_confirm_a_copy(tmp_path: Path) -> None:
+    """The log keeps the wildcard of a member that once was the only voter."""
+
+    async def scenario(original: Cluster) -> None:
+        site = Site(original)
+        first, copy = original.machines[0], site.other.machines[0]
+        first.own_host = copy.own_host = "0.0.0.0"
+        await grow_static(original)
+        site.copy_disks(1)
+        await first.kill()
+        copy.start()
+        await site.write_for(CONTACT_SECONDS)
+        assert not site.contacts_with_original()
+
+    run_cluster(scenario, tmp_path, joined=False)
+
+
 # -- members that are no outsiders ---------------------------------------------------------------------
+
+
+def take_snapshot(machine: Machine) -> None:
+    """Without a snapshot, a member also asks the servers in its zoo.cfg, as its log's first configuration."""
+    state = salvage.read_disk(load_config(machine.zoo_cfg, log_notes=lambda note: None)).machine
+    snapshots.save(machine.data_dir / "coord" / SNAPSHOT_DIR, state.zxid, state.digest, state.snapshot())
 
 
 async def replace_peers(cluster: Cluster, *, own_host: str) -> list[Machine]:
@@ -284,7 +351,9 @@ async def replace_peers(cluster: Cluster, *, own_host: str) -> list[Machine]:
     first, *old = cluster.machines
     first.own_host = own_host
     first.configure(cluster.machines)
+    await trio.sleep(1)  # Its whole log is then committed, and may become a snapshot.
     await first.kill()
+    take_snapshot(first)
     new = [Machine(cluster, 4), Machine(cluster, 5)]
     cluster.machines += new
     for machine in new:
@@ -318,7 +387,7 @@ def test_a_member_finds_the_peers_that_replaced_its_own(history_of, tmp_path, ow
         # Its log now lists the new members. They must accept it, and it must connect to them.
         await restart(cluster.running)
         await cluster.write_until(cluster.is_healthy, "the members find each other after a restart")
-        assert not [line for line in first.host.log if "has moved" in line] or (own_host and is_updated)
+        assert not [line for line in first.host.log if "has moved" in line]
 
     run_cluster(partial(scenario, history_of(False)), tmp_path, joined=False)
 
@@ -341,3 +410,65 @@ def test_a_removed_member_finds_the_new_members_in_its_zoo_cfg(history_of, tmp_p
         await cluster.write_until(cluster.all_serve, "member 1 follows")
 
     run_cluster(partial(scenario, history_of(False)), tmp_path, joined=False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_aliases", [False, True], ids=["own_ip_address", "an_alias_for_each_pair"])
+def test_a_stale_disk_is_detected_although_the_server_lines_differ(tmp_path: Path, has_aliases: bool) -> None:
+    """Each own line has an IP address. With aliases, no two files have a line in common."""
+
+    async def scenario(cluster: Cluster) -> None:
+        stale, witness, lagging = cluster.machines
+        for machine in cluster.machines:
+            machine.own_host = machine.host.address
+            machine.configure(cluster.machines)
+            for other in cluster.machines if has_aliases else ():
+                alias = f"{other.name}-from-{machine.name}.example"
+                machine.host.hosts_file[alias] = other.host.addresses
+                machine.zoo_cfg.write_text(machine.zoo_cfg.read_text().replace(other.host.name, alias))
+            machine.start()
+        await cluster.write_until(cluster.all_serve, "the members serve")
+        await restart(cluster.machines)
+        await cluster.write_until(cluster.all_serve, "the members serve after a restart")
+        copy_directory(stale.data_dir, tmp_path / "snapshot")
+        await restart([stale])
+        await cluster.write_for(3)
+        await lagging.kill()
+        await cluster.write_until(cluster.all_serve, "two members acknowledge a write")
+
+        for machine in (stale, witness):
+            await machine.kill()
+        copy_directory(tmp_path / "snapshot", stale.data_dir)
+        acknowledged = len(cluster.writes)
+        stale.start()
+        lagging.start()
+        await cluster.write_for(CONTACT_SECONDS)
+        assert len(cluster.writes) == acknowledged, "a quorum without the latest write serves"
+
+    run_cluster(scenario, tmp_path, joined=False)
+
+
+@pytest.mark.slow
+def test_a_stale_sole_voter_stops_although_its_address_was_spelled_differently(tmp_path: Path) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        first, *others = cluster.machines
+        first.own_host = first.host.address
+        first.configure([first])
+        first.start()
+        await cluster.write_until(cluster.all_serve, "the first member serves")
+        copy_directory(first.directory, tmp_path / "snapshot")
+        await first.kill()
+        first.own_host = ""
+        first.configure([first])
+        first.start()
+        await cluster.write_until(cluster.all_serve, "it serves under its name")
+        await reconfig(first, first.server_line)
+        await grow_static(cluster)
+
+        await first.kill()
+        copy_directory(tmp_path / "snapshot", first.directory)
+        first.start()
+        await cluster.write_for(CONTACT_SECONDS)
+        assert set(cluster.views) == set(others) or cluster.all_serve()
+
+    run_cluster(scenario, tmp_path, joined=False)

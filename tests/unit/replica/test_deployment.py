@@ -14,8 +14,8 @@ from coord.config.membership import Membership
 from coord.replica.members.deployment import (
     Deployment,
     addresses_in,
+    confirms_any,
     format_addresses,
-    is_confirmed_by_file,
     is_same_deployment,
     parse_addresses,
 )
@@ -59,15 +59,14 @@ def older(current: PeerInfo) -> PeerInfo:
         pytest.param("P1 x y", True, id="own_line_only"),
         pytest.param("* p2 p3", True, id="wildcard"),
         pytest.param("* p2 y", True, id="wildcard_and_one_outdated_line"),
-        pytest.param("private p2 p3", True, id="private_own_address"),
+        pytest.param("private p2 public", True, id="private_addresses"),
         pytest.param(COPY, False, id="copy"),
         pytest.param("* s2 s3", False, id="copy_with_wildcard"),
-        pytest.param("s1 s2 p3", False, id="copy_with_one_forgotten_line"),
         pytest.param("* - - s4 s5", False, id="other_ids"),
     ],
 )
 def test_zoo_cfg_shows_whether_member_1_has_moved(configured: str, is_confirmed: bool) -> None:
-    assert is_confirmed_by_file(1, lines(configured), lines(ORIGINAL)) == is_confirmed
+    assert confirms_any(lines(configured), lines(ORIGINAL)) == is_confirmed
 
 
 @pytest.mark.parametrize(
@@ -77,6 +76,8 @@ def test_zoo_cfg_shows_whether_member_1_has_moved(configured: str, is_confirmed:
         pytest.param(info(1, "* p2 p3"), info(2, "p1 private p3"), True, id="wildcard_and_private_address"),
         pytest.param(info(1, "p1", "p1"), info(2, ORIGINAL), True, id="stale_sole_voter"),
         pytest.param(info(1, "*", "*"), info(2, ORIGINAL), True, id="stale_sole_voter_with_wildcard"),
+        pytest.param(info(1, "ip", "ip"), info(2, ORIGINAL), True, id="stale_sole_voter_spelled_differently"),
+        pytest.param(info(1, "p1", "p1"), info(2, COPY, COPY, former="p1"), False, id="copy_of_sole_voter"),
         pytest.param(info(1, COPY, former=ORIGINAL), info(2, COPY, former=ORIGINAL), True, id="both_moved"),
         pytest.param(info(1, ORIGINAL), older(info(2, "p1 * p3")), True, id="older_version"),
         pytest.param(
@@ -155,9 +156,9 @@ def test_any_text_can_be_parsed_as_addresses(text: str) -> None:
 
 def test_the_file_keeps_any_host_and_may_be_lost(tmp_path: Path, caplog) -> None:
     former = addresses_in(lines("2001:db8::7 fe80::1%eth0 zoë.example"))
-    assert load_former(tmp_path) == frozenset()
-    save_former(tmp_path, former)
-    assert load_former(tmp_path) == former
+    assert load_former(tmp_path / FORMER) == frozenset()
+    save_former(tmp_path / FORMER, former)
+    assert load_former(tmp_path / FORMER) == former
     (tmp_path / FORMER).write_text("garbage")
-    assert load_former(tmp_path) == frozenset()
+    assert load_former(tmp_path / FORMER) == frozenset()
     assert "lost the record of former addresses" in caplog.text

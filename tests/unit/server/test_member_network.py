@@ -343,6 +343,27 @@ async def test_a_clone_is_refused_while_the_original_is_connected() -> None:
                 await handshake("3", "127.0.0.5")
 
 
+async def test_the_server_at_the_recorded_address_displaces_a_clone() -> None:
+    async with running_ensemble(configs_of(3)) as ensemble:
+        ensemble.members[3].stop()
+        lines, network = ensemble.members[1].config.members, ensemble.members[1].network
+        await ensemble.until(lambda: 3 not in network.connected())
+        clone = PeerInfo(disk="same", start="1", place="127.0.0.3:2888:3888")
+        original = PeerInfo(disk="same", start="2", place=str(lines[3]))
+
+        async def handshake(info: PeerInfo) -> None:
+            stream = await trio.open_tcp_stream(lines[1].host, lines[1].election_port)
+            await streams.enter_async_context(stream)
+            await initiate_handshake(stream, Identity(3, None), Purpose.ELECTION, 1, lambda: info)
+            await ensemble.until(lambda: 3 in network.connected() and network.peer_infos[3] == info)
+
+        async with AsyncExitStack() as streams:
+            await handshake(clone)
+            await handshake(original)
+            with pytest.raises(PeerRejected, match="two servers claim to be member 3"):
+                await handshake(clone)
+
+
 async def is_cut_off(stream: trio.SocketStream) -> bool:
     """Read until the other side closes."""
     with time_limit("the member closes the connection"):

@@ -110,6 +110,15 @@ def test_a_restored_disk_is_recovering_once(root: Path) -> None:
         handshake_between(three, two)
 
 
+@pytest.mark.parametrize("has_data", [True, False], ids=["copy", "replacement"])
+def test_only_an_outsider_without_data_counts_against_the_original(root: Path, has_data: bool) -> None:
+    with started(root, 1) as one, started(root, 2) as two:
+        later = PeerInfo(ensemble="e" * has_data, start=f"{int(two.starts.start, 16) + 1:x}")
+        trio.run(one.starts.record_outsider, 2, later)
+        assert two.starts.unknown_starts(one.starts.met, as_outsider=True)
+        assert bool(two.starts.unknown_starts(one.starts.met)) != has_data
+
+
 def test_a_copy_of_a_running_server_is_detected(root: Path) -> None:
     with started(root, 1) as one, started(root, 2) as two:
         handshake_between(one, two)

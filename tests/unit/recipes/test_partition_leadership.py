@@ -484,7 +484,9 @@ class Work:
 @pytest.mark.slow
 async def test_the_cost_of_a_change_and_of_idle_time_does_not_grow_with_the_partitions(zk):
     async def cost(leader, epoch):
-        work, previous, before = Work(), sys.getprofile(), len(leader.grants)
+        work = Work()
+        previous = sys.getprofile()
+        before = len(leader.grants)
         sys.setprofile(work.count)
         try:
             await elect(zk, 1, epoch)

@@ -43,6 +43,7 @@ are the same objects as those of its core."""
 _SAME: Final = {
     *("Config", "ConnectionStats", "ConnectThrottle", "QuotaWarnings", "RefusalLog", "RoleTimes"),
     *("FeatureLevelWarnings", "LogRolling", "ServerStats", "SlowRequests", "DigestCheck", "Summary"),
+    "Deployment",  # It only chooses addresses, and the model has none.
 }
 """Classes whose objects do not influence a member's behavior."""
 

@@ -71,7 +71,7 @@ class Members:
         """The server line that this member advertises."""
         self.starts: KnownStarts | None = None  # the server starts that the disk records; None without a disk
         self.zookeeper = MigrationZxids()
-        self.deployment = Deployment(config, peer, lambda: self.current)
+        self.deployment = Deployment(config, peer, self._current_membership)
         self.why_recovering = ""
         """What has happened to this member's disk, if it started without a vote and the reason is known."""
         peer.update_policy(
@@ -84,6 +84,9 @@ class Members:
                 supports_lineage=self.supports_lineage,
             )
         )
+
+    def _current_membership(self) -> Membership:
+        return self.current
 
     def load_disk_state(
         self, ensemble: str, disk: str, starts: KnownStarts | None, zookeeper: MigrationZxids

@@ -621,7 +621,8 @@ async def test_a_reader_that_takes_all_events_misses_none() -> None:
     storm = 10 * EVENTS_MAX
     async with open_scripted() as server:
         server.over_sockets = True
-        async with client_of(server) as zk, zk.add_watch("/") as events, trio.open_nursery() as nursery:
+        client = client_of(server, connect_timeout=60)  # This test runs in real time.
+        async with client as zk, zk.add_watch("/") as events, trio.open_nursery() as nursery:
             nursery.start_soon(server.notify, EventType.DATA_CHANGED, "/", storm)
             for _ in range(storm):
                 assert isinstance(await events.receive(), coord.WatchEvent)

@@ -126,7 +126,6 @@ def test_a_joined_member_serves_and_stops(pipe: FullPipe, tmp_path: Path) -> Non
         assert_serves_and_stops(server, port)
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has read replicas")
 def test_a_read_replica_serves_and_stops(pipe: FullPipe, tmp_path: Path) -> None:
     config, port = write_config(tmp_path, f"server.1={member_line()}", "standaloneEnabled=false", "readers=1")
     (tmp_path / "data").mkdir()

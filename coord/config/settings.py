@@ -20,7 +20,7 @@ from coord.errors import ConfigError
 from coord.limits import (
     CLIENT_CONNECTIONS_PER_HOST_MAX,
     CONTAINER_CHECK_INTERVAL_MS,
-    CONTAINERS_PER_CHECK_MAX,
+    CONTAINERS_PER_MINUTE_MAX,
     EXPIRY_TICKS_PER_TICK_TIME,
     FEATURE_LEVEL_MAX,
     FRAME_BYTES_MAX,
@@ -197,8 +197,9 @@ class Config:
     """Whether a voter with an empty disk votes at once, instead of catching up first."""
     container_check_interval_ms: int = CONTAINER_CHECK_INTERVAL_MS
     """The interval at which expired containers and TTL znodes are deleted."""
-    container_max_per_minute: int = CONTAINERS_PER_CHECK_MAX
-    """The most containers and TTL znodes that the server deletes per minute."""
+    container_max_per_minute: int = CONTAINERS_PER_MINUTE_MAX
+    """The most containers and TTL znodes that the server deletes per minute. The default is in effect no
+    limit, whereas ZooKeeper's is 10,000."""
     members: Mapping[int, Member] = field(default_factory=dict)
     """The ensemble's servers by id. It is empty for a standalone server."""
     my_id: int = 0

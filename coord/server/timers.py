@@ -20,37 +20,44 @@ from coord.server import log_ages
 from coord.server.disk.disk_monitor import DiskActivity
 from coord.server.log_ages import LogAges
 from coord.server.threads import in_thread
+from coord.server.znode_expiry import ZnodeExpiry
 from coord.state.tree import CONTAINER
 from coord.storage.files import StorageFailed
 from coord.storage.metadata_files import save_watermark
-from coord.wire.records import Op, PathRequest
 from coord.zab.peer import Peer
 
 AGES_SAVE_SECONDS: Final = 60.0
 
+SCAN_PAUSE_SECONDS: Final = 0.01
+"""The time that clients have to themselves between two steps of a scan for expired znodes."""
+
 
 async def run_expiry_timer(io_layer: IoLayer, ages: LogAges) -> None:
-    """Deliver the ticks by which sessions time out, and scan for expired znodes. Runs forever."""
+    """Deliver the ticks by which sessions time out, and start the scans for expired znodes. Runs forever."""
     replica = io_layer.replica
+    expiry = ZnodeExpiry(replica, ages)
     ticks_between_scans = max(1, replica.config.container_check_interval_ms // replica.expiry_tick_ms)
     ticks = 0
-    while True:
-        await trio.sleep(replica.expiry_tick_ms / 1000)
+    async with trio.open_nursery() as nursery:
+        while True:
+            await trio.sleep(replica.expiry_tick_ms / 1000)
+            io_layer.begin_iteration()
+            replica.expiry_tick()
+            ages.checkpoint(replica.now_ms, replica.machine.zxid)
+            ticks += 1
+            if ticks % ticks_between_scans == 0 and expiry.start_scan():
+                expiry.step()
+                if expiry.is_scanning:
+                    nursery.start_soon(_finish_scan, io_layer, expiry)
+            io_layer.run_iteration()
+
+
+async def _finish_scan(io_layer: IoLayer, expiry: ZnodeExpiry) -> None:
+    while expiry.is_scanning:
+        await trio.sleep(SCAN_PAUSE_SECONDS)
         io_layer.begin_iteration()
-        replica.expiry_tick()
-        ages.checkpoint(replica.now_ms, replica.machine.zxid)
-        ticks += 1
-        if ticks % ticks_between_scans == 0:
-            delete_expired_znodes(replica, ages)
+        expiry.step()
         io_layer.run_iteration()
-
-
-def delete_expired_znodes(replica: Replica, ages: LogAges) -> None:
-    """If this member leads, propose the deletion of empty containers and of expired TTL znodes."""
-    if replica.serving and replica.peer.leading:
-        due = replica.machine.reapable(replica.wall_ms, ages.age_ms)
-        for path in due[: replica.config.container_max_per_minute]:
-            replica.submitted.add_leader_request(Op.DELETE_CONTAINER, PathRequest(path).encode())
 
 
 async def save_ages_periodically(

@@ -14,12 +14,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
-from itertools import islice
 from typing import Final
 from zlib import crc32
 
 from coord.errors import ErrorCode, ProtocolError
-from coord.limits import CONTAINERS_PER_CHECK_MAX
 from coord.state import snapshot_codec
 from coord.state.acl import OPTIONAL_SCHEMES
 from coord.state.feature_levels import (
@@ -203,20 +201,16 @@ class Machine:
             if self.zxid < zxid <= (until_zxid or zxid):
                 self.apply(zxid, batch.time_ms, session_id, op, identities, body, want_reply=False)
 
-    def reapable(self, time_ms: int, age_of: Callable[[int], int] | None = None) -> list[str]:
-        """Return up to `CONTAINERS_PER_CHECK_MAX` containers and TTL znodes that are due for deletion.
+    def is_reapable(self, path: str, time_ms: int, age_of: Callable[[int], int] | None = None) -> bool:
+        """Whether `path` is a container or a TTL znode that is due for deletion.
 
-        The caller proposes `Op.DELETE_CONTAINER` for each, which checks `_is_due` again. `age_of(zxid)`, if
+        The caller then proposes `Op.DELETE_CONTAINER`, which checks `_is_due` again. `age_of(zxid)`, if
         given, returns how many ms ago an entry was applied. A TTL must then have expired by that clock, too.
         """
-        nodes = self.tree.nodes
-        due = (
-            path
-            for path, lifetime in self.tree.lifetimes.items()
-            if self._is_due(path, time_ms)
-            and (lifetime == CONTAINER or age_of is None or age_of(nodes[path].mzxid) > lifetime)
-        )
-        return list(islice(due, CONTAINERS_PER_CHECK_MAX))
+        lifetime = self.tree.lifetimes.get(path)
+        if lifetime is None or not self._is_due(path, time_ms):
+            return False
+        return lifetime == CONTAINER or age_of is None or age_of(self.tree.nodes[path].mzxid) > lifetime
 
     def _is_due(self, path: str, time_ms: int) -> bool:
         """Whether the znode has no children, and is a container that once had some or has an expired TTL."""
@@ -258,7 +252,7 @@ def _create_session(machine: Machine, txn: Txn, body: bytes) -> None:
 
 
 def _delete_container(machine: Machine, txn: Txn, body: bytes) -> None:
-    """Delete a znode that `reapable` found, unless it has changed since. Needs no permission."""
+    """Delete a znode for which `is_reapable` was true, unless it has changed since. Needs no permission."""
     path = PathRequest.from_bytes(body).path
     if path not in machine.tree.nodes:
         raise Refused(ErrorCode.NO_NODE)

@@ -84,7 +84,7 @@ SUPPORTED = {
     "readonlymode.enabled": InSource(False, GET_BOOLEAN),
     "db.autocreate": InSource(True, {"true": True, "TRUE": True, "false": False, "yes": False}),
     "znode.container.checkIntervalMs": InSource(60_000, {"100": 100, "0x10": 16, "": 60_000}, ("0", "-1")),
-    "znode.container.maxPerMinute": InSource(10_000, {"5": 5, "0": 0, "": 10_000}),
+    "znode.container.maxPerMinute": InSource(10_000, {"5": 5, "0": 0, "10000": 10_000, "": INT_MAX}),
     "quorumListenOnAllIPs": InSource(False, PARSE_BOOLEAN, ("maybe", "")),
     "dynamicConfigFile": InSource(None, {"/zoo.cfg.dynamic": "/zoo.cfg.dynamic"}),
     "standaloneEnabled": InSource(True, PARSE_BOOLEAN),
@@ -116,6 +116,7 @@ OTHER_DEFAULTS = {
     "syncLimit": "an ensemble must set it in ZooKeeper",
     "snapSizeLimitInKb": "a start of coord reads the log after the last snapshot into memory",
     "admin.enableServer": "a port that asks for no password is open only to those who want it",
+    "znode.container.maxPerMinute": "locks on more than 167 new paths per second would fill the server",
     "db.autocreate": "a voter that has lost its disk must not vote for an empty tree",
 }
 """Keys whose default differs on purpose, with the reason."""

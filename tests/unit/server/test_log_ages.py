@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from coord.server import log_ages
 from coord.server.log_ages import LogAges
-from coord.server.timers import delete_expired_znodes
+from coord.server.znode_expiry import ZnodeExpiry
 from coord.wire.records import CreateTTLRequest, Op
 from tests.unit.replica.member import Member
 from tests.unit.state.applier import OPEN
@@ -25,7 +25,9 @@ def pass_time(member: Member, ages: LogAges, ms: int) -> bool:
         member.replica.context.now_ms += ms // 10
         member.replica.context.wall_ms += ms // 10
         ages.checkpoint(member.replica.now_ms, member.replica.machine.zxid)
-        delete_expired_znodes(member.replica, ages)
+        expiry = ZnodeExpiry(member.replica, ages)
+        assert expiry.start_scan()
+        expiry.step()
         member.run_iteration()
     return "/t" in member.replica.machine.tree.nodes
 

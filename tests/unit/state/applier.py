@@ -124,3 +124,7 @@ class Applier:
 
     def watch(self, op: int, path: str, caller: Caller) -> int:
         return self.read_err(op, PathWatchRequest(path, True), caller)
+
+
+def reapable(machine: Machine, time_ms: int) -> list[str]:
+    return [path for path in machine.tree.nodes if machine.is_reapable(path, time_ms)]

@@ -8,7 +8,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.errors import ErrorCode
-from coord.limits import CONTAINERS_PER_CHECK_MAX
 from coord.state import tree
 from coord.state.machine import Machine
 from coord.state.node import Node, next_version
@@ -29,7 +28,7 @@ from coord.wire.records import (
     Stat,
     encode_multi,
 )
-from tests.unit.state.applier import OPEN, OTHER, SESSION, Applier, only
+from tests.unit.state.applier import OPEN, OTHER, SESSION, Applier, only, reapable
 
 CREATED, DELETED = EventType.CREATED, EventType.DELETED
 DATA, CHILDREN = EventType.DATA_CHANGED, EventType.CHILDREN_CHANGED
@@ -270,12 +269,12 @@ def test_a_container_is_deleted_after_its_last_child() -> None:
     log = Applier()
     log.ok(Op.CREATE_CONTAINER, CreateRequest("/c", b"", OPEN, 4))
     assert log.stat("/c").ephemeral_owner == 0
-    assert log.machine.reapable(log.time_ms) == []
+    assert reapable(log.machine, log.time_ms) == []
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/c"), 0) == E.NOT_EMPTY
     log.create("/c/x")
-    assert log.machine.reapable(log.time_ms) == []
+    assert reapable(log.machine, log.time_ms) == []
     log.ok(Op.DELETE, DeleteRequest("/c/x", -1))
-    assert log.machine.reapable(log.time_ms) == ["/c"]
+    assert reapable(log.machine, log.time_ms) == ["/c"]
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/c"), 0) == 0
     assert log.changes == [(DELETED, "/c"), (CHILDREN, "/")]
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/c"), 0) == E.NO_NODE
@@ -286,13 +285,13 @@ def test_a_ttl_znode_is_deleted_when_unchanged_and_childless_for_too_long() -> N
     log.ok(Op.CREATE_TTL, CreateTTLRequest("/t", b"", OPEN, 5, 100))
     assert log.stat("/t").ephemeral_owner == 0
     created = log.time_ms
-    assert log.machine.reapable(created + 100) == []
-    assert log.machine.reapable(created + 101) == ["/t"]
+    assert reapable(log.machine, created + 100) == []
+    assert reapable(log.machine, created + 101) == ["/t"]
     log.create("/t/x")
-    assert log.machine.reapable(created + 101) == []
+    assert reapable(log.machine, created + 101) == []
     log.ok(Op.DELETE, DeleteRequest("/t/x", -1))
     log.ok(Op.SET_DATA, SetDataRequest("/t", b"", -1))
-    assert log.machine.reapable(created + 101) == []
+    assert reapable(log.machine, created + 101) == []
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/t"), 0) == E.NOT_EMPTY
     log.time_ms += 200
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/t"), 0) == 0
@@ -303,14 +302,6 @@ def test_no_other_znodes_are_deleted() -> None:
     log.create("/plain", flags=4)  # the opcode decides, not the flag
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/plain"), 0) == E.BAD_ARGUMENTS
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/"), 0) == E.BAD_ARGUMENTS
-
-
-@pytest.mark.slow
-def test_a_check_for_reapable_znodes_is_bounded() -> None:
-    log = Applier()
-    for number in range(CONTAINERS_PER_CHECK_MAX + 5):
-        log.ok(Op.CREATE_TTL, CreateTTLRequest(f"/t{number}", b"", OPEN, 5, 1))
-    assert len(log.machine.reapable(log.time_ms + 100)) == CONTAINERS_PER_CHECK_MAX
 
 
 # -- garbage, and entries without a reply -------------------------------------------------------------------

@@ -221,7 +221,8 @@ class MachineModel(RuleBasedStateMachine):
         owned = {(owner, path) for owner, paths in tree.ephemerals.items() for path in paths}
         assert owned == {(node.owner, path) for path, node in model.nodes.items() if node.owner}
         assert all(tree.ephemerals.values())
-        assert set(self.machine.reapable(model.time_ms)) == model.reapable()
+        due = {path for path in self.machine.tree.nodes if self.machine.is_reapable(path, model.time_ms)}
+        assert due == model.reapable()
         assert tree.data_bytes == sum(len(path) + len(n.data or b"") for path, n in model.nodes.items())
         assert Machine.restore(self.machine.snapshot()).digest == self.machine.digest
 

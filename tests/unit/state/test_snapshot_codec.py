@@ -20,7 +20,7 @@ from coord.wire.records import (
     SetACLRequest,
     SetDataRequest,
 )
-from tests.unit.state.applier import OPEN, OTHER, SESSION, Applier
+from tests.unit.state.applier import OPEN, OTHER, SESSION, Applier, reapable
 
 
 def populated() -> Applier:
@@ -61,7 +61,7 @@ def test_a_restored_machine_is_equal_and_continues_alike() -> None:
     assert twin.machine.tree.ttl_enabled
     for each in (log, twin):
         assert each.create("/a/s-", flags=3) == "/a/s-0000002502"
-        assert each.machine.reapable(log.time_ms + 101) == ["/t"]
+        assert reapable(each.machine, log.time_ms + 101) == ["/t"]
         each.close_session(SESSION)
         each.create("/mine", flags=1, session_id=OTHER)
     assert log.changes == twin.changes

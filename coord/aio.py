@@ -36,10 +36,12 @@ from __future__ import annotations
 
 import coord
 from coord.bridge import asyncio_side
-from coord.bridge.proxied_classes import PROXIED_CLASSES, WatchMixin, public_names
+from coord.bridge.exports import Exports, WatchMixin
+from coord.bridge.proxied_names import PROXIED
 from coord.bridge.proxy import ProxyFactory
 
 _MIXINS = {coord.Client: asyncio_side.AsyncioClientMixin, coord.Watch: WatchMixin}
-_names = public_names(ProxyFactory(asyncio_side.AsyncioSide(), PROXIED_CLASSES, _MIXINS))
-globals().update(_names)
-__all__ = sorted(_names)  # type checkers use aio.pyi
+_exports = Exports(globals(), ProxyFactory(asyncio_side.AsyncioSide(), PROXIED, _MIXINS.get))
+__getattr__ = _exports.load
+__dir__ = _exports.list_attributes
+__all__ = _exports.names.copy()  # type checkers use aio.pyi

@@ -37,24 +37,30 @@ Differences, because a thread cannot be cancelled:
 from __future__ import annotations
 
 import coord
-from coord import recipes
 from coord.bridge import thread_grants, thread_side
-from coord.bridge.proxied_classes import PROXIED_CLASSES, WatchMixin, public_names
-from coord.bridge.proxy import ProxyFactory
-from coord.bridge.thread_deadlines import fail_after, move_on_after
+from coord.bridge.exports import Exports, WatchMixin
+from coord.bridge.proxied_names import PROXIED
+from coord.bridge.proxy import Proxy, ProxyFactory
+from coord.bridge.thread_deadlines import fail_after as fail_after
+from coord.bridge.thread_deadlines import move_on_after as move_on_after
+from coord.recipes.base import grant
 
 _MIXINS = {
     coord.Client: thread_side.ThreadClientMixin,
     coord.LazyClient: thread_side.ThreadLazyClientMixin,
     coord.Watch: WatchMixin,
-    recipes.Grant: thread_grants.ReleasableGrant,
-    recipes.PartitionGrant: thread_grants.ReleasableGrant,
-    recipes.Term: thread_grants.ReleasableGrant,
-    **{cls: thread_grants.ReleasableRecipe for cls in PROXIED_CLASSES if thread_grants.gives_grants(cls)},
+    grant.Grant: thread_grants.ReleasableGrant,
 }
-_names = public_names(ProxyFactory(thread_grants.ThreadSideWithGrants(), PROXIED_CLASSES, _MIXINS)) | {
-    "fail_after": fail_after,
-    "move_on_after": move_on_after,
-}
-globals().update(_names)
-__all__ = sorted(_names)  # type checkers use blocking.pyi
+
+
+def _mixin_of(original: type) -> type[Proxy] | None:
+    if original in PROXIED and thread_grants.gives_grants(original):
+        return thread_grants.ReleasableRecipe
+    return _MIXINS.get(original)
+
+
+_factory = ProxyFactory(thread_grants.ThreadSideWithGrants(), PROXIED, _mixin_of)
+_exports = Exports(globals(), _factory, "fail_after", "move_on_after")
+__getattr__ = _exports.load
+__dir__ = _exports.list_attributes
+__all__ = _exports.names.copy()  # type checkers use blocking.pyi

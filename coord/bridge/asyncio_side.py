@@ -34,6 +34,7 @@ from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.fast_path import keyword_checker
 from coord.bridge.portal import Portal
+from coord.bridge.proxied_names import is_instance
 from coord.bridge.proxy import (
     END,
     NEXT_EVENT_METHODS,
@@ -47,7 +48,6 @@ from coord.bridge.proxy import (
 )
 from coord.callbacks import call_async, check_async
 from coord.recipes.base.acquire import Acquirable, AcquireContext
-from coord.recipes.double_barrier import DoubleBarrier
 
 T = TypeVar("T")
 
@@ -288,7 +288,10 @@ class AsyncioSide(Side):
 
 
 async def _aenter(self: Proxy) -> Any:
-    if isinstance(self._real, (Acquirable, DoubleBarrier, AcquireContext)):  # blocks that can be lost
+    can_be_lost = isinstance(self._real, (Acquirable, AcquireContext)) or is_instance(
+        self._real, "DoubleBarrier"
+    )
+    if can_be_lost:
         check_entered_in_body_task(sys._getframe(1))
     block: AsyncioBlock[Any] = AsyncioBlock(self._portal, lambda: self._real)
     frame_id = id(sys._getframe(1))

@@ -32,8 +32,8 @@ import trio
 from coord import Client
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.portal import Portal
+from coord.bridge.proxied_names import is_instance
 from coord.errors import ClientClosed
-from coord.recipes import Grant, Item, Run
 from coord.recipes.base.grant import SHUTDOWN
 from coord.recipes.base.reentrancy import Caller, acting_for
 
@@ -42,12 +42,12 @@ T = TypeVar("T")
 ContextManager = AbstractAsyncContextManager[T] | AbstractContextManager[T]
 
 
-def ensure_grants(value: object) -> None:
+def ensure_grants(value: Any) -> None:
     """Raise if `value` is a lost grant, queue item or job run, or a tuple with one. Thread-safe."""
     if isinstance(value, tuple):
         for part in value:
             ensure_grants(part)
-    elif isinstance(value, (Grant, Item, Run)) and value.lost:
+    elif is_instance(value, "Grant", "Item", "Run") and value.lost:
         value.ensure()
 
 

@@ -25,7 +25,7 @@ import functools
 import inspect
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from types import FunctionType, GeneratorType, MethodType
 from typing import Any, ClassVar, Final, NoReturn, Self
@@ -199,28 +199,34 @@ class Proxy:
 class ProxyFactory:
     """Creates the proxy classes of one side, and converts values between that side and trio.
 
-    `mixins` maps a trio class to a `Proxy` subclass whose members replace the generated ones.
+    Each of `classes` gets its proxy class when that is first needed. `mixin_of` may return a `Proxy` subclass
+    for a trio class, whose members then replace the generated ones.
     """
 
-    def __init__(self, side: Side, classes: Iterable[type], mixins: Mapping[type, type[Proxy]] = {}) -> None:
+    def __init__(
+        self,
+        side: Side,
+        classes: Container[type],
+        mixin_of: Callable[[type], type[Proxy] | None] = lambda _: None,
+    ) -> None:
         self.side: Final = side
         side.factory = self
         self._root = type("Proxy", (Proxy,), {"__slots__": (), "_factory": self, "__module__": side.name})
+        self._proxied = classes
         self._classes: dict[type, type[Proxy]] = {}
-        self._mixins = mixins
-        for original in (*classes, ValueIterator, WaitingBlock, ImmediateBlock):
-            self._classes[original] = self._make_class(original)
+        self._mixin_of = mixin_of
 
     def __getitem__(self, original: type) -> type[Any]:
+        """Return the proxy class for `original`. This takes no lock, because the trio thread calls it too."""
+        if original not in self._classes:
+            self._classes.setdefault(original, self._make_class(original))  # another thread may be faster
         return self._classes[original]
 
     def wrap_recipe(self, recipe: type) -> type[Any]:
         """Return this module's version of your own trio class, whose constructor takes a client."""
         if not isinstance(recipe, type) or issubclass(recipe, Proxy):
             raise TypeError(f"wrap_recipe expects a class that is written for trio, got {recipe!r}")
-        if recipe not in self._classes:
-            self._classes.setdefault(recipe, self._make_class(recipe))  # another thread may be faster
-        return self._classes[recipe]
+        return self[recipe]
 
     # -- objects ------------------------------------------------------------------------------------
 
@@ -234,17 +240,19 @@ class ProxyFactory:
         return proxy
 
     def _class_of(self, value: Any) -> type[Proxy] | None:
+        if type(value) in PRIMITIVE_TYPES:
+            return None
         for cls in type(value).__mro__:
-            if cls in self._classes:
-                return self._classes[cls]
+            if cls in self._classes or cls in self._proxied:
+                return self[cls]
         if isinstance(value, type) or type(value).__module__.partition(".")[0] not in TRIO_PACKAGES:
             return None
         if hasattr(value, "__anext__"):
-            return self._classes[ValueIterator]
+            return self[ValueIterator]
         if hasattr(value, "__aenter__"):
-            return self._classes[WaitingBlock]
+            return self[WaitingBlock]
         if isinstance(value, AbstractContextManager):
-            return self._classes[ImmediateBlock]
+            return self[ImmediateBlock]
         return None
 
     def unwrap(self, portal: Portal, value: Any, *, awaited: bool = False) -> Any:
@@ -334,7 +342,7 @@ class ProxyFactory:
     # -- classes ------------------------------------------------------------------------------------
 
     def _make_class(self, original: type) -> type[Proxy]:
-        bases = tuple(self._mixins[cls] for cls in original.__mro__ if cls in self._mixins)[:1]
+        bases = tuple(filter(None, map(self._mixin_of, original.__mro__)))[:1]
         members: dict[str, Any] = {"__slots__": (), "__module__": self.side.name}
         members["__doc__"] = _translated_docstring(original.__doc__, self.side)
         members["_hidden_names"] = internal_members_of(original)

@@ -17,7 +17,7 @@ import ctypes
 import inspect
 import threading
 from collections.abc import Callable
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
@@ -25,11 +25,14 @@ from coord.bridge.block import EnterFuture
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.portal import Portal
+from coord.bridge.proxied_names import is_instance
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_deadlines import Cancelled
 from coord.callbacks import not_synchronous
 from coord.recipes.base.exit_status import in_job
-from coord.recipes.timetables.run import Run
+
+if TYPE_CHECKING:
+    from coord.recipes.timetables.run import Run
 
 JOB_CALL_SECONDS: Final = 3.0
 """How long a scheduled job's call may block during a shutdown. This is long enough for a leader election."""
@@ -57,7 +60,7 @@ class ThreadCallback(AwaitedCallback):
         for argument in args:
             if isinstance(argument, Proxy):
                 argument._callback = self
-                if isinstance(argument._real, Run):
+                if is_instance(argument._real, "Run"):
                     self._job_run = argument._real
 
     # -- in the trio thread ---------------------------------------------------------------------------

@@ -33,12 +33,13 @@ import trio
 from coord.bridge.block import Block, ContextManager, OpenBlock, ensure_grants
 from coord.bridge.calls import CallFuture, TooSlowError
 from coord.bridge.portal import Portal
+from coord.bridge.proxied_names import RECIPE_MODULES
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_innermost_block
 from coord.errors import ClientClosed
 from coord.proxy_markers import is_grant_method
-from coord.recipes import GrantLost, RateLimiter
 from coord.recipes.base.timeouts import timeout_seconds
+from coord.recipes.errors import GrantLost
 
 logger = logging.getLogger("coord.bridge")
 
@@ -60,7 +61,7 @@ class ThreadSideWithGrants(ThreadSide):
 
     def wrap_async_method(self, name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         method = super().wrap_async_method(name, original)
-        if original is not RateLimiter.acquire:
+        if original.__module__ != RECIPE_MODULES["RateLimiter"] or name != "acquire":
             return method
 
         @functools.wraps(method)

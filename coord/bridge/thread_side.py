@@ -46,6 +46,7 @@ from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import SIGNAL_POLL_SECONDS, CallFuture, CancellableCall, TaskCall, TooSlowError
 from coord.bridge.fast_path import FastCall, FastOperation, NextEvent, ThreadDirectReader, keyword_checker
 from coord.bridge.portal import Portal
+from coord.bridge.proxied_names import is_instance
 from coord.bridge.proxy import (
     END,
     NEXT_EVENT_METHODS,
@@ -66,7 +67,6 @@ from coord.recipes.base.background_task import background_task
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.reentrancy import runs_event_loop
 from coord.recipes.base.timeouts import timeout_seconds
-from coord.recipes.timetables.run import RunTransaction
 from coord.urgent_warning import warn
 from coord.values import Duration
 
@@ -281,7 +281,7 @@ def enter_block(block: Block[T], portal: Portal, subject: object = "entering a b
         deadline, deadline_source = earliest_deadline(portal)
         entering = block.enter(deadline)
         # A job's final transaction must not be cancelled by a request to stop.
-        if not isinstance(getattr(subject, "_real", None), RunTransaction):
+        if not is_instance(getattr(subject, "_real", None), "RunTransaction"):
             _register_wait(portal, entering)
         if block.caller.blocks_loop:  # this thread runs an asyncio event loop
             _warn_if_blocked(block.enter_future.wait, subject)

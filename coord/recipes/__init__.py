@@ -61,24 +61,14 @@ To read the source, start with `lock`. Each recipe is a module or a package, and
 that they share. A package's `layout` module defines the names and data of its znodes, and does no I/O.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from coord import CoordError
-from coord.recipes.barrier import Barrier
-from coord.recipes.base.contender_names import CURATOR, CURATOR_LATCH, KAZOO, KAZOO_SHALLOW, Kind, Layout
-from coord.recipes.base.contender_queue import Contender
-from coord.recipes.base.grant import Grant
-from coord.recipes.caches.cache import Cache, CachedTree, CacheEvents
-from coord.recipes.caches.tree import Added, Removed, Updated
-from coord.recipes.config import LiveConfig, watch_config
-from coord.recipes.counter import INT32, INT64, TEXT, Counter
-from coord.recipes.decorators import with_lock, with_semaphore
-from coord.recipes.double_barrier import DoubleBarrier
-from coord.recipes.election import Election
+from coord.lazy_imports import import_on_first_use
 from coord.recipes.errors import (
-    BadRecord,
+    BadEntry,
     BarrierLost,
     BrokerIdTaken,
     ControllerMoved,
@@ -94,40 +84,68 @@ from coord.recipes.errors import (
     PermitLost,
     SemaphoreMismatch,
 )
-from coord.recipes.kafka.brokers import BrokerRegistry, Registration
-from coord.recipes.kafka.controller import Controller
-from coord.recipes.kafka.controller_term import Term
-from coord.recipes.kafka.partition_grant import PartitionGrant
-from coord.recipes.kafka.partition_rules import assign
-from coord.recipes.kafka.records import BrokerInfo, Listener, PartitionState, TopicPartition, TopicRecord
-from coord.recipes.kafka.topics import Topics
-from coord.recipes.kafka.views import Broker, BrokerView, TopicsView
-from coord.recipes.lease import Held, Lease, MultiLease
-from coord.recipes.lock import Lock, MultiLock
-from coord.recipes.once.once import Once
-from coord.recipes.partitioner import Partitioner
-from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInstance, ServiceMember
-from coord.recipes.party.layout import Member, PartyView
-from coord.recipes.party.party import Membership, Party, PartyChanges
-from coord.recipes.party.provider import ServiceProvider
-from coord.recipes.primitives import ContenderQueue, EphemeralNode
-from coord.recipes.queues.item import Item
-from coord.recipes.queues.layout import BadEntry
-from coord.recipes.queues.queue import Queue
-from coord.recipes.rate_limiter import RateLimiter
-from coord.recipes.read_write_lock import ReadWriteLock
-from coord.recipes.semaphore.semaphore import Semaphore
-from coord.recipes.timetables.layout import RunRecord
-from coord.recipes.timetables.run import Run
-from coord.recipes.timetables.timetable import JobStatus, Timetable
-from coord.retry import Retry
-from coord.znode_names import znode_name
+from coord.recipes.errors import BadRecord as BadRecord
+from coord.recipes.lazy_names import MODULES, NAMES_BY_MODULE, load
+
+if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
+    from coord.recipes.barrier import Barrier
+    from coord.recipes.base.contender_names import CURATOR, CURATOR_LATCH, KAZOO, KAZOO_SHALLOW, Kind, Layout
+    from coord.recipes.base.contender_queue import Contender
+    from coord.recipes.base.grant import Grant
+    from coord.recipes.caches.cache import Cache, CachedTree, CacheEvents
+    from coord.recipes.caches.tree import Added, Removed, Updated
+    from coord.recipes.config import LiveConfig, watch_config
+    from coord.recipes.counter import INT32, INT64, TEXT, Counter
+    from coord.recipes.decorators import with_lock, with_semaphore
+    from coord.recipes.double_barrier import DoubleBarrier
+    from coord.recipes.election import Election
+    from coord.recipes.kafka.brokers import BrokerRegistry, Registration
+    from coord.recipes.kafka.controller import Controller
+    from coord.recipes.kafka.controller_term import Term
+    from coord.recipes.kafka.partition_grant import PartitionGrant
+    from coord.recipes.kafka.partition_rules import assign
+    from coord.recipes.kafka.records import BrokerInfo, Listener, PartitionState, TopicPartition, TopicRecord
+    from coord.recipes.kafka.topics import Topics
+    from coord.recipes.kafka.views import Broker, BrokerView, TopicsView
+    from coord.recipes.lease import Held, Lease, MultiLease
+    from coord.recipes.lock import Lock, MultiLock
+    from coord.recipes.once.once import Once
+    from coord.recipes.partitioner import Partitioner
+    from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInstance, ServiceMember
+    from coord.recipes.party.layout import Member, PartyView
+    from coord.recipes.party.party import Membership, Party, PartyChanges
+    from coord.recipes.party.provider import ServiceProvider
+    from coord.recipes.primitives import ContenderQueue, EphemeralNode
+    from coord.recipes.queues.item import Item
+    from coord.recipes.queues.queue import Queue
+    from coord.recipes.rate_limiter import RateLimiter
+    from coord.recipes.read_write_lock import ReadWriteLock
+    from coord.recipes.semaphore.semaphore import Semaphore
+    from coord.recipes.timetables.layout import RunRecord
+    from coord.recipes.timetables.run import Run
+    from coord.recipes.timetables.timetable import JobStatus, Timetable
+    from coord.retry import Retry
+    from coord.znode_names import znode_name
 
 RECIPE_ERRORS: Final = (
     *(CoordError, BadEntry, BadRecord),
     *(trio.TooSlowError, trio.WouldBlock, trio.ClosedResourceError, trio.EndOfChannel),
 )
 """The exceptions that recipes raise at run time, for ``except RECIPE_ERRORS:``. They include `LockLost`."""
+
+if not TYPE_CHECKING:  # a type checker would accept every name
+
+    def __getattr__(name: str) -> object:
+        if name in MODULES:
+            return globals().setdefault(name, load(name))
+        if (submodule := f"{__name__}.{name}") in NAMES_BY_MODULE:
+            return import_on_first_use(submodule)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *MODULES})
+
 
 __all__ = [
     "CURATOR",

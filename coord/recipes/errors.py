@@ -12,6 +12,10 @@ class BadRecord(ValueError):
     """A znode's data does not have the format that the recipe expects. The message has the reason."""
 
 
+class BadEntry(ValueError):
+    """The bytes of a queue entry do not fit the queue's layout. The message has the reason."""
+
+
 class GrantLost(CoordError):
     """A lock, leadership or another grant can no longer be guaranteed.
 

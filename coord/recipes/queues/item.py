@@ -20,8 +20,8 @@ from typing import Final, NamedTuple
 from coord import BadVersion, Client, NoNode, SessionExpired, Stat, Transaction
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode
-from coord.recipes.errors import OutcomeUnknown
-from coord.recipes.queues.layout import BadEntry, QueueLayout, child_path
+from coord.recipes.errors import BadEntry, OutcomeUnknown
+from coord.recipes.queues.layout import QueueLayout, child_path
 from coord.recipes.queues.retries import DeadLetters
 from coord.retry import Retry
 

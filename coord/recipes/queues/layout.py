@@ -20,6 +20,7 @@ from typing import Final
 
 from coord.recipes.base.contender_names import CURATOR, KAZOO, Layout
 from coord.recipes.base.names import stripped_path
+from coord.recipes.errors import BadEntry
 
 KAZOO_PRIORITY: Final = 100
 KAZOO_PRIORITY_MAX: Final = 999
@@ -36,10 +37,6 @@ _MESSAGE: Final = 0x01
 _END: Final = 0x02
 _HEADER: Final = struct.Struct(">I")
 _SIZE: Final = struct.Struct(">i")
-
-
-class BadEntry(ValueError):
-    """An entry's bytes do not fit its layout. The message has the reason."""
 
 
 @dataclass(frozen=True, slots=True)

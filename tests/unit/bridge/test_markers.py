@@ -77,7 +77,7 @@ class Gate:
 @pytest.fixture
 def gate(world: World) -> Iterator[Any]:
     mixins = {Gate: ReleasableRecipe, Grant: ReleasableGrant}
-    factory = ProxyFactory(ThreadSideWithGrants(), [Gate, Grant], mixins)
+    factory = ProxyFactory(ThreadSideWithGrants(), [Gate, Grant], mixins.get)
     with blocking.connect(world.hosts) as zk:
         yield factory.wrap(world.portal, Gate(zk._real))  # type: ignore[attr-defined]  # the client for trio
 

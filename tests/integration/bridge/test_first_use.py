@@ -1,0 +1,115 @@
+"""A recipe is loaded on first use. Each test needs a process that has not used any recipe yet."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import subprocess
+import sys
+import textwrap
+
+import pytest
+
+from coord import recipes
+from coord.recipes import lazy_names
+
+pytestmark = pytest.mark.slow
+
+on_all_modules = pytest.mark.parametrize("module", ["coord.recipes", "coord.blocking", "coord.aio"])
+
+
+def run(module, program):
+    """Run `program` with `module` imported as `api`, and return the words that it prints."""
+    source = f"import sys, {module} as api\n{textwrap.dedent(program)}"
+    result = subprocess.run([sys.executable, "-c", source], capture_output=True, text=True, timeout=60)
+    assert (result.returncode, result.stderr) == (0, "")
+    return result.stdout.split()
+
+
+@on_all_modules
+def test_a_lock_loads_no_other_recipe(module):
+    loaded = run(module, "api.Lock, dir(api), hasattr(api, 'Lokc'); print(*sys.modules)")
+    names = {name.split(".")[2] for name in loaded if name.startswith("coord.recipes.")}
+    assert names == {"base", "errors", "lazy_names", "lock"}
+
+
+@on_all_modules
+def test_all_names_are_listed_and_can_be_imported(module):
+    program = f"""
+        listed = set(dir(api))
+        from {module} import *
+        print(*(name for name in api.__all__ if name in listed and globals()[name] is getattr(api, name)))
+    """
+    assert set(run(module, program)) >= set(recipes.__all__)
+
+
+@on_all_modules
+def test_a_class_can_be_unpickled_before_its_first_use(module):
+    program = f"""
+        import pickle
+        cls = pickle.loads(b"c{module}\\nQueue\\n.")
+        print(cls is api.Queue is pickle.loads(pickle.dumps(cls)))
+    """
+    assert run(module, program) == ["True"]
+
+
+@on_all_modules
+def test_racing_threads_get_the_same_objects(module):
+    program = """
+        from concurrent.futures import ThreadPoolExecutor
+        sys.setswitchinterval(1e-5)
+        with ThreadPoolExecutor(4) as pool:
+            seen = list(pool.map(lambda _: [getattr(api, name) for name in api.__all__], range(4)))
+        print(len({tuple(map(id, values)) for values in seen}))
+    """
+    assert run(module, program) == ["1"]
+
+
+@on_all_modules
+def test_a_child_can_use_a_recipe_that_another_thread_was_importing_at_the_fork(module):
+    program = """
+        import os, signal, threading, warnings
+        warnings.simplefilter("ignore", DeprecationWarning)  # about a fork with threads
+        importing, forking = threading.Event(), threading.Event()
+
+        def pause_import(event, arguments):
+            if event == "exec" and getattr(arguments[0], "co_filename", "").endswith("queues/queue.py"):
+                importing.set()
+                forking.wait()
+
+        sys.addaudithook(pause_import)
+        os.register_at_fork(before=forking.set)
+        threading.Thread(target=lambda: api.Queue).start()
+        importing.wait()
+        if os.fork() == 0:
+            signal.alarm(20)
+            print(api.Queue.__name__, api.Barrier.__name__, flush=True)
+            os._exit(0)
+        os.wait()
+        threading.Thread(target=lambda: print(api.Party.__name__)).start()
+    """
+    assert run(module, program) == ["Queue", "Barrier", "Party"]
+
+
+@pytest.mark.parametrize("module", ["coord.blocking", "coord.aio"])
+def test_a_mock_of_a_trio_class_does_not_outlast_its_patch(module):
+    program = """
+        from unittest import mock
+        with mock.patch("coord.recipes.Lock"), mock.patch("coord.LazyClient"):
+            api.Lock, api.LazyClient
+        print(api.Lock.__module__, api.LazyClient.__module__)
+    """
+    assert run(module, program) == [module, module]
+
+
+@on_all_modules
+def test_an_except_clause_needs_no_import(module):
+    program = "sys.meta_path.clear(); print(api.LockLost.__name__, api.BadEntry in api.RECIPE_ERRORS)"
+    assert run(module, program) == ["LockLost", "True"]
+
+
+def test_type_checkers_see_the_same_imports_as_programs():
+    tree = ast.parse(inspect.getsource(recipes))
+    for_type_checkers = next(node for node in tree.body if isinstance(node, ast.If))
+    modules = {alias.name: node.module for node in for_type_checkers.body for alias in node.names}
+    assert modules == lazy_names.MODULES

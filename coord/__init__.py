@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from coord.public_names import read_many as read_many  # for recipes and commands
     from coord.public_names import read_or_watch as read_or_watch  # for recipes and commands
     from coord.public_names import select_children as select_children  # for recipes
+    from coord.public_names import should_create_early as should_create_early  # for recipes
     from coord.public_names import siblings_at_deletion as siblings_at_deletion  # for recipes
     from coord.public_names import validation_error as validation_error  # for recipes
 

@@ -1,7 +1,6 @@
 """The names that `coord` exports. `coord.__getattr__` imports this module when the first one is used."""
 
 from coord.client.client import Client, connect
-from coord.client.compound_operations import create_and_list as create_and_list  # for recipes
 from coord.client.compound_operations import (
     filter_persistent as filter_persistent,  # for recipes and commands
 )
@@ -15,6 +14,8 @@ from coord.client.compound_operations import siblings_at_deletion as siblings_at
 from coord.client.connection.hosts import Hosts as Hosts  # for plugins
 from coord.client.connection.hosts import connect_string as connect_string  # for plugins
 from coord.client.connection.session_guard import Guard, LiveSession, Loss
+from coord.client.contender_creation import create_and_list as create_and_list  # for recipes
+from coord.client.contender_creation import should_create_early as should_create_early  # for recipes
 from coord.client.deletion_watch import DeletionWatch as DeletionWatch  # for recipes
 from coord.client.janitor import Janitor
 from coord.client.lazy_client import LazyClient

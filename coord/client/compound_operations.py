@@ -13,10 +13,9 @@ from typing import Any, Final, TypeVar
 
 import trio
 
-from coord.client.connection.connector import reply_of
 from coord.client.operations import GetChildren, GetData, Operations, ReadResult, SingleRequest
 from coord.client.protocol.calls import Call
-from coord.client.protocol.requests import CreateOptions, checked_server_path, create_request
+from coord.client.protocol.requests import checked_server_path
 from coord.client.protocol.watch_table import WatchKind
 from coord.client.watching import Node, Watch
 from coord.errors import (
@@ -25,15 +24,13 @@ from coord.errors import (
     NoAuth,
     NoNode,
     ProtocolError,
-    RequestFailed,
     RequestTooLarge,
     Unimplemented,
 )
 from coord.wire.client_names import pack_owner_query, read_owner_name
-from coord.wire.fast_client import pack_selection, read_stat
+from coord.wire.fast_client import pack_selection, read_selection
 from coord.wire.jute import Reader
-from coord.wire.paths import parent_of
-from coord.wire.records import ACL, REPLY_HEADER_BYTES, ChildSelector, Op, PathStatReply, Stat
+from coord.wire.records import REPLY_HEADER_BYTES, ChildSelector, Op, Stat
 
 T = TypeVar("T")
 
@@ -212,8 +209,8 @@ def _selection_call(
 
 
 def _decode_selection(frame: bytes) -> tuple[list[str], Stat]:
-    reader = Reader(frame, REPLY_HEADER_BYTES)
-    return reader.read_strings(), read_stat(frame, reader.position)
+    names, stat, _ = read_selection(frame, REPLY_HEADER_BYTES)
+    return names, stat
 
 
 def siblings_at_deletion(watch: Watch) -> list[str] | None:
@@ -223,37 +220,3 @@ def siblings_at_deletion(watch: Watch) -> list[str] | None:
     """
     siblings = watch._receiver.siblings
     return Reader(siblings).read_strings() if siblings and watch._connector.session.is_confirmed() else None
-
-
-async def create_and_list(
-    client: Operations, prefix: str, data: bytes, *, acl: Sequence[ACL] | None
-) -> tuple[str, Stat, list[str] | None]:
-    """Create an ephemeral sequential znode, and list its neighbors in the same round trip, as a lock needs.
-
-    Return the znode's path, its Stat, and its selection `NEIGHBORS` right after the create. The names are
-    None if the children have changed since, or may not be read. Raises like `Client.create`.
-
-    The server answers the two requests in order. If the parent's pzxid equals the new znode's czxid, no child
-    was created or deleted in between, so the list is the state at that zxid.
-    """
-    connector, chroot = client._connector, client._chroot
-    options = CreateOptions(acl, ephemeral=True, sequential=True)
-    op, request = create_request(chroot, prefix, data, options, with_stat=True)
-    create = Call(op, request.encode(), path=prefix, operation="create")
-    list_call = _selection_call(client, parent_of(prefix), ChildSelector.NEWEST, 0, "", None)
-    await trio.lowlevel.checkpoint_if_cancelled()
-    connector.submit(create, more_follow=True)
-    connector.submit(list_call)
-    try:
-        created = PathStatReply.from_bytes(await connector.wait(create), REPLY_HEADER_BYTES)
-    except BaseException:
-        connector.abandon(list_call)
-        raise
-    path = chroot.to_client_path(created.path)
-    try:  # both replies usually arrive together
-        names, stat = _decode_selection(
-            reply_of(list_call) if list_call.finished else await connector.wait(list_call)
-        )
-    except RequestFailed:
-        return path, created.stat, None
-    return path, created.stat, names if names and stat.pzxid == created.stat.czxid else None

@@ -2,7 +2,8 @@
 
 Recipes use this for the znode that represents a held lock or a position in a wait queue.
 
-- One exists request sets the watch. If only the znode's data changes, the watch is set again.
+- One exists request sets the watch, unless the server has set it already (`create_and_list`). If only the
+  znode's data changes, the watch is set again.
 - The end of the session is not reported. Code that depends on the session notices that through
   `LiveSession.guard`, or through a request that fails.
 - After `close`, the callback is not called. Call `close` before deleting the znode on purpose.
@@ -27,7 +28,9 @@ from coord.wire.records import REPLY_HEADER_BYTES, EventType, Op, Stat
 class DeletionWatch:
     """Watches the znode at `path`. If `czxid` is given, a znode with another czxid counts as a deletion."""
 
-    def __init__(self, client: Operations, path: str, czxid: int = 0) -> None:
+    def __init__(self, client: Operations, path: str, czxid: int = 0, *, is_set: bool = False) -> None:
+        """With `is_set`, the server already has a watch for this znode, whose event has not arrived yet. No
+        request is sent then, so `initial_stat` must not be used."""
         self.path: Final = path
         self.deleted = False
         self._czxid = czxid
@@ -38,7 +41,11 @@ class DeletionWatch:
         self._stat: Stat | None = None
         self._first_reply = trio.Event()
         self._token = trio.lowlevel.current_trio_token()
-        self._send_exists()
+        self._call: Call | None = None
+        if is_set:
+            self._connector.watches.add(WatchKind.DATA, self._server_path, self)
+        else:
+            self._send_exists()
 
     def __repr__(self) -> str:
         return f"<DeletionWatch {self.path}{' deleted' if self.deleted else ''}>"
@@ -53,7 +60,8 @@ class DeletionWatch:
         """Stop watching. The server removes its watch when the znode is deleted."""
         self._closed = True
         self._callback = None
-        self._connector.abandon(self._call)
+        if self._call is not None:
+            self._connector.abandon(self._call)
         self._connector.watches.drop(self)
 
     async def initial_stat(self) -> Stat | None:
@@ -79,6 +87,7 @@ class DeletionWatch:
             self._connector.send_soon()
 
     def _on_reply(self) -> None:
+        assert self._call is not None
         try:
             stat = read_stat(reply_of(self._call), REPLY_HEADER_BYTES)
         except NoNode:

@@ -180,7 +180,8 @@ class ObservedConnector(Connector):
     """A connector that reports to an observer. Other clients use the plain `Connector`, without overhead.
 
     A request is reported when its caller is woken or stops waiting. The client's internal requests are not
-    reported: pings, liveness checks, setWatches, and the reads of a `DeletionWatch`.
+    reported: pings, liveness checks, setWatches, the reads of a `DeletionWatch`, and the create of a
+    contender's parent, for which nobody waits.
     """
 
     def __init__(self, observer: Observer, *args: Any, **kwargs: Any) -> None:
@@ -207,7 +208,8 @@ class ObservedConnector(Connector):
     def _submit_tracked(
         self, call: Call, submit: Callable[P, Call], *args: P.args, **kwargs: P.kwargs
     ) -> Call:
-        if call.watch is None or not isinstance(call.watch[2], DeletionWatch):  # the watch's receiver
+        receiver = None if call.watch is None else call.watch[2]
+        if not (call.abandoned or isinstance(receiver, DeletionWatch)):
             self._started[call] = trio.current_time(), copy_context()
         try:
             return submit(*args, **kwargs)

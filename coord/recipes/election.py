@@ -109,10 +109,9 @@ class Election:
     ) -> None:
         self._zk = zk
         self.path = path
-        if preferred:
-            self._queue = ContenderQueue(zk, path, replace(layout, head=_PREFERRED), strict=strict, acl=acl)
-        else:
-            self._queue = _YieldingQueue(zk, path, layout, strict=strict, acl=acl)
+        queue_class = ContenderQueue if preferred else _YieldingQueue
+        layout = replace(layout, head=_PREFERRED) if preferred else layout
+        self._queue = queue_class(zk, path, layout, strict=strict, acl=acl, grant_policy=policy)
         self._candidacy = _Candidacy(zk, path, data, policy, self._queue)
 
     @returns_grant

@@ -189,7 +189,7 @@ class Lock(QueuedRecipe):
         reentrant: bool = False,
         timeout: Duration | None = None,
     ) -> None:
-        queue = ContenderQueue(zk, path, layout, self._kind, strict=strict, acl=acl)
+        queue = ContenderQueue(zk, path, layout, self._kind, strict=strict, acl=acl, grant_policy=policy)
         super().__init__(zk, path, data, policy, queue)
         self._set_default_timeout(timeout)
         self._reentrant = reentrant

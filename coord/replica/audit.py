@@ -7,6 +7,8 @@ member writes the lines for the deletion of a session's ephemeral znodes.
 coord adds three operations to ZooKeeper's: createSession, closeSession, and authenticate, which is logged
 only if it fails. It also appends the field digest_names. That field lists the names in `user` that the client
 chose itself, because the digest scheme accepts any name with any password.
+
+A createContainer for an existing znode is not logged, because each acquisition of a lock sends one.
 """
 
 from __future__ import annotations
@@ -73,7 +75,7 @@ class Audit:
                     self._log_for_client(
                         session_id, (), user=self._server_user, operation=operation, znode=path
                     )
-        if origin is None:
+        if origin is None or (op == Op.CREATE_CONTAINER and err == ErrorCode.NODE_EXISTS):
             return
         if op == Op.ERROR and origin.pipeline:  # the error replaced the client's oldest pending request
             op, body = origin.pipeline[0][1], b""

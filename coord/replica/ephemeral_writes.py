@@ -29,6 +29,7 @@ _UPDATES: Final = frozenset(map(int, (Op.DELETE, Op.SET_DATA, Op.SET_ACL)))
 _SESSION_OPS: Final = frozenset(map(int, (Op.CREATE_SESSION, Op.CLOSE_SESSION)))
 _EPHEMERAL_FLAGS: Final = frozenset(map(int, (CreateMode.EPHEMERAL, CreateMode.EPHEMERAL_SEQUENTIAL)))
 _MULTI, _CHECK = int(Op.MULTI), int(Op.CHECK)
+_CREATE_CONTAINER: Final = int(Op.CREATE_CONTAINER)
 
 
 def are_ephemeral(machine: Machine, batches: Collection[Batch]) -> bool:
@@ -56,6 +57,8 @@ def are_ephemeral(machine: Machine, batches: Collection[Batch]) -> bool:
 def _is_ephemeral(tree: Tree, op: int, body: bytes) -> bool:
     if op in _CREATES:
         return _creates_ephemeral(tree, unpack_create(body))
+    if op == _CREATE_CONTAINER:
+        return _container_exists(tree, unpack_create(body))
     if op in _UPDATES:
         return _is_ephemeral_or_missing(tree, unpack_path_version(body)[0])  # all begin with the path
     if op == _MULTI:
@@ -78,6 +81,12 @@ def _creates_ephemeral(tree: Tree, request: Create) -> bool:
     parent = path.rpartition("/")[0] or ROOT
     is_first_child = tree.lifetimes.get(parent) == CONTAINER and not tree.nodes[parent].creates
     return flags in _EPHEMERAL_FLAGS and not is_first_child
+
+
+def _container_exists(tree: Tree, request: Create) -> bool:
+    """Whether a createContainer must fail, as that of a lock does if its path exists."""
+    path, _, _, flags = request
+    return flags == CreateMode.CONTAINER and not _is_ephemeral_or_missing(tree, path)
 
 
 def _is_ephemeral_or_missing(tree: Tree, path: str) -> bool:

@@ -81,6 +81,7 @@ _SORTED_PER_COST: Final = 2
 """The number of children that one cost unit sorts into an index."""
 _SELECTORS: Final = frozenset(map(int, ChildSelector))
 _ENDS: Final = int(ChildSelector.ENDS)
+_NEWEST: Final = int(ChildSelector.NEWEST)
 _ENDS_LENGTH_MAX: Final = 4096
 """The limit for the total length of the paths that an event lists."""
 _LAST_PAGE: Final = pack_buffer(b"")
@@ -177,7 +178,26 @@ def _select_children(
         watches.add_child(path, caller)
     if selector >= ChildSelector.NEIGHBORS:
         watches.contenders.add(caller)
-    return pack_names(path, children) + node.pack_stat() + _LAST_PAGE
+    reply = pack_names(path, children) + node.pack_stat() + _LAST_PAGE
+    if selector == _NEWEST and request.name:
+        reply += _watch_newest(tree, watches, caller, node, join(path, request.name))
+    return reply
+
+
+def _watch_newest(tree: Tree, watches: Watches[Any], caller: Caller, parent: Node, prefix: str) -> bytes:
+    """Set a data watch on the child that the parent's last change created, if the caller owns it and its path
+    starts with `prefix`. Return the encoded path, or b"" if no watch was set."""
+    path = next(reversed(parent.children or ()), "")
+    if not path.startswith(prefix):
+        return b""
+    try:
+        child = _readable(tree, caller, path)
+        if child.czxid != parent.pzxid or child.owner != caller.session_id:
+            return b""
+        watches.add_data(path, caller)
+    except Refused:  # the caller may not read the child, or has too many watches
+        return b""
+    return pack_ustring(path)
 
 
 def ends_of_siblings(tree: Tree, deleted: str) -> bytes:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 
 from coord.errors import ProtocolError
-from coord.wire.jute import INT, NULL
+from coord.wire.jute import INT, NULL, Reader
 from coord.wire.records import STAT_BYTES, Stat, unpack_stat
 
 _pack_int = INT.pack
@@ -60,6 +60,16 @@ def read_data_stat(frame: bytes, position: int) -> tuple[bytes | None, Stat]:
     if length < 0 or end + STAT_BYTES > len(frame):
         raise ProtocolError(f"the frame has no data of {length} bytes and a Stat at byte {position}")
     return frame[start:end], Stat._make(unpack_stat(frame, end))
+
+
+def read_selection(frame: bytes, position: int) -> tuple[list[str], Stat, str]:
+    """Decode the reply to a `ChildrenSelectionRequest` at `position`: the names, the parent's Stat, and the
+    path of the child that the server now watches, or ""."""
+    reader = Reader(frame, position)
+    names = reader.read_strings()
+    stat = read_stat(frame, reader.position)
+    reader.position += STAT_BYTES + INT.size  # also skips the empty position of a last page
+    return names, stat, "" if reader.at_end() else reader.read_string()
 
 
 def read_event(frame: bytes, position: int) -> tuple[int, str]:

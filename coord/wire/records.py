@@ -434,7 +434,10 @@ class ChildSelector(IntEnum):
     NEIGHBORS = 3
     """`ENDS` and, in each series, the children with the number of `name` and the nearest one before them."""
     NEWEST = 4
-    """`NEIGHBORS` of the child that the parent's last change created, or nothing if there is none."""
+    """`NEIGHBORS` of the child that the parent's last change created, or nothing if there is none.
+
+    If `name` is not empty and that child's name starts with it, the server also sets a data watch on the
+    child, provided that the caller owns it and may read it. The reply then ends with the child's path."""
 
 
 class ChildrenSelectionRequest(Record):

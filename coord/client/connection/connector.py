@@ -276,6 +276,11 @@ class Connector:
     def watches(self) -> WatchTable:
         return self._core.watches
 
+    @property
+    def is_foreign_server(self) -> bool:
+        """Whether the server is known not to be a coord server."""
+        return self._core.lease.acks_reliable is False
+
     def __reduce__(self) -> NoReturn:
         """Reject pickling, also of clients and recipes, which all refer to their connector."""
         raise TypeError(NOT_PICKLABLE)

@@ -291,7 +291,7 @@ class _SuspensionInstrument(trio.abc.Instrument):
 _instrument: Final = trio.lowlevel.RunVar[_SuspensionInstrument | None]("suspension instrument", None)
 
 
-@internal_members("refresh", "end", "is_confirmed", "report_losses", "mark_expired")
+@internal_members("refresh", "end", "is_confirmed", "prepare_confirm", "report_losses", "mark_expired")
 class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
     expires, `id` changes and `generation` is incremented."""
@@ -373,6 +373,14 @@ class LiveSession:
         """Whether a recent reply shows that the session is alive, so that `confirm` need not wait."""
         self.wake_up()  # accounts for a system suspend
         return self._core.lease.is_verified(trio.current_time())
+
+    def prepare_confirm(self) -> None:
+        """Start the liveness check for which `confirm` would have to wait, if there is one."""
+        if self._core.lease.acks_reliable is False and not self.is_confirmed():
+            now = trio.current_time()
+            self._queried_until = max(self._queried_until, now)
+            self._core.liveness.check_now(now)
+            self._request_checks()
 
     async def confirm(self) -> bool:
         """Check that the session is alive now. Return True as soon as a server has confirmed it, or False if

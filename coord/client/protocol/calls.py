@@ -105,6 +105,11 @@ class Call:
         self.error: CoordError | int | None = None  # an int is an error code from the server
         self.waiter: Any = None  # the function that the connector calls when the call has finished
 
+    def watched_path(self) -> str:
+        """Return the path on which the successful call has set its `watch`, or "" if it has set none."""
+        assert self.watch is not None
+        return self.watch[1]
+
 
 class WatchFired(NamedTuple):
     event: WatchEvent

@@ -571,7 +571,8 @@ class Session:
         assert call.watch is not None
         kind, path, watcher = call.watch
         if error == 0:
-            self.watches.add(kind, path, watcher)
+            if watched_path := call.watched_path():
+                self.watches.add(kind, watched_path, watcher)
         elif error == ErrorCode.NO_NODE and call.op == Op.EXISTS:
             self.watches.add(WatchKind.EXISTS, path, watcher)
 

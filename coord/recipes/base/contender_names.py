@@ -17,10 +17,13 @@ contenders. This module works on lists of names, without a server. `contender_qu
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import astuple, dataclass, field
 from enum import Enum
-from itertools import takewhile
+from functools import cache
+from itertools import filterfalse, takewhile
+from operator import itemgetter
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -121,6 +124,9 @@ _UNAMBIGUOUS_NAME: Final = re.compile(
     rf"(?:{'|'.join(map(re.escape, _FAMILIES))})-?[0-9]+\Z"
 )
 
+_FEW_NAMES: Final = 16
+_number_of: Final = itemgetter(slice(-10, None))
+
 
 class ContenderName(NamedTuple):
     name: str
@@ -141,6 +147,34 @@ def parse_contender(name: str) -> ContenderName | None:
 
 def parse_contenders(names: Iterable[str]) -> list[ContenderName]:
     return [contender for contender in map(parse_contender, names) if contender is not None]
+
+
+def select_neighbors(names: Sequence[str], layout: Layout, name: str) -> Sequence[str]:
+    """Shorten a long listing to what decides the position of the contender `name`, which may be "".
+
+    Of the names that `layout` gives to each kind of contender, this keeps the first two, the last, those with
+    the number of `name`, and the nearest one before them. It keeps all other names.
+    """
+    if len(names) <= _FEW_NAMES:
+        return names
+    selected: list[str] = []
+    for form in _forms_of(layout):
+        others = list(filterfalse(form.fullmatch, names))
+        series = sorted(filterfalse(set(others).__contains__, names), key=_number_of)
+        start = bisect_left(series, _number_of(name), key=_number_of)
+        end = bisect_right(series, _number_of(name), key=_number_of)
+        selected += series[:2] + series[max(0, start - 1) : end] + series[-1:]
+        names = others
+    return [*dict.fromkeys(selected), *names]
+
+
+@cache
+def _forms_of(layout: Layout) -> list[re.Pattern[str]]:
+    """Return a pattern for each marker of a layout. The numbers that it matches are below 2**31 and have ten
+    digits, so their order is that of their text."""
+    guid = "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}" if layout.dashes else "[0-9a-f]{32}"
+    markers = dict.fromkeys(marker for marker in layout.markers.values() if marker in _FAMILIES)
+    return [re.compile(f"{re.escape(layout.head)}{guid}{re.escape(m)}[01][0-9]{{9}}") for m in markers]
 
 
 def named(name: str, queue: Iterable[ContenderName]) -> ContenderName | None:

@@ -13,7 +13,7 @@ deletes in the background.
   created that znode. The view is the listing right after the create, the listing in the event for the
   predecessor's deletion, or a linearizable read.
 - A listing from a coord server has only the children that matter (`ChildSelector`), so no step depends on the
-  length of the queue. The same code works on the complete listings of other servers.
+  length of the queue. The client shortens the complete listings of other servers in the same way.
 - A waiting contender also watches its own znode. If that is deleted or the session expires, the contender
   joins the end of the queue again.
 - If a wait fails or is cancelled, the call returns at once, and the janitor deletes the znode.
@@ -35,6 +35,7 @@ from coord import (
     ACL,
     ChildSelector,
     Client,
+    Loss,
     NodeExists,
     NoNode,
     SessionExpired,
@@ -47,6 +48,7 @@ from coord import (
     owner_names,
     read_or_watch,
     select_children,
+    should_create_early,
     siblings_at_deletion,
 )
 from coord.recipes.base.contender_names import (
@@ -61,6 +63,7 @@ from coord.recipes.base.contender_names import (
     named,
     of_other_families,
     parse_contenders,
+    select_neighbors,
 )
 from coord.recipes.base.grant import REVOKE, OwnZnode
 from coord.recipes.base.names import stripped_path
@@ -97,8 +100,13 @@ class ContenderQueue:
         *,
         strict: bool = False,
         acl: Sequence[ACL] | None = None,
+        grant_policy: Loss | None = None,
     ) -> None:
-        """Raises ValueError for an invalid `path`, or if the layout has no names for this `kind`."""
+        """Pass a `grant_policy` if the znode at the front will back a grant, as that of a lock does. The
+        queue then sends the grant's requests along with its own.
+
+        Raises ValueError for an invalid `path`, or if the layout has no names for this `kind`.
+        """
         self._client = client
         self.path = stripped_path(path)
         self._parent = self.path or "/"
@@ -107,6 +115,7 @@ class ContenderQueue:
         self._family = layout.family(kind)
         self._strict = strict  # whether unrecognized names also raise `LayoutConflict`
         self._acl = acl and tuple(acl)
+        self._grant_policy = grant_policy
 
     async def reach_front(
         self, data: bytes, *, wait: bool = True, long_wait: LongWait | None = None
@@ -131,13 +140,14 @@ class ContenderQueue:
     ) -> T:
         """Wait like `reach_front`, then return ``await serve(own_znode)``. On success, `serve` takes
         responsibility for the znode. If it returns None, the znode was lost, and we join the queue again."""
+        is_first_try = True
         while True:
             guid, own_znode, names, may_exist = uuid4(), None, None, False
             try:
                 if not wait and await self.is_blocked():  # polling a busy lock needs no writes
                     raise trio.WouldBlock(f"{self._parent} is not free")
                 may_exist = True
-                own_znode, names = await self._enqueue(guid, data)
+                own_znode, names = await self._enqueue(guid, data, is_first_try=is_first_try)
                 first = own_znode and await self._wait_for_front(own_znode, names, wait, long_wait)
                 if first is not None and (result := await serve(first)) is not None:
                     return result
@@ -148,6 +158,7 @@ class ContenderQueue:
                     self._withdraw(guid, own_znode)
                 raise
             self._withdraw(guid, own_znode)
+            is_first_try = False
 
     async def is_blocked(self) -> bool:
         """Whether a new contender would have to wait. Raises `LayoutConflict`."""
@@ -204,7 +215,11 @@ class ContenderQueue:
             )
         except NoNode:
             return []
-        return await self._contenders_among(names)
+        return await self._neighbors_among(names, name)
+
+    async def _neighbors_among(self, names: Sequence[str], name: str) -> list[ContenderName]:
+        """Like `_contenders_among`, but shorten a complete listing first, as a coord server would."""
+        return await self._contenders_among(select_neighbors(names, self._layout, name))
 
     async def _contenders_among(self, names: Sequence[str]) -> list[ContenderName]:
         """Return the children that have a sequence number and are not persistent."""
@@ -224,19 +239,32 @@ class ContenderQueue:
                 path=self.path,
             )
 
-    async def _enqueue(self, guid: UUID, data: bytes) -> tuple[OwnZnode | None, list[str] | None]:
+    async def _enqueue(
+        self, guid: UUID, data: bytes, *, is_first_try: bool
+    ) -> tuple[OwnZnode | None, list[str] | None]:
         """Create our znode. Returns it (None if the reply was lost and the znode was not found), and the
-        names of its neighbors at that moment (None if they are unknown)."""
-        prefix = f"{self.path}/{self._layout.prefix(guid, self._kind)}"
+        names of its neighbors at that moment (None if they are unknown).
+
+        The parent is created on demand, because the server may delete an empty container at any time. Only
+        the first try pipelines that request, as a server without containers may close the connection.
+        """
+        zk, prefix = self._client, f"{self.path}/{self._layout.prefix(guid, self._kind)}"
+        is_for_grant = self._grant_policy is not None
+        may_pipeline = is_for_grant and is_first_try
+        with_parent = may_pipeline and should_create_early(zk, self._parent)
         while True:
             try:
                 with Retry(new_session=False):
-                    path, stat, names = await create_and_list(self._client, prefix, data, acl=self._acl)
-                    return OwnZnode(path, stat.czxid, stat.ephemeral_owner), names
+                    path, stat, names, watch = await create_and_list(
+                        zk, prefix, data, acl=self._acl, with_parent=with_parent, with_watch=is_for_grant
+                    )
+                    return OwnZnode(path, stat.czxid, stat.ephemeral_owner, deletion_watch=watch), names
                 return await self._find_own_znode(guid), None  # the reply was lost
             except NoNode:
-                # Create the parent on demand, because the server may delete an empty container at any time.
-                await make_parent(self._client, self._parent, self._acl)
+                with_parent = may_pipeline and not with_parent
+                may_pipeline = False
+                if not with_parent:
+                    await make_parent(zk, self._parent, self._acl)
 
     async def _find_own_znode(self, guid: UUID) -> OwnZnode | None:
         for path in await find_created(self._client, self._parent, [self._layout.guid(guid)]):
@@ -251,7 +279,7 @@ class ContenderQueue:
         """Wait until no blocking contender is ahead. Returns None if our znode is gone or belongs to an
         earlier session. `names` is the listing from `_enqueue`, if there is one."""
         name = own_znode.name
-        queue = None if names is None else await self._contenders_among(names)
+        queue = None if names is None else await self._neighbors_among(names, name)
         while True:
             if queue is None:
                 # The watch reports before the listing if our znode was replaced by one with the same name.
@@ -273,6 +301,8 @@ class ContenderQueue:
                     if not wait:
                         raise trio.WouldBlock(f"{self._parent} is not free")
                     own_znode = await wait_while_queued(own_znode, watch, self._client, long_wait)
+                    if self._grant_policy not in (None, Loss.EXPIRED):
+                        self._client.session.prepare_confirm()  # so that the check overlaps the listing
                     queue = await self._ends_if_first(name, watch)
                     break
             else:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import cmp_to_key
+from random import Random
 from uuid import UUID
 
 import pytest
@@ -23,6 +24,7 @@ from coord.recipes.base.contender_names import (
     of_other_families,
     parse_contender,
     parse_contenders,
+    select_neighbors,
     serial_distance,
 )
 
@@ -224,3 +226,27 @@ def test_any_name_can_be_parsed(name: str) -> None:
 
 def test_an_empty_queue() -> None:
     assert in_order([]) == []
+
+
+@pytest.mark.parametrize("start", [0, 2 * 10**9 - 20, 2**31 - 20, -20])
+@pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
+def test_a_shortened_listing_leads_to_the_same_decisions(layout, start):
+    random = Random(start)
+    own_forms = [layout.prefix(UUID(int=n), kind) for n in range(50) for kind in (Kind.READ, Kind.WRITE)]
+    other_forms = [f"preferred-{HEX}__lock__", CURATOR_LATCH.prefix(GUID), "order-"]
+    numbers = [serial_distance(0, start + random.randrange(60)) for _ in range(len(own_forms) + 3)]
+    names = [f"{form}{number:010d}" for form, number in zip(own_forms + other_forms, numbers, strict=True)]
+    others = {*names[-3:], "settings"}
+    names.append("settings")
+    random.shuffle(names)
+    queue = parse_contenders(names)
+    for mine in queue:
+        selected = select_neighbors(names, layout, mine.name)
+        assert others | {mine.name} <= set(selected)
+        assert len(set(selected)) == len(selected) <= (25 if start == 0 else len(names))
+        expected, got = ahead_of(mine, queue), ahead_of(mine, parse_contenders(selected))
+        equal = sum(other.sequence == mine.sequence for other in expected)
+        assert got[:equal] == expected[:equal]
+        assert [other.sequence for other in got[: equal + 1]] == [c.sequence for c in expected[: equal + 1]]
+    ends = parse_contenders(select_neighbors(names, layout, ""))
+    assert in_order(ends)[0].sequence == in_order(queue)[0].sequence

@@ -357,17 +357,18 @@ async def test_waiting_for_a_request_ends_with_the_grant(hosts: str, zk: Client)
                 await trio.sleep_forever()
 
 
-async def test_the_requests_that_a_grant_costs(hosts: str) -> None:
-    """Features that are not used cost nothing. One request, which the block does not wait for, sets the watch
-    for a deletion."""
+async def test_the_requests_that_a_grant_costs(hosts: str, zookeeper: str | None) -> None:
+    """Features that are not used cost nothing. Only Apache ZooKeeper needs a request that sets the watch for
+    a deletion, and the block does not wait for it."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
         await zk.ensure_path(PATH)
         before = len(proxy.requests)
         async with Lock(zk, PATH):
             await wait_all_tasks_blocked()  # nothing else waits for the last request
         assert [Op(op) for op in proxy.requests[before:]] == [
-            *(Op.CREATE2, Op.GET_CHILDREN2),
-            *(Op.EXISTS, Op.DELETE),
+            *(Op.CREATE_CONTAINER, Op.CREATE2, Op.GET_CHILDREN2),
+            *([Op.EXISTS] if zookeeper else []),
+            Op.DELETE,
         ]
 
 

@@ -748,7 +748,7 @@ async def test_pitfall_4_cancelled_at_any_step_it_leaves_no_znode(
             if not reached:
                 break
             checkpoint += 1
-    assert checkpoint > 3  # their number depends on the timing
+    assert checkpoint > 2  # the acquisition and the release; any others depend on the timing
 
 
 async def release_when_joined(zk: Client, release: trio.Event) -> None:

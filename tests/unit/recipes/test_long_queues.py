@@ -43,6 +43,7 @@ async def traffic(hosts, recipe, others):
     """Return the requests and the received bytes of `WAITERS` that join behind `others`, and are granted
     while as many wait behind them."""
     parent, make = RECIPES[recipe]
+    last_request = Op.EXISTS if recipe == "semaphore" else Op.GET_DATA  # before a contender waits
     granted = []
 
     async def contend():
@@ -60,7 +61,7 @@ async def traffic(hosts, recipe, others):
             await add_contenders(ahead, parent, others)
             for number in range(WAITERS):
                 nursery.start_soon(contend)
-                await until(lambda number=number: proxy.requests.count(Op.EXISTS) > number)
+                await until(lambda number=number: proxy.requests.count(last_request) > number)
             await add_contenders(behind, parent, others)
         await until(lambda: len(granted) == WAITERS)
     return Counter(op for op in proxy.requests if op != Op.PING), proxy.reply_bytes
@@ -73,7 +74,7 @@ async def test_requests_and_bytes_per_handover_do_not_grow_with_the_queue(hosts,
     long_requests, long_bytes = await traffic(hosts, recipe, 500)
     assert long_requests.total() < 1.1 * short_requests.total()
     assert long_bytes < 1.1 * short_bytes
-    if recipe != "semaphore":  # create, list, watch the predecessor, watch its own znode, delete
+    if recipe != "semaphore":  # create the path, create, list, watch the predecessor, delete
         assert short_requests.total() <= 5 * WAITERS + 1
 
 

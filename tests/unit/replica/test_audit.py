@@ -19,6 +19,7 @@ from coord.replica.audit import Audit
 from coord.server.server import Server
 from coord.state.acl import OPEN_UNSAFE
 from coord.wire.records import AuthPacket, CreateRequest, Op
+from recipes import Lock
 from tests.unit.replica.member import Member
 
 
@@ -159,3 +160,16 @@ async def test_long_lines_do_not_fill_the_memory_while_the_disk_hangs(tmp_path: 
 
 def lost_in(lines: list[str]) -> int:
     return sum(int(line.partition("lost=")[2] or 0) for line in lines)
+
+
+async def test_a_lock_on_an_existing_path_logs_no_failure(tmp_path: Path) -> None:
+    config = Config(client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path, audit_enable=True)
+    async with trio.open_nursery() as serving:
+        server: Server = await serving.start(server_with_hooks(config).run)
+        for _ in range(2):
+            async with connect(f"127.0.0.1:{server.port}") as zk, Lock(zk, "/lock"):
+                pass
+        serving.cancel_scope.cancel()
+    text = (tmp_path / "audit.log").read_text()
+    assert text.count("znode_type=container") == 1
+    assert "result=failure" not in text

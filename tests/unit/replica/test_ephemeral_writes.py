@@ -59,6 +59,7 @@ DEFERRED = {
     "create": create("/new"),
     "sequential create2": create("/used/lock-", CreateMode.EPHEMERAL_SEQUENTIAL, Op.CREATE2),
     "delete": delete("/ephemeral"),
+    "createContainer of a used container": create("/used", CreateMode.CONTAINER, Op.CREATE_CONTAINER),
     "delete of a missing znode": delete("/missing"),
     "setData": (Op.SET_DATA, SetDataRequest("/ephemeral", b"x", -1)),
     "setACL": (Op.SET_ACL, SetACLRequest("/ephemeral", OPEN, -1)),
@@ -70,6 +71,9 @@ DEFERRED = {
 SYNCED = {
     "create": create("/new", CreateMode.PERSISTENT),
     "createContainer with the ephemeral flag": create("/new", op=Op.CREATE_CONTAINER),
+    "createContainer": create("/new", CreateMode.CONTAINER, Op.CREATE_CONTAINER),
+    "createContainer of an ephemeral znode": create("/ephemeral", CreateMode.CONTAINER, Op.CREATE_CONTAINER),
+    "sequential createContainer": create("/used", CreateMode.PERSISTENT_SEQUENTIAL, Op.CREATE_CONTAINER),
     "first child of a container": create("/unused/child"),
     "delete": delete("/persistent"),
     "delete of a container": delete("/unused"),

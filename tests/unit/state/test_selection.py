@@ -13,7 +13,7 @@ from coord.state import selection
 from coord.state.machine import Machine
 from coord.state.reads import LONG_READS, ends_of_siblings
 from coord.state.selection import SELECTED_MAX, SortedKeys
-from coord.wire.fast_client import pack_path_watch, pack_selection
+from coord.wire.fast_client import pack_path_watch, pack_selection, read_selection
 from coord.wire.jute import Reader
 from coord.wire.records import (
     Children2Reply,
@@ -25,6 +25,7 @@ from coord.wire.records import (
     EventType,
     Op,
     Perms,
+    WatcherType,
     encode_multi,
 )
 from tests.unit.state.applier import OPEN, OTHER, SESSION, Applier, Caller, only
@@ -125,6 +126,24 @@ def test_a_selection_has_the_same_size_in_a_long_queue():
     assert sorted(select(log, NEWEST)) == [*names[:2], *names[-2:]]
     assert select(log, FIRST, 3) == names[:3]
     assert select(log, FIRST, 2**40) == names
+
+
+@pytest.mark.parametrize("siblings", [0, 20])
+@pytest.mark.parametrize("obstacle", [None, "name", "no name", "owner", "acl", "later change", "watch limit"])
+def test_a_list_watches_the_callers_newest_child(siblings, obstacle, monkeypatch):
+    log, caller = with_waiters(siblings), Caller()
+    log.create("/q/earlier")
+    acl = only(Perms.WRITE) if obstacle == "acl" else OPEN
+    path = log.create("/q/mine-", acl=acl, flags=3, session_id=OTHER if obstacle == "owner" else SESSION)
+    if obstacle == "later change":
+        log.ok(Op.DELETE, DeleteRequest("/q/earlier", -1))
+    if obstacle == "watch limit":
+        monkeypatch.setattr("coord.state.watches.WATCHES_BYTES_MAX", 0)
+    name = {"name": "other-", "no name": ""}.get(obstacle, "mine-")
+    names, stat, watched = read_selection(log.read(Op.GET_CHILDREN2, request(NEWEST, name=name), caller), 0)
+    assert (names, stat) == (select(log, NEWEST), log.stat("/q"))
+    assert watched == ("" if obstacle else path)
+    assert log.watches.has(path, WatcherType.DATA, caller) == (obstacle is None)
 
 
 def test_the_newest_child_has_no_neighbors_after_another_change():

@@ -1,0 +1,203 @@
+"""A lock creates its path, its znode and its watch in one round trip, without losing any guarantee.
+
+The tests follow the tables in docs/design/recipes.md, "Round trips of a lock".
+"""
+
+from __future__ import annotations
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+import coord
+from coord import ACL, Id, NoAuth, Perms
+from coord.client.contender_creation import RECENT_SECONDS
+from coord.state import reads
+from coord.state.tree import CONTAINER
+from coord.testing import embedded_ensemble
+from coord.wire.records import Op
+from recipes import Lock, LockLost
+from tests.support.ensemble.lag import lagging
+from tests.support.recording import Recorder
+from tests.support.waiting import until
+from tests.unit.recipes.faults import cancel_everywhere, open_world
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+PATH = "/locks/key"
+ONE_TRIP = [Op.CREATE_CONTAINER, Op.CREATE2, Op.GET_CHILDREN2]
+
+
+def anyone(perms):
+    return [ACL(perms, Id("world", "anyone"))]
+
+
+async def requests_of(member, path=PATH, **options):
+    """Acquire and release a lock, and return the requests of the acquisition."""
+    member.proxy.requests.clear()
+    async with Lock(member.zk, path, **options):
+        await wait_all_tasks_blocked()
+        return [op for op in member.proxy.requests if op != Op.PING]
+
+
+async def assert_deletion_ends_the_grant(zk, delete):
+    async def hold():
+        async with Lock(zk, PATH) as grant:
+            await delete(grant.path)
+            await trio.sleep_forever()
+
+    with trio.fail_after(30), pytest.raises(LockLost, match="its znode is gone"):
+        await hold()
+
+
+async def test_only_the_locks_own_path_is_a_container_with_the_locks_acl():
+    acl = anyone(Perms.ALL & ~Perms.ADMIN)
+    async with open_world(0) as world, coord.connect(f"{world.server.connect_string}/chroot") as zk:
+        for path in ("/", "/a/b/first", "/a/b/second"):
+            async with Lock(zk, path, acl=acl):
+                pass
+        lifetimes = world.server.server.replica.machine.tree.lifetimes
+        assert lifetimes == {"/chroot/a/b/first": CONTAINER, "/chroot/a/b/second": CONTAINER}
+        assert (await zk.get_acl("/a/b/second"))[0] == acl
+        assert (await zk.get_acl("/a/b"))[0] == list(coord.OPEN_ACL)
+
+
+async def test_a_path_that_was_just_used_is_created_only_if_it_is_missing():
+    async with open_world(1) as world:
+        (member,) = world.members
+        await world.zk.create("/locks")
+        assert await requests_of(member) == ONE_TRIP
+        assert await requests_of(member) == ONE_TRIP[1:]
+        await world.zk.delete(PATH)
+        assert await requests_of(member) == ONE_TRIP[1:] + ONE_TRIP
+        await world.zk.delete(PATH)
+        await trio.sleep(2 * RECENT_SECONDS)
+        assert await requests_of(member) == ONE_TRIP
+
+
+async def test_a_path_that_is_deleted_between_the_two_writes_is_created_again():
+    async with open_world(1) as world, trio.open_nursery() as nursery:
+        (member,) = world.members
+        await world.zk.ensure_path(PATH)
+        held = member.proxy.hold(Op.CREATE2)
+        nursery.start_soon(requests_of, member)
+        await held.wait()
+        await wait_all_tasks_blocked()
+        await world.zk.delete(PATH)
+        member.proxy.let_pass()
+    assert member.proxy.requests.count(Op.CREATE2) == 2
+
+
+async def test_a_client_that_may_not_create_the_path_is_denied_only_once():
+    async with open_world(1) as world:
+        (member,) = world.members
+        await world.zk.ensure_path(PATH)
+        await world.zk.set_acl("/locks", anyone(Perms.READ))
+        assert await requests_of(member) == ONE_TRIP
+        await trio.sleep(2 * RECENT_SECONDS)
+        assert await requests_of(member) == ONE_TRIP[1:]
+        with pytest.raises(NoAuth, match="/locks/missing"):
+            await requests_of(member, "/locks/missing")
+
+
+@pytest.mark.parametrize("fault", ["swallow_reply", "lose_request"])
+@pytest.mark.parametrize("op", ONE_TRIP, ids=lambda op: op.name)
+async def test_after_a_lost_message_the_holder_has_one_znode_and_watches_it(op, fault):
+    async def delete(path):
+        assert member.proxy.lost.is_set()
+        await member.zk.janitor.idle()
+        assert await world.zk.children(PATH) == [path.rpartition("/")[2]]
+        await wait_all_tasks_blocked()
+        await world.zk.delete(path)
+
+    async with open_world(1) as world:
+        (member,) = world.members
+        await world.zk.create("/locks")
+        getattr(member.proxy, fault)(op)
+        await assert_deletion_ends_the_grant(member.zk, delete)
+        assert member.proxy.requests.count(Op.CREATE_CONTAINER) == 1
+
+
+async def test_a_cancellation_at_any_step_leaves_no_contender_and_no_watch():
+    paths = []
+
+    async def attempt():
+        paths.append(f"/{len(paths)}")
+        async with Lock(zk, paths[-1]):
+            pass
+
+    async def nothing_stays():
+        await zk.janitor.idle()
+        stat = await zk.exists(paths[-1])
+        assert stat is None or stat.num_children == 0
+        assert zk._connector.watches.is_empty
+        assert not zk._connector.watches._reads_in_flight
+        assert not any(world.server.server.replica.watches.watchers.values())
+
+    async with open_world(1) as world:
+        zk = world.members[0].zk
+        assert await cancel_everywhere(attempt, nothing_stays, stride=1) > 10
+
+
+@pytest.mark.parametrize("before", ["nothing", "a reconnect", "a change of the data"])
+@pytest.mark.parametrize("sets_watch", [True, False], ids=["this server", "an older server"])
+async def test_the_holder_notices_the_deletion_of_its_znode(before, sets_watch, monkeypatch):
+    async def delete(path):
+        await wait_all_tasks_blocked()
+        assert member.proxy.requests.count(Op.EXISTS) == (0 if sets_watch else 1)
+        if before == "a reconnect":
+            member.proxy.cut()
+        elif before == "a change of the data":
+            await world.zk.set(path, b"changed")
+        await trio.sleep(1)
+        await world.zk.delete(path)
+
+    if not sets_watch:
+        monkeypatch.setattr(reads, "_NEWEST", 0)
+    async with open_world(1) as world:
+        (member,) = world.members
+        await assert_deletion_ends_the_grant(member.zk, delete)
+
+
+async def test_an_observer_sees_no_error_for_the_early_create():
+    seen = Recorder()
+    async with open_world(0) as world, coord.connect(world.server.connect_string, observer=seen) as zk:
+        await world.zk.ensure_path(PATH)
+        async with Lock(zk, PATH):
+            pass
+        assert not zk._connector._started
+    requests = [(operation, error) for _, operation, _, _, error in seen.of("request_ended")]
+    assert requests[:3] == [("create", ""), ("children", ""), ("delete", "")]
+
+
+@pytest.mark.parametrize("change", ["delete", "set"])
+async def test_an_event_that_arrives_with_the_reply_is_not_missed(change):
+    """A lagging member applies the create and the next change together, so the client reads both at once."""
+    grants = []
+
+    async def hold():
+        async with Lock(zk, PATH) as grant:
+            grants.append(grant)
+            await trio.sleep_forever()
+
+    async with embedded_ensemble(tick_time=2) as ensemble:
+        leader = await ensemble.wait_leader()
+        follower = next(member for member in ensemble.members if member is not leader)
+        async with (
+            coord.connect(leader.connect_string) as other,
+            coord.connect(follower.connect_string) as zk,
+        ):
+            await other.create("/locks")
+            with trio.fail_after(30), pytest.RaisesGroup(LockLost):
+                async with trio.open_nursery() as nursery:
+                    async with lagging(follower):
+                        nursery.start_soon(hold)
+                        await trio.sleep(0.5)
+                        (name,) = await other.children(PATH)
+                        first = f"{PATH}/{name}"
+                        await (other.delete(first) if change == "delete" else other.set(first, b"changed"))
+                        await trio.sleep(0.1)
+                        assert not grants
+                    await until(lambda: grants)
+                    assert (grants[0].path == first) == (change == "set")
+                    await other.delete(grants[0].path)

@@ -64,13 +64,13 @@ class SteadyClock(trio.abc.Clock):
     """
 
     def __init__(self) -> None:
-        self._began = _monotonic_seconds()
+        self._began = monotonic_seconds()
 
     def start_clock(self) -> None:
         """The clock starts when it is created."""
 
     def current_time(self) -> float:
-        return _monotonic_seconds() - self._began
+        return monotonic_seconds() - self._began
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         return inf if deadline == inf else deadline - self.current_time()
@@ -80,12 +80,9 @@ if hasattr(time, "clock_gettime"):  # freezegun and similar tools do not patch i
     # Like trio's clock, this one must stop while the system is suspended, because the client adds that time
     # itself. On macOS, CLOCK_MONOTONIC keeps running.
     _CLOCK: int = getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC)
-
-    def _monotonic_seconds() -> float:
-        return time.clock_gettime(_CLOCK)
-
+    monotonic_seconds: Callable[[], float] = partial(time.clock_gettime, _CLOCK)
 else:
-    _monotonic_seconds = time.perf_counter
+    monotonic_seconds = time.perf_counter
 
 
 class AbandonableBlock(Protocol):

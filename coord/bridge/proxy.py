@@ -38,6 +38,7 @@ from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture
 from coord.bridge.fast_path import NextEvent
 from coord.bridge.portal import Portal
+from coord.bridge.proxied_names import PROXIED
 from coord.bridge.rebinding import Binding, PortalClient, make_rebindable, shared_portal
 from coord.callbacks import check_synchronous
 from coord.errors import NOT_PICKLABLE, ClientClosed
@@ -59,6 +60,10 @@ CALLER_THREAD_METHODS: Final = frozenset(
     )
 )
 """Synchronous methods that use no state of the trio thread, and can therefore run in the caller's thread."""
+
+CALLER_THREAD_CONSTRUCTORS: Final = ("Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Election")
+"""The recipes that programs construct for each use. Their constructors only validate and store arguments, and
+can therefore run in the caller's thread."""
 
 PRIMITIVE_TYPES: Final = frozenset((str, bytes, int, float, bool, type(None)))
 """The most common argument types, which need no translation."""
@@ -409,6 +414,7 @@ class ProxyFactory:
 
     def _constructor(self, original: type) -> Any:
         factory, init = self, vars(original).get("__init__", original.__init__)  # type: ignore[misc]  # not an instance
+        in_caller_thread = original in PROXIED and original.__name__ in CALLER_THREAD_CONSTRUCTORS
 
         def construct(self: Proxy, *args: Any, **kwargs: Any) -> None:
             if original is LazyClient:
@@ -425,7 +431,10 @@ class ProxyFactory:
                 return
             portal = proxies[0]._portal
             real_args, real_kwargs = factory.unwrap_arguments(portal, init, args, kwargs)
-            self._set_real(portal, portal.call_sync(functools.partial(original, *real_args, **real_kwargs)))
+            make = functools.partial(original, *real_args, **real_kwargs)
+            self._set_real(
+                portal, make() if in_caller_thread and portal.is_usable else portal.call_sync(make)
+            )
 
         return self._with_signature("__init__", init, construct)
 

@@ -32,7 +32,7 @@ import trio
 
 from coord.bridge.block import Block, ContextManager, OpenBlock, ensure_grants
 from coord.bridge.calls import CallFuture, TooSlowError
-from coord.bridge.portal import Portal
+from coord.bridge.portal import Portal, monotonic_seconds
 from coord.bridge.proxied_names import RECIPE_MODULES
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_innermost_block
@@ -42,6 +42,9 @@ from coord.recipes.base.timeouts import timeout_seconds
 from coord.recipes.errors import GrantLost
 
 logger = logging.getLogger("coord.bridge")
+
+FRESH_GRANT_SECONDS: Final = 0.001
+"""A grant that is entered this soon after its acquisition is checked without the trio thread."""
 
 ACQUIRE_DOCSTRING_SUFFIX: Final = """
 
@@ -185,7 +188,8 @@ def _remove_ended(recipe: ref[ReleasableRecipe], block: Block[Any], _: object) -
 class ReleasableGrant(StoppableGrant):
     """A grant that can be released or entered if it was acquired without a `with` block."""
 
-    __slots__ = ("_outer_exception_id",)
+    __slots__ = ("_acquired_at", "_outer_exception_id")
+    _acquired_at: float
     _outer_exception_id: int
     """The id of the exception being handled at the acquisition, which `release` ignores."""
 
@@ -210,7 +214,10 @@ class ReleasableGrant(StoppableGrant):
         self._real.unbound = self._acquired_by_other_thread
         try:
             value = self._blocks[0].block.enter_future.result()
-            self._factory.call_in_trio(self._portal, ensure_grants, value)
+            if monotonic_seconds() - self._acquired_at < FRESH_GRANT_SECONDS and self._portal.is_usable:
+                ensure_grants(value)
+            else:  # the trio thread may not have had a turn since the acquisition
+                self._factory.call_in_trio(self._portal, ensure_grants, value)
         except GrantLost as loss:  # the body would run unprotected
             exit_innermost_block(self, type(loss), loss, None)
             raise
@@ -237,6 +244,7 @@ class ReleasableGrant(StoppableGrant):
         )
 
     def _attach_block(self, block: Block[Any]) -> None:
+        self._acquired_at = monotonic_seconds()
         self._blocks.append(OpenBlock(threading.current_thread(), block, 0))  # 0: no stack frame
         self._entered = False
         self._outer_exception_id = id(sys.exception())

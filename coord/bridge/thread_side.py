@@ -281,7 +281,9 @@ def enter_block(block: Block[T], portal: Portal, subject: object = "entering a b
         deadline, deadline_source = earliest_deadline(portal)
         entering = block.enter(deadline)
         # A job's final transaction must not be cancelled by a request to stop.
-        if not is_instance(getattr(subject, "_real", None), "RunTransaction"):
+        if thread_state.callback is not None and not is_instance(
+            getattr(subject, "_real", None), "RunTransaction"
+        ):
             _register_wait(portal, entering)
         if block.caller.blocks_loop:  # this thread runs an asyncio event loop
             _warn_if_blocked(block.enter_future.wait, subject)

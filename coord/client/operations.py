@@ -40,7 +40,7 @@ from coord.errors import (
     error_of,
 )
 from coord.values import Duration
-from coord.wire.fast_client import pack_path_watch, pack_set_data, read_data_stat, read_stat
+from coord.wire.fast_client import pack_delete, pack_path_watch, pack_set_data, read_data_stat, read_stat
 from coord.wire.jute import Reader, pack_buffer, pack_int
 from coord.wire.paths import join, parent_of
 from coord.wire.records import (
@@ -48,7 +48,6 @@ from coord.wire.records import (
     REPLY_HEADER_BYTES,
     Children2Reply,
     ChildrenReply,
-    DeleteRequest,
     EphemeralsReply,
     GetEphemeralsRequest,
     NumberReply,
@@ -465,7 +464,7 @@ class Operations:
     def _delete(self, path: str, *, version: int = -1) -> SingleRequest[None]:
         server_path = checked_server_path(self._chroot, path, "delete")
         check_version(version, path, "delete")
-        call = Call(Op.DELETE, DeleteRequest(server_path, version).encode(), path=path, operation="delete")
+        call = Call(Op.DELETE, pack_delete(server_path, version), path=path, operation="delete")
         return SingleRequest(self._connector, call, _decode_nothing)
 
     async def delete_recursive(self, path: str) -> None:

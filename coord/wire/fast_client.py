@@ -39,6 +39,12 @@ def pack_set_data(path: str, data: bytes | None, version: int) -> bytes:
     return b"".join((_pack_int(len(raw)), raw, _pack_int(len(data)), data, _pack_int(version)))
 
 
+def pack_delete(path: str, version: int) -> bytes:
+    """Encode a `DeleteRequest`."""
+    raw = path.encode()
+    return _pack_int(len(raw)) + raw + _pack_int(version)
+
+
 def read_stat(frame: bytes, position: int) -> Stat:
     """Decode the `StatReply` at `position`."""
     try:

@@ -129,6 +129,8 @@ def create_request(
 
 
 def _check_options(path: str, options: CreateOptions) -> None:
+    if options.ttl is None and not options.container:
+        return
     ttl = seconds_of(options.ttl)
     rules = (
         (

@@ -159,22 +159,30 @@ def select_neighbors(names: Sequence[str], layout: Layout, name: str) -> Sequenc
         return names
     selected: list[str] = []
     for form in _forms_of(layout):
-        others = list(filterfalse(form.fullmatch, names))
-        series = sorted(filterfalse(set(others).__contains__, names), key=_number_of)
+        series, names = _split_off(form, names)
+        series.sort(key=_number_of)
         start = bisect_left(series, _number_of(name), key=_number_of)
         end = bisect_right(series, _number_of(name), key=_number_of)
         selected += series[:2] + series[max(0, start - 1) : end] + series[-1:]
-        names = others
     return [*dict.fromkeys(selected), *names]
+
+
+def _split_off(form: re.Pattern[str], names: Sequence[str]) -> tuple[list[str], Sequence[str]]:
+    """Return the names that have this `form`, and the other names."""
+    if form.fullmatch("/".join(names)):  # the usual case, in which one match is enough
+        return list(names), ()
+    matching = list(filter(form.fullmatch, names))
+    return matching, list(filterfalse(set(matching).__contains__, names))
 
 
 @cache
 def _forms_of(layout: Layout) -> list[re.Pattern[str]]:
-    """Return a pattern for each marker of a layout. The numbers that it matches are below 2**31 and have ten
-    digits, so their order is that of their text."""
+    """Return a pattern for each marker of a layout, which matches one name, or several joined by slashes. The
+    numbers that it matches are below 2**31 and have ten digits, so their order is that of their text."""
     guid = "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}" if layout.dashes else "[0-9a-f]{32}"
     markers = dict.fromkeys(marker for marker in layout.markers.values() if marker in _FAMILIES)
-    return [re.compile(f"{re.escape(layout.head)}{guid}{re.escape(m)}[01][0-9]{{9}}") for m in markers]
+    forms = [f"{re.escape(layout.head)}{guid}{re.escape(marker)}[01][0-9]{{9}}" for marker in markers]
+    return [re.compile(f"{form}(?:/{form})*") for form in forms]
 
 
 def named(name: str, queue: Iterable[ContenderName]) -> ContenderName | None:

@@ -279,6 +279,8 @@ class ContenderQueue:
         """Wait until no blocking contender is ahead. Returns None if our znode is gone or belongs to an
         earlier session. `names` is the listing from `_enqueue`, if there is one."""
         name = own_znode.name
+        if names == [name]:  # no other child exists
+            return own_znode if own_znode.session_id == self._client.session.id else None
         queue = None if names is None else await self._neighbors_among(names, name)
         while True:
             if queue is None:

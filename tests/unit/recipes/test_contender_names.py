@@ -250,3 +250,8 @@ def test_a_shortened_listing_leads_to_the_same_decisions(layout, start):
         assert [other.sequence for other in got[: equal + 1]] == [c.sequence for c in expected[: equal + 1]]
     ends = parse_contenders(select_neighbors(names, layout, ""))
     assert in_order(ends)[0].sequence == in_order(queue)[0].sequence
+
+
+def test_a_listing_of_one_kind_is_shortened_to_its_ends_and_neighbors():
+    names = [f"{KAZOO.prefix(UUID(int=1000 - number))}{number:010d}" for number in range(100)]
+    assert select_neighbors(sorted(names), KAZOO, names[50]) == [*names[:2], *names[49:51], names[-1]]

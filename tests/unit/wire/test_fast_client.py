@@ -10,8 +10,23 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.errors import ProtocolError
-from coord.wire.fast_client import pack_path_watch, pack_set_data, read_data_stat, read_event, read_stat
-from coord.wire.records import GetDataReply, PathWatchRequest, SetDataRequest, Stat, StatReply, WatcherEvent
+from coord.wire.fast_client import (
+    pack_delete,
+    pack_path_watch,
+    pack_set_data,
+    read_data_stat,
+    read_event,
+    read_stat,
+)
+from coord.wire.records import (
+    DeleteRequest,
+    GetDataReply,
+    PathWatchRequest,
+    SetDataRequest,
+    Stat,
+    StatReply,
+    WatcherEvent,
+)
 
 INTS = st.integers(-(2**31), 2**31 - 1)
 LONGS = st.integers(-(2**63), 2**63 - 1)
@@ -25,6 +40,7 @@ Read = Callable[[bytes, int], object]
 @given(TEXTS, DATA, INTS, st.booleans())
 def test_same_requests(path: str, data: bytes | None, version: int, watch: bool) -> None:
     assert pack_set_data(path, data, version) == SetDataRequest(path, data, version).encode()
+    assert pack_delete(path, version) == DeleteRequest(path, version).encode()
     assert pack_path_watch(path, watch) == PathWatchRequest(path, watch).encode()
 
 

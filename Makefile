@@ -169,9 +169,10 @@ bench-client: $(VENV)/.ready  ## compare the clients with kazoo and aiozk: calls
 bench-scale: $(VENV)/.ready  ## compare with Apache ZooKeeper for many znodes, sessions, watches, waiters and members (10 minutes)
 	$(BIN)/python -m benchmarks.scale
 
-bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's: lock handovers, watch events, throughput; measure the broker registry (10 minutes)
+bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's, on coord and on Apache ZooKeeper (needs Java and its jar); measure the broker registry (20 minutes)
 	$(BIN)/python -m benchmarks.recipes
 	$(BIN)/python -m benchmarks.recipes.brokers
+	$(BIN)/python -m benchmarks.recipes --zookeeper --only "new paths" --only sessions
 
 test-zookeeper: $(VENV)/.ready  ## run the tests of server behavior against Apache ZooKeeper (needs Java and its jar)
 	COORD_TEST_ZOOKEEPER=1 $(BIN)/python -m pytest -m "not nightly" --timeout 900 -o faulthandler_timeout=960 \

@@ -17,7 +17,7 @@ Synopsis::
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from operator import add
@@ -152,13 +152,20 @@ class Sample:
 
 def time_lock(lock: AbstractContextManager[object], counters: Counters, count: int) -> Sample:
     """Acquire and release a free lock `count` times in this thread, after one use that is not counted."""
-    with lock:
+    return time_new_locks(lambda: lock, counters, count)
+
+
+def time_new_locks(
+    make_lock: Callable[[], AbstractContextManager[object]], counters: Counters, count: int
+) -> Sample:
+    """Like `time_lock`, but call `make_lock` for each use."""
+    with make_lock():
         pass
     latencies = []
     with counters.window() as window:
         for _ in range(count):
             began = perf_counter()
-            with lock:
+            with make_lock():
                 pass
             latencies.append(perf_counter() - began)
     return Sample.of(window, operations=count, seconds=sum(latencies), latencies=latencies)

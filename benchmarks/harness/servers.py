@@ -321,7 +321,8 @@ def scale_servers(
 @contextmanager
 def standalone_server(flavour: Flavour = Flavour.COORD) -> Iterator[str]:
     """Run one server for the client and recipes benchmarks, and yield its connect string."""
-    with Ensemble.temporary(flavour, 1, config={"tickTime": str(STANDALONE_TICK_MS)}) as ensemble:
+    config = {"tickTime": str(STANDALONE_TICK_MS), "minSessionTimeout": str(STANDALONE_TICK_MS)}
+    with Ensemble.temporary(flavour, 1, config=config) as ensemble:
         yield ensemble.hosts
 
 

@@ -21,6 +21,8 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import resource
+import shlex
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
@@ -40,6 +42,7 @@ TIMEOUT_SECONDS: Final = 60.0
 SESSION_SECONDS: Final = 120.0
 """Long enough that hardly any heartbeats are sent while requests are counted."""
 ROUNDS: Final = 3
+FILES_WANTED: Final = 10_000
 
 Run = Callable[[], Awaitable[Sample]]
 
@@ -50,17 +53,19 @@ def main(argv: Sequence[str]) -> int:
     options = parser.parse_args(argv)
     sizes = QUICK if options.quick else FULL
     names = [scenario.name for scenario in scenarios(sizes)]
-    if not any(options.only in name for name in names):
-        parser.error(f"--only expects a part of a scenario's name, got {options.only!r}: {'; '.join(names)}")
+    for word in options.only:
+        if not any(word in name for name in names):
+            parser.error(f"--only expects a part of a scenario's name, got {word!r}: {'; '.join(names)}")
     if options.rounds < 1:
         parser.error(f"--rounds expects at least 1, got {options.rounds}")
+    _raise_file_limit()
     load = os.getloadavg()[0]
     try:
         server, rows = trio.run(_measure, options, sizes)
     except OSError as error:
         print(f"benchmarks: {error}", file=sys.stderr)
         return 1
-    command = " ".join(["python -m benchmarks.recipes", *argv])
+    command = shlex.join(["python", "-m", "benchmarks.recipes", *argv])
     facts = environment(command, server, options.rounds, load)
     show(rows, facts)
     if options.json:
@@ -69,13 +74,26 @@ def main(argv: Sequence[str]) -> int:
     return 1 if any(row.coord.failed or row.peer.failed for row in rows) else 0
 
 
+def _raise_file_limit() -> None:
+    """Allow the sockets of a thousand sessions, of which kazoo needs three each."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = FILES_WANTED if hard == resource.RLIM_INFINITY else min(FILES_WANTED, hard)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
+
+
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.recipes", description="Compare coord's recipes with kazoo and filelock."
     )
     add_server_options(parser)
     parser.add_argument("--quick", action="store_true", help="use smaller workloads (30 seconds)")
-    parser.add_argument("--only", metavar="WORD", default="", help="only scenarios whose name contains WORD")
+    parser.add_argument(
+        "--only",
+        metavar="WORD",
+        action="append",
+        default=[],
+        help="only scenarios with a WORD in their name",
+    )
     parser.add_argument("--rounds", type=int, default=ROUNDS, metavar="N", help=f"default: {ROUNDS}")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all results to FILE")
     return parser
@@ -87,14 +105,14 @@ async def _measure(options: argparse.Namespace, sizes: Sizes) -> tuple[str, list
         return await measure(hosts, sizes, options.rounds, options.only)
 
 
-async def measure(hosts: str, sizes: Sizes, rounds: int, only: str = "") -> tuple[str, list[Row]]:
-    """Run all scenarios that have `only` in their names; returns the server's version string, and the rows of
-    the table."""
+async def measure(hosts: str, sizes: Sizes, rounds: int, only: Sequence[str] = ()) -> tuple[str, list[Row]]:
+    """Run all scenarios, or those whose names contain one of the words in `only`. Return the server's version
+    string, and the rows of the table."""
     async with with_coord.sessions(hosts, SESSIONS, SESSION_SECONDS) as ours:
         with with_kazoo.sessions(hosts, SESSIONS, SESSION_SECONDS) as theirs:
             rows: list[Row] = []
             for scenario in scenarios(sizes):
-                if only in scenario.name:
+                if not only or any(word in scenario.name for word in only):
                     rows += await _rows(scenario, ours, theirs, rounds)
                     print(".", end="", file=sys.stderr, flush=True)
             print(file=sys.stderr)

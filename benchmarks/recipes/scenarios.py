@@ -16,6 +16,7 @@ import trio
 
 from benchmarks.harness.sample import Sample
 from benchmarks.recipes import on_one_machine, with_coord, with_kazoo
+from coord import Loss
 
 SESSIONS: Final = 20
 """Open sessions for each library. If there are more threads or tasks, they share them."""
@@ -23,6 +24,8 @@ KAZOO_WAITERS_MAX: Final = 2000
 """The longest queue that kazoo drains. Its time is quadratic, so 10,000 waiters would take minutes."""
 LONG_QUEUE: Final = 1000
 """From this length of a queue, a run takes so long that it needs no warm-up."""
+DEFAULT_SESSION_SECONDS: Final = 10.0
+"""The default session timeout of both libraries."""
 
 
 @dataclass(frozen=True)
@@ -71,15 +74,31 @@ class Sizes:
     permits: int
     each: int
     """The number of times that each caller acquires a permit."""
+    waiting_sessions: int
+    """The number of waiters in the scenarios in which each has its own session."""
     local: bool = False
     """Whether to include the ``local:`` scenarios, which start several processes for each sample."""
 
 
 FULL: Final = Sizes(
-    500, (2, 20, 200, 2000, 10_000), 200, 10_000, (100, 50_000), 100, 10, 100, 300, 10, 10, 3, 20, local=True
+    500,
+    (2, 20, 200, 2000, 10_000),
+    200,
+    10_000,
+    (100, 50_000),
+    100,
+    10,
+    100,
+    300,
+    10,
+    10,
+    3,
+    20,
+    1000,
+    local=True,
 )
-QUICK: Final = Sizes(100, (2, 20), 40, 200, (100,), 40, 10, 100, 100, 10, 10, 3, 5)
-TINY: Final = Sizes(10, (2, 20), 10, 30, (10,), 5, 3, 10, 10, 2, 4, 2, 2, local=True)
+QUICK: Final = Sizes(100, (2, 20), 40, 200, (100,), 40, 10, 100, 100, 10, 10, 3, 5, 30)
+TINY: Final = Sizes(10, (2, 20), 10, 30, (10,), 5, 3, 10, 10, 2, 4, 2, 2, 3, local=True)
 
 
 def scenarios(sizes: Sizes) -> list[Scenario]:
@@ -87,8 +106,11 @@ def scenarios(sizes: Sizes) -> list[Scenario]:
     return [
         _uncontended(sizes),
         _uncontended_in_thread(sizes),
+        _new_paths(sizes),
         *(_handover(sizes, waiters) for waiters in sizes.waiters),
         _front_of_queue(sizes),
+        _waiting_sessions(sizes, Loss.DEADLINE, ""),
+        _waiting_sessions(sizes, Loss.EXPIRED, ", no check"),
         *(_local_locks(sizes) if sizes.local else ()),
         _elect(sizes),
         _permits(sizes),
@@ -123,6 +145,29 @@ def _uncontended_in_thread(sizes: Sizes) -> Scenario:
         _rate("acquire + release /s"),
         partial(with_coord.uncontended_in_thread, count=sizes.operations),
         partial(with_kazoo.uncontended, count=sizes.operations),
+    )
+
+
+def _new_paths(sizes: Sizes) -> Scenario:
+    return Scenario(
+        "lock, new paths, threads",
+        1,
+        _rate("acquire + release /s"),
+        partial(with_coord.new_paths_in_thread, count=sizes.operations),
+        partial(with_kazoo.new_paths, count=sizes.operations),
+    )
+
+
+def _waiting_sessions(sizes: Sizes, policy: Loss, suffix: str) -> Scenario:
+    """With `Loss.EXPIRED`, a grant needs no liveness check, so the two policies show what the check costs."""
+    waiters, timeout = sizes.waiting_sessions, DEFAULT_SESSION_SECONDS
+    return Scenario(
+        f"lock, {waiters:,} sessions{suffix}",
+        waiters + 1,
+        _rate("handovers /s"),
+        partial(with_coord.handover_between_sessions, waiters=waiters, timeout=timeout, policy=policy),
+        partial(with_kazoo.handover_between_sessions, waiters=waiters, timeout=timeout),
+        warm_up=False,
     )
 
 

@@ -76,6 +76,7 @@ LEFT: Final = {0, 2, 5}
 EXPLANATION: Final = """\
 CPU each: the client's CPU time per operation, which other processes hardly affect.
 requests each: requests per operation; events each: watch events per operation.
+no check: with Loss.EXPIRED, so that a grant on Apache ZooKeeper does not wait for a liveness check.
 sessions: connections of each library, shared evenly by the contenders (tasks in coord, threads in kazoo).
 first N of M queued: N waiters are timed; the rest of the queue consists of znodes without a task or thread.
 not run: kazoo would need minutes for this queue, or filelock is not installed.

@@ -11,16 +11,17 @@ arguments.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from functools import partial
 from time import perf_counter
+from typing import cast
 from uuid import uuid4
 
 import trio
 
 import coord
-from benchmarks.harness.sample import Counters, Counts, Sample, time_lock
-from coord import blocking
+from benchmarks.harness.sample import Counters, Counts, Sample, time_lock, time_new_locks
+from coord import Loss, blocking
 from coord.recipes import DoubleBarrier, Election, Grant, Lock, Queue, Semaphore
 
 POLL_SECONDS = 0.005
@@ -43,12 +44,18 @@ class Sessions:
 
 @asynccontextmanager
 async def sessions(hosts: str, count: int, timeout: float) -> AsyncIterator[Sessions]:
-    """Open `count` sessions with this `timeout`, in seconds."""
-    async with AsyncExitStack() as stack:
-        clients = [
-            await stack.enter_async_context(coord.connect(hosts, timeout=timeout)) for _ in range(count)
-        ]
+    """Open `count` sessions with this `timeout`, in seconds. Each has its own task, because trio cannot nest
+    a thousand cancel scopes."""
+
+    async def keep_open(task_status: trio.TaskStatus[coord.Client]) -> None:
+        async with coord.connect(hosts, timeout=timeout) as client:
+            task_status.started(client)
+            await trio.sleep_forever()
+
+    async with trio.open_nursery() as nursery:
+        clients = [cast(coord.Client, await nursery.start(keep_open)) for _ in range(count)]
         yield Sessions(clients, hosts)
+        nursery.cancel_scope.cancel()
 
 
 async def uncontended(pool: Sessions, *, count: int) -> Sample:
@@ -76,7 +83,25 @@ async def uncontended_in_thread(pool: Sessions, *, count: int) -> Sample:
     return await trio.to_thread.run_sync(run, abandon_on_cancel=True)
 
 
-async def handover(pool: Sessions, *, waiters: int, placeholders: int = 0) -> Sample:
+async def new_paths_in_thread(pool: Sessions, *, count: int) -> Sample:
+    """Like `uncontended_in_thread`, but each lock has a path that does not exist yet."""
+
+    def run() -> Sample:
+        with blocking.connect(pool.hosts) as zk:
+            return time_new_locks(lambda: blocking.Lock(zk, _unique_path("lock")), pool.counters, count)
+
+    return await trio.to_thread.run_sync(run, abandon_on_cancel=True)
+
+
+async def handover_between_sessions(pool: Sessions, *, waiters: int, timeout: float, policy: Loss) -> Sample:
+    """Like `handover`, but each contender has a new session with this `timeout`, so that pings count."""
+    async with sessions(pool.hosts, waiters + 1, timeout) as own:
+        return await handover(own, waiters=waiters, policy=policy)
+
+
+async def handover(
+    pool: Sessions, *, waiters: int, placeholders: int = 0, policy: Loss = Loss.DEADLINE
+) -> Sample:
     """Hand a lock over from each contender to the next.
 
     The `placeholders` are contenders' znodes behind the last waiter, without a task or a watch. They make the
@@ -85,7 +110,7 @@ async def handover(pool: Sessions, *, waiters: int, placeholders: int = 0) -> Sa
     path = _unique_path("lock")
 
     async def contend(number: int, while_held: Callable[[], Awaitable[None]]) -> None:
-        async with Lock(pool.client_for(number), path):
+        async with Lock(pool.client_for(number), path, policy=policy):
             await while_held()
 
     return await _pass_along(pool, path, waiters, contend, placeholders)
@@ -137,6 +162,8 @@ async def _pass_along(
         await first.wait()
         for number in range(1, waiters + 1):
             nursery.start_soon(contend, number, hold)
+            if number < len(pool.clients):  # a thousand sessions that join at once would delay their pings
+                await pool.client_for(number).exists(path)
         await _wait_until_queued(pool, path, waiters, idle)
         await _add_placeholders(pool.client_for(0), path, placeholders)
         with pool.counters.window() as window:

@@ -14,7 +14,7 @@ from uuid import uuid4
 
 from kazoo.client import KazooClient
 
-from benchmarks.harness.sample import Counters, Counts, Sample, time_lock
+from benchmarks.harness.sample import Counters, Counts, Sample, time_lock, time_new_locks
 
 POLL_SECONDS = 0.005
 BATCH = 1000
@@ -25,9 +25,10 @@ START_SECONDS = 15.0
 class Sessions:
     """Open sessions, and the counters of their server."""
 
-    def __init__(self, clients: Sequence[KazooClient], counters: Counters) -> None:
+    def __init__(self, clients: Sequence[KazooClient], hosts: str) -> None:
         self.clients = clients
-        self.counters = counters
+        self.hosts = hosts
+        self.counters = Counters(hosts)
 
     def client_for(self, number: int) -> KazooClient:
         """The session of contender `number`."""
@@ -45,7 +46,7 @@ def sessions(hosts: str, count: int, timeout: float) -> Iterator[Sessions]:
             stack.callback(client.close)
             stack.callback(client.stop)
             clients.append(client)
-        yield Sessions(clients, Counters(hosts))
+        yield Sessions(clients, hosts)
 
 
 class Threads:
@@ -76,6 +77,17 @@ class Threads:
 def uncontended(pool: Sessions, *, count: int) -> Sample:
     """Acquire and release a lock without contention, again and again."""
     return time_lock(pool.client_for(0).Lock(_unique_path("lock")), pool.counters, count)
+
+
+def new_paths(pool: Sessions, *, count: int) -> Sample:
+    """Like `uncontended`, but each lock has a path that does not exist yet."""
+    return time_new_locks(lambda: pool.client_for(0).Lock(_unique_path("lock")), pool.counters, count)
+
+
+def handover_between_sessions(pool: Sessions, *, waiters: int, timeout: float) -> Sample:
+    """Like `handover`, but each contender has a new session with this `timeout`, so that pings count."""
+    with sessions(pool.hosts, waiters + 1, timeout) as own:
+        return handover(own, waiters=waiters)
 
 
 def handover(pool: Sessions, *, waiters: int, placeholders: int = 0) -> Sample:
@@ -132,6 +144,8 @@ def _pass_along(
     first.wait()
     for number in range(1, waiters + 1):
         threads.start(contend, number, hold)
+        if number < len(pool.clients):  # a thousand sessions that join at once would delay their pings
+            pool.client_for(number).exists(path)
     _wait_until_queued(pool, path, waiters, idle)
     _add_placeholders(pool.client_for(0), path, placeholders)
     with pool.counters.window() as window:

@@ -68,6 +68,9 @@ def _check_counts(first: dict[str, Row]) -> None:
     assert alone.peer.requests_each == 4  # find its own znode, create, list the contenders, delete
     assert alone.coord.requests_each is not None
     assert 3 <= alone.coord.requests_each <= 5
+    new_paths = first["lock, new paths, threads"]
+    assert new_paths.coord.requests_each is not None
+    assert 4 <= new_paths.coord.requests_each < 4.5  # create the path, create, list, delete
     put = first["queue, 1 producer"]
     assert (put.coord.requests_each, put.peer.requests_each) == (1, 1)
 

@@ -10,17 +10,17 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 import coord
-from coord import ACL, Id, NoAuth, Perms
+from coord import ACL, Id, Loss, NoAuth, Perms
 from coord.client.contender_creation import RECENT_SECONDS
 from coord.state import reads
 from coord.state.tree import CONTAINER
 from coord.testing import embedded_ensemble
-from coord.wire.records import Op
+from coord.wire.records import ACK_PROBE_PATH, Op
 from recipes import Lock, LockLost
 from tests.support.ensemble.lag import lagging
 from tests.support.recording import Recorder
 from tests.support.waiting import until
-from tests.unit.recipes.faults import cancel_everywhere, open_world
+from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -157,6 +157,28 @@ async def test_the_holder_notices_the_deletion_of_its_znode(before, sets_watch, 
     async with open_world(1) as world:
         (member,) = world.members
         await assert_deletion_ends_the_grant(member.zk, delete)
+
+
+@pytest.mark.parametrize("policy", [Loss.DEADLINE, Loss.EXPIRED])
+async def test_on_another_server_the_liveness_check_overlaps_the_list(policy, monkeypatch):
+    # Apache ZooKeeper answers the probe with its path, and its events list no children.
+    monkeypatch.setattr("coord.replica.clients.connection.ACK_PROBE_REPLY", ACK_PROBE_PATH)
+    monkeypatch.setattr("coord.replica.clients.watch_events.ends_of_siblings", lambda tree, path: b"")
+
+    async def contend():
+        async with Lock(member.zk, PATH, policy=policy):
+            assert member.zk.session.is_confirmed() == (policy is Loss.DEADLINE)
+
+    async with open_world(1) as world, trio.open_nursery() as nursery:
+        (member,) = world.members
+        async with Lock(world.zk, PATH):
+            nursery.start_soon(contend)
+            await trio.sleep(TIMEOUT)
+            held = member.proxy.hold(Op.GET_CHILDREN2)
+        await held.wait()
+        await wait_all_tasks_blocked()
+        assert member.zk._core.liveness.in_flight == (policy is Loss.DEADLINE)
+        member.proxy.let_pass()
 
 
 async def test_an_observer_sees_no_error_for_the_early_create():

@@ -19,6 +19,8 @@ from coord import Client
 from coord.callbacks import check_synchronous
 from coord.recipes.base.names import checked_path
 from coord.recipes.lock import Lock
+from coord.recipes.semaphore.declared_limit import DeclaredLimit
+from coord.recipes.semaphore.layout import whole_number
 from coord.recipes.semaphore.semaphore import Semaphore
 from coord.znode_names import znode_name
 
@@ -39,7 +41,13 @@ def with_lock(zk: Client, path: str | Callable[..., str], **options: Any) -> Cal
 def with_semaphore(
     zk: Client, path: str | Callable[..., str], limit: int | None, **options: Any
 ) -> Callable[[F], F]:
-    """Like `with_lock`, but each call holds a permit of the `Semaphore` at `path`, which has `limit`."""
+    """Like `with_lock`, but each call holds a permit of the `Semaphore` at `path`, which has `limit`.
+
+    Like a `Semaphore`, the function compares `limit` with the stored one, and follows any `set_limit` that
+    comes after its first call.
+    """
+    if limit is not None:
+        limit = DeclaredLimit(whole_number(limit, "limit", str(path)))
     return _decorator(Semaphore, "with_semaphore", zk, path, options | {"limit": limit})
 
 

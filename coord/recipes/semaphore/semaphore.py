@@ -69,6 +69,7 @@ from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import LayoutConflict, PermitLost, SemaphoreMismatch
 from coord.recipes.lock import DEFAULT_TIMEOUT, OnLoss, QueuedRecipe, check_options
+from coord.recipes.semaphore.declared_limit import DeclaredLimit
 from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths, whole_number
 from coord.recipes.semaphore.queue_wait import QueueWait
 from coord.retry import Retry
@@ -115,6 +116,7 @@ class Semaphore(QueuedRecipe):
     ) -> None:
         """Raises ValueError for a limit below 1 or too large to be stored, for a layout without semaphores,
         and for the path "/" in kazoo's layout."""
+        self._declared_limit = limit if isinstance(limit, DeclaredLimit) else None
         if limit is not None:
             limit = whole_number(limit, "limit", path)
         self._paths = semaphore_paths(layout, path, shared_count)
@@ -264,15 +266,25 @@ class Semaphore(QueuedRecipe):
         if self._paths.limit is None:
             assert self._limit is not None
             return _Limit(self._limit)
+        known_zxid = self._zk.session.last_zxid
         stored = await self._stored_limit(self._paths.limit, self._limit, watch)
-        if not self._is_limit_verified and self._limit not in (None, stored.value):
+        if not self._is_limit_verified:
+            self._verify_limit(stored, max(known_zxid, stored.mzxid))
+        self._limit, self._is_limit_verified, self._last_read = stored.value, True, stored
+        return stored
+
+    def _verify_limit(self, stored: _Limit, zxid: int) -> None:
+        """Raise `SemaphoreMismatch` unless the given limit allows the one that was `stored` at `zxid`."""
+        declared = self._declared_limit
+        if self._limit in (None, stored.value):
+            if declared is not None:
+                declared.record_match(zxid)
+        elif declared is None or not declared.is_superseded_at(stored.mzxid):
             raise SemaphoreMismatch(
                 f"the stored limit is {stored.value}, but {self._limit} was given: omit the limit, or "
                 "change it with `set_limit`",
                 path=self.path,
             )
-        self._limit, self._is_limit_verified, self._last_read = stored.value, True, stored
-        return stored
 
     async def _stored_limit(self, path: str, initial: int | None, watch: Watch | None = None) -> _Limit:
         """The stored limit; if there is none, `initial` is stored first."""

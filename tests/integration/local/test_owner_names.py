@@ -14,6 +14,7 @@ import pytest
 
 import coord
 from coord import owner_names
+from tests.support.waiting import until
 
 PRELUDE = """
 import os, sys
@@ -84,4 +85,9 @@ async def test_a_forked_child_is_named_instead_of_its_parent(directory: Path, pr
     async with coord.connect(hosts) as zk:
         with running(program, hosts) as (parent, child_pid):
             assert child_pid != parent.pid
-            assert await owner_names(zk, ["/lock"]) == [f"{socket.gethostname()}:{child_pid}"]
+
+            async def names_the_child() -> bool:
+                return await owner_names(zk, ["/lock"]) == [f"{socket.gethostname()}:{child_pid}"]
+
+            # A client announces its name with its first request or ping, which may follow `connect`.
+            await until(names_the_child)

@@ -54,6 +54,7 @@ from coord.storage.files import (
 COORD_DIR: Final = "coord"
 LOG_DIR: Final = "log"
 SNAPSHOT_DIR: Final = "snapshots"
+STARTS: Final = "starts"
 
 _LINE = re.compile(rb"(.*) crc=([0-9a-f]{8})\n")
 
@@ -214,7 +215,7 @@ class Starts(NamedTuple):
 
 
 def load_starts(directory: Path) -> Starts | None:
-    match = load_line(directory / "starts", _STARTS_FORMAT, "starts")
+    match = load_line(directory / STARTS, _STARTS_FORMAT, "starts")
     return (
         None
         if match is None
@@ -224,7 +225,7 @@ def load_starts(directory: Path) -> Starts | None:
 
 def save_starts(directory: Path, starts: Starts) -> None:
     numbers = " ".join(f"{number:x}" for number in starts.numbers[-STARTS_MAX:])
-    save_line(directory / "starts", numbers + " put-back" * starts.restored)
+    save_line(directory / STARTS, numbers + " put-back" * starts.restored)
 
 
 def load_peer_starts(directory: Path) -> PeerStarts:

@@ -23,6 +23,8 @@ from coord.limits import EPOCHS_SKIPPED
 from coord.replica.clients.session_tracker import SESSION_ID_EPOCHS, epoch_in_session_id
 from coord.server.disk.code_version import installed_version
 from coord.server.disk.disk_owner import claim_disk, write_owner_files
+from coord.server.disk.former_addresses import FORMER
+from coord.server.disk.recovering_voter import RECOVERING
 from coord.state.machine import SECRET_BYTES, Machine
 from coord.state.tree import CONFIG
 from coord.storage import metadata_files, snapshots
@@ -39,7 +41,7 @@ _CLOCK_EPOCH_MAX: Final = (1 << 31) - EPOCHS_SKIPPED
 _FIRST_ELECTIONS: Final = 8
 """An upper estimate of the elections between a rollback and the expiry of the sessions that it restored."""
 
-_FILES_ABOUT_OLD_ENSEMBLE: Final = ("starts", "former", "recovering")
+_FILES_ABOUT_OLD_ENSEMBLE: Final = (metadata_files.STARTS, FORMER, RECOVERING)
 
 
 class DirectoryNotEmpty(CoordError):

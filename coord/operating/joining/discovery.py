@@ -184,8 +184,7 @@ class Discovery:
             is_outsider = deployment.is_outsider(ours, peer.member, peer.info)
             if peer.info.ensemble != ours.ensemble or not is_outsider:
                 continue
-            may_be_lost = deployment.awaits_new_address and not self.is_for_a_copy
-            if may_be_lost and not deployment.has_own_history(peer.info):
+            if not self.is_for_a_copy and deployment.may_be_own_peer(peer.info):
                 deployment.use_addresses_of(peer.member, peer.info)
             else:
                 results.responses.remove(peer)
@@ -195,8 +194,7 @@ class Discovery:
     def without_outsiders(self, probed: ProbeResults) -> ProbeResults:
         """If some members were started with this --join name, omit those that were started with another one.
         They are probably in the DNS record by mistake."""
-        ours = PeerInfo(join=str(self))
-        named = [peer for peer in probed.members if share_join_host(ours, peer.info)]
+        named = [peer for peer in probed.members if share_join_host(str(self), peer.info.join)]
         others = [peer for peer in probed.members if peer.info.join and peer not in named]
         if not named:
             return probed

@@ -159,7 +159,7 @@ def _is_rival(me: int, mine: PeerInfo, peer: ProbeResponse) -> bool:
     """Whether a server of another ensemble was deployed in this ensemble's place. A static member and an
     older version report no --join name, so their addresses decide."""
     if peer.info.join:
-        return share_join_host(mine, peer.info)
+        return share_join_host(mine.join, peer.info.join)
     return is_same_deployment(me, mine, peer.member, peer.info)
 
 

@@ -132,7 +132,7 @@ class MemberStartup:
 
     async def _restart(self, me: int) -> Config:
         saved = self._disk.saved_membership()
-        await self._check_for_move(me, saved)
+        await self._store_former_addresses(me, saved)
         config = self._member_config(me, await self._address.resume(saved.members.get(me)))
         probed = await self._wait_for_clone_to_stop(config, saved)
         if not saved.voters <= {me}:  # The checks below are for a member that is its own quorum.
@@ -156,7 +156,7 @@ class MemberStartup:
             return replace(config, kept_members=members)
         return config
 
-    async def _check_for_move(self, me: int, saved: Membership) -> None:
+    async def _store_former_addresses(self, me: int, saved: Membership) -> None:
         """Store this member's former addresses, before it connects to any recorded address."""
         listed = saved.members.get(me)
         own = {me: listed} if listed is not None and await self._address.is_at(listed) else {}
@@ -168,12 +168,12 @@ class MemberStartup:
         self._disk.set_former_addresses(former)
         if moved and former:
             log_move(former)
-        stored = PeerInfo(join=self._disk.join_name())
-        current = PeerInfo(join=str(self._discovery))
-        if moved and stored.join and not share_join_host(stored, current):
+        stored = self._disk.join_name()
+        current = str(self._discovery)
+        if moved and stored and not share_join_host(stored, current):
             self._discovery.is_for_a_copy = True
         else:
-            self._disk.set_join_name(current.join)
+            self._disk.set_join_name(current)
 
     async def _probe_deployment(self, config: Config, saved: Membership) -> ProbeResults:
         """Probe the --join name and the saved addresses, and omit the servers of other deployments."""

@@ -106,7 +106,7 @@ def _recorded_lines(info: PeerInfo) -> Mapping[int, Member]:
 
 def is_same_deployment(me: int, ours: PeerInfo, member: int, theirs: PeerInfo) -> bool:
     """Whether the members `me` and `member` are configured to work together. Both reach the same verdict."""
-    if share_join_host(ours, theirs):
+    if share_join_host(ours.join, theirs.join):
         return True
     our_addresses = _used_addresses(me, ours)
     their_addresses = _used_addresses(member, theirs)
@@ -120,9 +120,10 @@ def _is_static_and_unmoved(member: int, info: PeerInfo) -> bool:
     return not info.join and not info.former and not _is_moved_older_version(member, info)
 
 
-def share_join_host(ours: PeerInfo, theirs: PeerInfo) -> bool:
-    our_hosts = set(ours.join.lower().split(","))
-    return any(host in our_hosts for host in theirs.join.lower().split(",") if host)
+def share_join_host(ours: str, theirs: str) -> bool:
+    """Whether two values of --join have a host in common."""
+    our_hosts = set(ours.lower().split(","))
+    return any(host in our_hosts for host in theirs.lower().split(",") if host)
 
 
 def _agree_on(member: int, ours: Addresses, theirs: Addresses) -> bool | None:
@@ -168,7 +169,8 @@ class Deployment:
         self._peer = peer
         self.recorded = recorded
         self.former: Addresses = frozenset()
-        self.starts: KnownStarts | None = None  # None without a disk
+        self.starts: KnownStarts | None = None
+        """The server starts that the disk records, or None without a disk."""
 
     @property
     def configured(self) -> Addresses:
@@ -213,6 +215,11 @@ class Deployment:
 
     def is_outsider(self, ours: PeerInfo, member: int, theirs: PeerInfo) -> bool:
         return not is_same_deployment(self._config.my_id, ours, member, theirs)
+
+    def may_be_own_peer(self, outsider: PeerInfo) -> bool:
+        """Whether an outsider with this ensemble's id may be a peer that does not know this member's new
+        address yet. That happens if the peers have other --join hosts."""
+        return self.awaits_new_address and not self.has_own_history(outsider)
 
     def reject_copy(self, ours: PeerInfo, member: int, theirs: PeerInfo) -> None:
         """Raise `PeerRejected` if an outsider's handshake shows that one of the two disks is a copy."""

@@ -69,7 +69,6 @@ class Members:
         self.disk = ""  # the id of this member's disk
         self.server_line = str(config.own_line) if config.members and config.rules_max > 1 else ""
         """The server line that this member advertises."""
-        self.starts: KnownStarts | None = None  # the server starts that the disk records; None without a disk
         self.zookeeper = MigrationZxids()
         self.deployment = Deployment(config, peer, self._current_membership)
         self.why_recovering = ""
@@ -91,7 +90,9 @@ class Members:
     def load_disk_state(
         self, ensemble: str, disk: str, starts: KnownStarts | None, zookeeper: MigrationZxids
     ) -> None:
-        self.ensemble, self.disk, self.starts, self.zookeeper = ensemble, disk, starts, zookeeper
+        self.ensemble = ensemble
+        self.disk = disk
+        self.zookeeper = zookeeper
         self.deployment.starts = starts
 
     def reload(self, unapplied: Iterable[Batch]) -> None:
@@ -119,6 +120,7 @@ class Members:
         level = max(machine.feature_level, MEMBERS_LISTED if listed else FIRST)
         records = machine.tree.nodes.get(DISK_RECORDS)
         configured, former = self.deployment.describe()
+        starts = self.deployment.starts
         return PeerInfo(
             ensemble=machine.ensemble or self.ensemble,
             created=records.ctime if records else 0,
@@ -130,8 +132,8 @@ class Members:
             place=self.server_line,
             speaks=PROTOCOL_VERSION,
             disk=self.disk,
-            start=self.starts.start if self.starts else "",
-            met=self.starts.met if self.starts else "",  # the other members' starts that this disk recorded
+            start=starts.start if starts else "",
+            met=starts.met if starts else "",  # the other members' starts that this disk recorded
             zookeeper=f"{self.zookeeper.migrated:x}" if self.zookeeper.migrated else "",
             guards=self._security,
             followed_by=" ".join(map(str, self._followed_by())),

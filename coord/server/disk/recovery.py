@@ -213,7 +213,7 @@ def _open_log(
             # If other members reported the restore, other voters exist, even if this old log lists none.
             if evidence != REPORTED_BY_PEERS and not others_vote():
                 remedy = "mount the matching disk, or run `coord salvage` to continue from what they contain"
-                raise StorageDamaged(coord_log_dir / "starts", 0, f"{evidence}; {remedy}")
+                raise StorageDamaged(coord_log_dir / metadata_files.STARTS, 0, f"{evidence}; {remedy}")
             if evidence != REPORTED_BY_PEERS:  # Otherwise the previous run has recorded the exact reason.
                 record_vote_loss(coord_dir, VoteLoss.RESTORED)
             log.warning("this disk has lost acknowledged writes", extra=fields(reason=evidence))

@@ -13,7 +13,7 @@ from typing import Final
 
 from coord.config import Config, Member
 from coord.config.values import InvalidValue, parse_member
-from coord.replica.members.deployment import Deployment, confirms_any, used_lines
+from coord.replica.members.deployment import Deployment, MemberAddress, confirms_any, used_lines
 from coord.replica.members.peer_info import PeerInfo
 from coord.server.network.member_sockets import own_addresses_of
 from coord.zab.following import Following
@@ -54,7 +54,9 @@ class MemberAddresses:
         """Whether the log has the member at the address in this server line."""
         recorded = self._deployment.recorded().members.get(member)
         advertised = _parse_server_line(server_line)
-        return recorded is not None and advertised is not None and recorded[:3] == advertised[:3]
+        if recorded is None or advertised is None:
+            return False
+        return MemberAddress.of(member, recorded) == MemberAddress.of(member, advertised)
 
     def hosts_of(self, member: int, claimed: str) -> set[str]:
         """Return the hosts whose certificates identify the member. An unlisted server or a client may claim

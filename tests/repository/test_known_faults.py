@@ -1,4 +1,4 @@
-"""Each third-party bug that `docs/design/testing.md` lists has a test with its number in the name.
+"""Each third-party bug that `tests/known_bugs.md` lists has a test with its number in the name.
 
 The name is `test_pitfall_9_…` (or `test_pitfalls_9_16_…`) for clients and recipes, and `test_s07_…` for
 servers. Alternatively, a test module's docstring gives a reason: ``Pitfall 19: cannot occur, since …``.
@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parents[1]
-LIST = (TESTS.parent / "docs/design/testing.md").read_text(encoding="utf-8")
+LIST = (TESTS / "known_bugs.md").read_text(encoding="utf-8")
 
 
 def listed(prefix: str) -> set[int]:

@@ -60,7 +60,7 @@ RUNNING = [
 ]
 IN_A_CHECKOUT = ("explanation-simulator",)
 """Pages whose commands are tests of coord, for those who have run `make test`."""
-ENSEMBLES = ("howto-changing", "howto-ensemble", "howto-joining", "howto-zookeeper", "explanation-simulator")
+ENSEMBLES = ("howto-changing", "explanation-simulator")
 """Pages that start many processes."""
 
 
@@ -204,14 +204,21 @@ def test_each_recipe_has_an_example_and_a_place_in_the_table(name: str) -> None:
     assert f"`{name}`" in text_of(DOCS / "howto" / "recipes.md")
     assert f"`{name}`" in text_of(ROOT / "recipes" / "README.md")
     pages = (DOCS / "howto").glob("*.md")
-    examples = [block.text for page in pages for block in blocks(text_of(page)) if is_program(block)]
+    examples = [block.text for page in pages for block in blocks(text_of(page)) if block.language == "python"]
     assert any(re.search(rf"\b{name}\(", example) for example in examples)
 
 
+ROUTINE = {"linked", "link closed"}
+"""Messages whose variable level is at most INFO."""
+
+
 def logged() -> Iterator[str]:
-    """Yield the beginning of each message that the server, the client or a recipe logs."""
+    """Yield the beginning of each warning and error that the server, the client or a recipe logs.
+
+    A message with a variable level counts as a warning, unless it is in `ROUTINE`.
+    """
     call = re.compile(
-        r'\b_?log(?:ger)?\.(?!debug)\w+\(\s*(?:level, )?"(?:%\w|[ :])*([^"%,:;(]+)', re.IGNORECASE
+        r'\b_?log(?:ger)?\.(?!debug|info)\w+\(\s*(?:level, )?"(?:%\w|[ :])*([^"%,:;(]+)', re.IGNORECASE
     )
     for package in ("coord", "recipes"):
         for module in (ROOT / package).rglob("*.py"):
@@ -222,14 +229,21 @@ def is_error(public: object) -> bool:
     return inspect.isclass(public) and issubclass(public, Exception)
 
 
-def test_troubleshooting_has_every_message_and_every_error() -> None:
+def test_troubleshooting_has_every_warning_and_every_error() -> None:
     page = "".join(text_of(page) for page in (DOCS / "reference").glob("troubleshooting*.md"))
-    messages = set(logged())
+    messages = set(logged()) - ROUTINE
     assert len(messages) > 50
     assert sorted(message for message in messages if message not in page) == []
     names = {(module, name) for module in (coord, recipes) for name in module.__all__}
     errors = [name for module, name in names if is_error(getattr(module, name))]
     assert sorted(name for name in errors if f"`{name}`" not in page) == []
+
+
+def test_every_environment_variable_is_listed() -> None:
+    source = "".join(text_of(module) for module in (ROOT / "coord").rglob("*.py"))
+    variables = set(re.findall(r'"(COORD_[A-Z_]+)"', source)) - {"COORD_OPTIONS"}  # a Django setting
+    listed = set(re.findall(r"`(COORD_\w+)`", text_of(DOCS / "reference" / "environment.md")))
+    assert listed == variables
 
 
 def test_the_table_of_limits_is_current() -> None:

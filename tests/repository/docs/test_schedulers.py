@@ -96,16 +96,33 @@ def test_apscheduler(worker: Worker, capfd: pytest.CaptureFixture[str]) -> None:
     assert capfd.readouterr().out == "sending the report\n"
 
 
-def test_django(worker: Worker) -> None:
+def test_django(worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch) -> None:
     from django.conf import settings
     from django.core.management import call_command
 
     if not settings.configured:
         settings.configure()
+    monkeypatch.setattr(settings, "COORD_SERVER", coord_server.connect_string, raising=False)
     out = StringIO()
     for day in ("2026-12-19", "2026-12-19", "2026-12-20"):
         call_command(worker("shop/management/commands/remind.py").Command(), day, stdout=out)
     assert out.getvalue() == "sending the reminders for 2026-12-19\nsending the reminders for 2026-12-20\n"
+
+
+def test_every_host_repeats_a_django_command_that_raises(
+    worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from django.conf import settings
+    from django.core.management import call_command
+
+    if not settings.configured:
+        settings.configure()
+    monkeypatch.setattr(settings, "COORD_SERVER", coord_server.connect_string, raising=False)
+    closed = StringIO()
+    closed.close()
+    for _ in range(3):
+        with pytest.raises(ValueError, match="closed file"):
+            call_command(worker("shop/management/commands/remind.py").Command(), "2026-12-19", stdout=closed)
 
 
 def test_django_finds_the_command(worker: Worker, coord_server: ServerHandle) -> None:

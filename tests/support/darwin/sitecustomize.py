@@ -5,7 +5,16 @@ too. If there is a file ``processes`` beside this module, each process appends i
 lets a test check that.
 
 The behaviour follows Apple's manual pages and other projects' bug reports. Where macOS does one of several
-things, the simulation does each in turn. docs/howto/installation.md lists what it cannot show.
+things, the simulation does each in turn. docs/design/testing.md lists what it cannot show.
+
+It simulates these differences:
+
+- Linux-only calls and constants are missing, as are ``/proc``, ``/sys`` and abstract sockets.
+- `setsockopt`, `getpeername` and `shutdown` fail on a reset connection, and `accept` may return no address.
+- A Unix socket path is limited to 103 bytes, and 127.0.0.1 is the only IPv4 loopback address.
+- A process starts with a limit of 256 open files, and cannot raise that limit to "unlimited".
+- Like kqueue, the event loop does not report the end of a regular file, and rejects ``/dev/null``.
+- The clocks account for system sleep as they do on macOS.
 
 Synopsis::
 

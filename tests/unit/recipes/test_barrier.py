@@ -1,4 +1,4 @@
-"""The barrier. Pitfalls are numbered as in docs/design/testing.md."""
+"""The barrier. Pitfalls are numbered as in tests/known_bugs.md."""
 
 # ruff: noqa: SIM117 (a nursery in its own `with` ends before the objects that its tasks use)
 

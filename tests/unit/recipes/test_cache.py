@@ -1,4 +1,4 @@
-"""The cache: a live copy of a tree. Pitfalls are numbered as in docs/design/testing.md.
+"""The cache: a live copy of a tree. Pitfalls are numbered as in tests/known_bugs.md.
 
 Pitfall 49: cannot occur, since a persistent watch covers the tree, and does not end with a missing znode.
 Pitfall 50: cannot occur, since that watch has a single mode; the client sets it again, and tests that.

@@ -1,4 +1,4 @@
-"""A parsed value in a znode: always the latest valid one. Pitfalls: see docs/design/testing.md.
+"""A parsed value in a znode: always the latest valid one. Pitfalls: see tests/known_bugs.md.
 
 Pitfall 51: cannot occur, since the watch is that of `watch_data`, and is closed with the block.
 """

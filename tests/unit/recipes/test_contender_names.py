@@ -1,4 +1,4 @@
-"""The order of contenders by their znode names (pitfalls 9, 11, 12, 13 and 21 in docs/design/testing.md)."""
+"""The order of contenders by their znode names (pitfalls 9, 11, 12, 13 and 21 in tests/known_bugs.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The counter: no change is lost or made twice. Pitfalls: see docs/design/testing.md."""
+"""The counter: no change is lost or made twice. Pitfalls: see tests/known_bugs.md."""
 
 from __future__ import annotations
 

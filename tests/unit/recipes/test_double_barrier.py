@@ -1,6 +1,6 @@
 """The double barrier: members start and finish together, and nobody waits forever.
 
-Pitfalls are numbered as in docs/design/testing.md. Pitfalls 5 and 7 (trusting a znode of the expired
+Pitfalls are numbered as in tests/known_bugs.md. Pitfalls 5 and 7 (trusting a znode of the expired
 session, names that grow): cannot occur, since each attempt makes a completely new name.
 """
 

@@ -1,6 +1,6 @@
 """`Lease`, which ends at a wall-clock time.
 
-The pitfalls are those of docs/design/testing.md. `test_lock` covers those of its inner lock (1 to 24).
+The pitfalls are those of tests/known_bugs.md. `test_lock` covers those of its inner lock (1 to 24).
 Pitfall 21 (children that are not contenders) applies to `lease_holder`.
 """
 

@@ -1,4 +1,4 @@
-"""The lock: exclusive, in order, and released in time. Pitfalls: see docs/design/testing.md."""
+"""The lock: exclusive, in order, and released in time. Pitfalls: see tests/known_bugs.md."""
 
 # ruff: noqa: PT012, SIM117 (the whole `async with` block is expected to raise)
 

@@ -1,6 +1,6 @@
 """Each test forces a race that has caused a bug in another library's locks or elections.
 
-Pitfalls are numbered as in docs/design/testing.md.
+Pitfalls are numbered as in tests/known_bugs.md.
 
 Pitfall 17: cannot occur, since a block is entered only with a grant; otherwise there is an exception.
 Pitfall 19: cannot occur, since there are no callbacks, which could wait for their own thread.

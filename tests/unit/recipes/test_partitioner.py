@@ -1,4 +1,4 @@
-"""Dividing items among members. Pitfalls are numbered as in docs/design/testing.md.
+"""Dividing items among members. Pitfalls are numbered as in tests/known_bugs.md.
 
 Pitfall 53: cannot occur, since only members are below ``PATH/party``, and there are no hooks.
 """

@@ -1,6 +1,6 @@
 """The party: members stay registered, and all clients see the same members.
 
-Pitfalls are numbered as in docs/design/testing.md. Pitfall 51 (watches that stay behind): cannot
+Pitfalls are numbered as in tests/known_bugs.md. Pitfall 51 (watches that stay behind): cannot
 occur, because `Party.watch` is a context manager, and closes its watch.
 """
 

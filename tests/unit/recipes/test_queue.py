@@ -1,6 +1,6 @@
 """The queue: no item is lost, held by two consumers or consumed twice.
 
-Pitfalls are numbered as in docs/design/testing.md. Pitfall 43, losing name and id when an item is put
+Pitfalls are numbered as in tests/known_bugs.md. Pitfall 43, losing name and id when an item is put
 back: cannot occur, since such an item keeps its place.
 """
 

@@ -1,4 +1,4 @@
-"""Regression tests for state machine bugs of other implementations, listed in `docs/design/testing.md`.
+"""Regression tests for state machine bugs of other implementations, listed in `tests/known_bugs.md`.
 
 S28 (ZOOKEEPER-1624) and S37 (ZOOKEEPER-4743) are in `test_machine.py`, with the other tests of multi and
 versions.

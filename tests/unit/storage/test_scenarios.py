@@ -1,4 +1,4 @@
-"""Regression scenarios for known disk bugs of other implementations, listed in `docs/design/testing.md`.
+"""Regression scenarios for known disk bugs of other implementations, listed in `tests/known_bugs.md`.
 
 Each test is named after its scenario, and uses real files: `write_task` writes them, and `recover` reads
 them. The consensus part of S04 to S06 and S15 is in `tests/unit/zab/test_scenarios.py`. S16 to S18 concern

@@ -1,4 +1,4 @@
-"""Regression tests for consensus bugs of other implementations, S01 to S38 in `docs/design/testing.md`.
+"""Regression tests for consensus bugs of other implementations, S01 to S38 in `tests/known_bugs.md`.
 
 Each test is named after its scenario. These are elsewhere, or need an explanation:
 

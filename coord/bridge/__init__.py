@@ -7,6 +7,7 @@ thread that runs trio, and programs use generated proxies that forward to them. 
 - `portal` runs the trio thread. `calls` and `fast_path` represent the calls into it.
 - `block` is the trio task behind a `with` block, and `callback` waits for a user's function.
 - `proxy` generates the proxy classes, `proxied_names` lists them, and `exports` creates them on first use.
+- `iterables` reads a caller's iterables in the caller's thread.
 - `rebinding` makes a `LazyClient` and its recipes work after a fork.
 - `thread_side` and the other ``thread_*`` modules implement `coord.blocking`. `stub` generates its type stub.
 - `asyncio_side` and the other ``asyncio_*`` modules implement `coord.aio`.

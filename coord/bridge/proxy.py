@@ -8,8 +8,8 @@ follows:
 - A synchronous method or a property is evaluated in the trio thread.
 - A context manager or an async iterator becomes one that the side can use.
 - A result is wrapped in a proxy if it lives in the trio thread, as a client, a watch or a *grant* (the handle
-  of a held lock or leadership) does. Plain values are returned unchanged. Arguments are unwrapped, and user
-  callbacks are adapted.
+  of a held lock or leadership) does. Plain values are returned unchanged. Arguments are unwrapped,
+  iterables are read, and user callbacks are adapted.
 
 The decorators in `coord.proxy_markers` say which members are hidden, and which callbacks are awaited.
 
@@ -27,7 +27,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
-from types import FunctionType, GeneratorType, MethodType
+from types import FunctionType, MethodType
 from typing import Any, ClassVar, Final, NoReturn, Self
 
 import trio
@@ -37,6 +37,7 @@ from coord.bridge.block import OpenBlock
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture
 from coord.bridge.fast_path import NextEvent
+from coord.bridge.iterables import positional_names, read_iterables
 from coord.bridge.portal import Portal
 from coord.bridge.proxied_names import PROXIED
 from coord.bridge.rebinding import Binding, PortalClient, make_rebindable, shared_portal
@@ -269,8 +270,6 @@ class ProxyFactory:
         if self._class_of(value) is not None and type(value).__module__.startswith(("coord.", "recipes.")):
             name = self.side.name
             raise TypeError(f"{value!r} only works with trio; import its class from {name} instead")
-        if isinstance(value, (GeneratorType, map, filter)):
-            return list(value)  # these run the caller's code, which may block or depend on its thread
         if isinstance(value, type) or not callable(value):
             return value
         return (self._wrap_awaited_callback if awaited else self._wrap_sync_callback)(portal, value)
@@ -320,20 +319,20 @@ class ProxyFactory:
         return self._real_of(portal, result) if isinstance(result, Proxy) else result
 
     def unwrap_arguments(
-        self, portal: Portal, fn: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
+        self, portal: Portal, fn: Callable[..., Any], args: Sequence[Any], kwargs: dict[str, Any]
     ) -> tuple[Sequence[Any], dict[str, Any]]:
         if PRIMITIVE_TYPES.issuperset(map(type, (*args, *kwargs.values()) if kwargs else args)):
             return args, kwargs
+        args, kwargs = read_iterables(fn, args, kwargs, except_for=Proxy)
         if not any(callable(arg) for arg in (*args, *kwargs.values())):
             return [self.unwrap(portal, arg) for arg in args], {
                 name: self.unwrap(portal, arg) for name, arg in kwargs.items()
             }
         awaited = async_callbacks_of(fn)
-        names = [name for name in inspect.signature(fn).parameters if name != "self"]
         return (
             [
                 self.unwrap(portal, arg, awaited=name in awaited)
-                for name, arg in zip([*names, *("" for _ in args)], args, strict=False)
+                for name, arg in zip(positional_names(fn), args, strict=False)
             ],
             {name: self.unwrap(portal, arg, awaited=name in awaited) for name, arg in kwargs.items()},
         )
@@ -427,7 +426,8 @@ class ProxyFactory:
                     f"{name} requires a client from {side}; with a trio client, use `recipes.{name}`"
                 )
             if proxies[0]._binding and all(arg._binding and arg._factory is factory for arg in proxies):
-                make_rebindable(self, factory._builder(original, args, kwargs))
+                arguments = read_iterables(init, args, kwargs, except_for=Proxy)
+                make_rebindable(self, factory._builder(original, *arguments))
                 return
             portal = proxies[0]._portal
             real_args, real_kwargs = factory.unwrap_arguments(portal, init, args, kwargs)

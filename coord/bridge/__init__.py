@@ -6,6 +6,7 @@ thread that runs trio, and programs use generated proxies that forward to them. 
 
 - `portal` runs the trio thread. `calls` and `fast_path` represent the calls into it.
 - `block` is the trio task behind a `with` block, and `callback` waits for a user's function.
+- `generator_task` is the trio task behind an async generator.
 - `proxy` generates the proxy classes, `proxied_names` lists them, and `exports` creates them on first use.
 - `iterables` reads a caller's iterables in the caller's thread.
 - `rebinding` makes a `LazyClient` and its recipes work after a fork.

@@ -338,7 +338,7 @@ async def _anext(self: Proxy) -> Any:
         return await asyncio_calls.receive_event(self._portal, self._real._next(), "anext()")
     if (unread := take_unread(self)) is not END:
         return unread
-    value = await call(self._portal, functools.partial(next_value, self), "anext()", self)
+    value = await call(self._portal, functools.partial(next_value, self._real), "anext()", self)
     if value is END:
         raise StopAsyncIteration
     return self._factory.wrap(self._portal, value)

@@ -86,7 +86,7 @@ else:
 
 
 class AbandonableBlock(Protocol):
-    """A caller's open `with` block (`Block`), which the portal has to end when it closes."""
+    """A caller's open `with` block (`Block`) or generator (`GeneratorTask`), which a closing portal ends."""
 
     ended: trio.Event
 
@@ -301,7 +301,7 @@ class Portal:
 
     def start_call(self, call: TaskCall[Any]) -> None:
         """Raises `ClientClosed` if the portal is closed."""
-        if not self.post(self._spawn_task, call):
+        if not self.post(self.spawn_task, call):
             raise ClientClosed
 
     def start_fast_call(self, call: FastCall) -> None:
@@ -360,7 +360,7 @@ class Portal:
 
     # -- in the trio thread ---------------------------------------------------------------------------
 
-    def _spawn_task(self, call: TaskCall[Any]) -> None:
+    def spawn_task(self, call: TaskCall[Any]) -> None:
         assert self._nursery is not None
         if self.closing:
             call.fail(ClientClosed())

@@ -27,7 +27,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
-from types import FunctionType, MethodType
+from types import AsyncGeneratorType, FunctionType, MethodType
 from typing import Any, ClassVar, Final, NoReturn, Self
 
 import trio
@@ -37,6 +37,7 @@ from coord.bridge.block import OpenBlock
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture
 from coord.bridge.fast_path import NextEvent
+from coord.bridge.generator_task import GeneratorTask
 from coord.bridge.iterables import positional_names, read_iterables
 from coord.bridge.portal import Portal
 from coord.bridge.proxied_names import PROXIED
@@ -193,13 +194,18 @@ class Proxy:
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
         real = getattr(self._real, name)
         attribute = self._attribute_proxies.get(name)
-        if attribute is None or attribute._real is not real:
+        if attribute is None or _original_of(attribute) is not real:
             attribute = self._factory.wrap(self._portal, real)
             if isinstance(attribute, Proxy):
                 if self._binding is not None:
                     make_rebindable(attribute, lambda: getattr(self._real, name))
                 self._attribute_proxies[name] = attribute
         return attribute
+
+
+def _original_of(proxy: Proxy) -> object:
+    """Return the value that was wrapped in `proxy`."""
+    return proxy._real.generator if isinstance(proxy._real, GeneratorTask) else proxy._real
 
 
 class ProxyFactory:
@@ -242,7 +248,7 @@ class ProxyFactory:
         if cls is None:
             return tuple(self.wrap(portal, item) for item in value) if type(value) is tuple else value
         proxy = object.__new__(cls)
-        proxy._set_real(portal, value)
+        proxy._set_real(portal, GeneratorTask(portal, value) if type(value) is AsyncGeneratorType else value)
         return proxy
 
     def _class_of(self, value: Any) -> type[Proxy] | None:
@@ -254,7 +260,7 @@ class ProxyFactory:
         if isinstance(value, type) or type(value).__module__.partition(".")[0] not in TRIO_PACKAGES:
             return None
         if hasattr(value, "__anext__"):
-            return self[ValueIterator]
+            return self[GeneratorTask if type(value) is AsyncGeneratorType else ValueIterator]
         if hasattr(value, "__aenter__"):
             return self[WaitingBlock]
         if isinstance(value, AbstractContextManager):
@@ -567,10 +573,10 @@ def take_unread(self: Proxy) -> Any:
     return END
 
 
-async def next_value(self: Proxy) -> Any:
+async def next_value(iterator: Any) -> Any:
     """Return the real iterator's next value, or `END`. Runs in the trio thread."""
     try:
-        return await self._real.__anext__()
+        return await iterator.__anext__()
     except StopAsyncIteration:
         return END
 

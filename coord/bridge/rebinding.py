@@ -76,8 +76,8 @@ def _unbind(proxy: Any, binding: Binding) -> None:
 def _unbind_all() -> None:
     if (portal := _shared.pop("portal", None)) is not None:
         for block in portal.blocks:
-            assert isinstance(block, Block)
-            block.caller.has_ended = True  # it no longer counts for reentrancy
+            if isinstance(block, Block):
+                block.caller.has_ended = True  # it no longer counts for reentrancy
     for proxy in [alive for reference in _proxies.valuerefs() if (alive := reference()) is not None]:
         blocks, attributes = proxy._blocks, proxy._attribute_proxies
         _unbind(proxy, proxy._binding)

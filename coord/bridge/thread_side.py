@@ -466,7 +466,7 @@ def _next(self: Proxy) -> Any:
         return unread
     if isinstance(self._real, Events) and _only_ctrl_c_interrupts():
         return receive_event(self._portal, self._real._next(), "next()", _blocked_loop_hook("next()"))
-    value = call(self._portal, partial(next_value, self), "next()", channel=self)
+    value = call(self._portal, partial(next_value, self._real), "next()", channel=self)
     if value is END:
         raise StopIteration
     return self._factory.wrap(self._portal, value)

@@ -120,7 +120,10 @@ def lost_before_the_session_expires(scene: Scene) -> None:
     scene.portal.call_sync(scene.proxy.disconnect)
     scene.settle()
     assert not grant.lost, "the grant was lost at the start of an outage"
-    scene.portal.call(advance, 0.9 * SESSION_SECONDS)
-    scene.settle()
-    assert scene.session_id in scene.portal.call_sync(scene.server.sessions), "the session ended early"
+    for _ in range(9):  # in steps, because a session that was idle before the outage expires sooner
+        scene.portal.call(advance, SESSION_SECONDS / 10)
+        scene.settle()
+        if grant.lost:
+            break
     assert grant.lost, "the grant is still held although its session is about to expire"
+    assert scene.session_id in scene.portal.call_sync(scene.server.sessions), "the session ended early"

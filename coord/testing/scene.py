@@ -3,7 +3,6 @@
 The *subject* has its own client behind a proxy that injects faults. *Peers* share a client without faults.
 """
 
-import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, nullcontext, suppress
@@ -24,6 +23,7 @@ from coord.testing.faults import HOST, Gate
 
 SESSION_SECONDS, PEER_SESSION_SECONDS = 300.0, 1_000_000.0  # long sessions keep idle time cheap
 TIMEOUT_SECONDS, STEP_SECONDS, POLL_SECONDS, POLLS_MAX = 5.0, 0.5, 0.001, 120
+LONG_STEP_SECONDS, LONG_POLLS_MAX = 5.0, 108  # a recipe may sleep for ten minutes during one wait
 Program = Callable[[Client, str], Any]
 Actor = SimpleNamespace
 Entry = SimpleNamespace
@@ -107,11 +107,13 @@ class Scene:
     def start(self, program: str = "use", *, as_peer: bool = False) -> Actor:
         """Start a program. The result records the entries into its body, and how it has ended."""
         actor = Actor(entries=[], done=False, error=None, scope=trio.CancelScope())
+        timeout = trio.CancelScope()  # it has no deadline, so that the recipe's sleeps do not count
+        actor.expire_timeout = partial(self.portal.call_sync, timeout.cancel)
         function, zk = self._programs[program], self._peers if as_peer else self._subject
 
         async def run() -> None:
             try:
-                with actor.scope, trio.move_on_after(TIMEOUT_SECONDS if "timeout" in program else math.inf):
+                with actor.scope, timeout:
                     result: Any = function(zk, f"{self.root}/recipe") if function else nullcontext()
                     is_block = isinstance(result, AbstractAsyncContextManager)
                     async with result if is_block else nullcontext(await result) as handle:
@@ -139,15 +141,17 @@ class Scene:
         self.portal.call(wait_all_tasks_blocked)
 
     def time_out(self, actor: Actor) -> None:
+        actor.expire_timeout()
         self.portal.call(advance, 2 * TIMEOUT_SECONDS)  # twice, because a slow server also delays the cleanup
 
     def wait(self, condition: Callable[[], object], what: str, step: float = 0) -> None:
-        """Wait for `condition`, and let `step` seconds of virtual time pass between two polls."""
-        for _ in range(POLLS_MAX):
+        """Wait for `condition`, and let at least `step` seconds of virtual time pass between two polls. Some
+        time passes even without a `step`, because a user's recipe may sleep anywhere."""
+        for seconds in [max(step, STEP_SECONDS)] * POLLS_MAX + [LONG_STEP_SECONDS] * LONG_POLLS_MAX:
             self.settle()
             if condition():
                 return
-            self.portal.call(advance, step)
+            self.portal.call(advance, seconds)
             time.sleep(POLL_SECONDS)
         raise AssertionError(f"timed out waiting for {what}; the actors are {self.actors}")
 

@@ -297,7 +297,6 @@ class Scene(scene.Scene):
         """Let the actor's current timeout expire, and then as much time again: a timeout usually expires
         because the server is slow, so the cleanup cannot count on a quick reply either."""
         self.settle()
-        actor.expire_timeout()
         super().time_out(actor)
         self.settle()
 

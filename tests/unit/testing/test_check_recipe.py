@@ -108,3 +108,48 @@ def test_a_correct_recipe_passes(use):
 def test_a_function_that_cannot_be_checked_does_not_pass(use, message):
     with pytest.raises(AssertionError, match=message):
         check_recipe(use)
+
+
+def slowly(seconds, use):
+    """Return a version of `use` that sleeps before and after its requests."""
+
+    @asynccontextmanager
+    async def slow(zk, path):
+        await trio.sleep(seconds)
+        async with use(zk, path) as handle:
+            await trio.sleep(seconds)
+            yield handle
+
+    return slow
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seconds", [0.1, 60])
+def test_a_recipe_that_polls_passes(seconds):
+    async def poll(zk, path):
+        while True:
+            await trio.sleep(seconds)
+            with Retry():
+                if await zk.exists(path):
+                    return
+
+    assert check_recipe(poll, allow=create) is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seconds", [0.1, pytest.param(60, marks=pytest.mark.nightly)])
+def test_a_recipe_with_a_grant_may_sleep(seconds):
+    assert check_recipe(slowly(seconds, lambda zk, path: ContenderQueue(zk, path).acquire())) is None
+
+
+@pytest.mark.slow
+def test_a_long_sleep_does_not_hide_a_bug():
+    @asynccontextmanager
+    async def sleeps_first(zk, path):
+        await trio.sleep(30)
+        async with leaks_if_cancelled_early(zk, path):
+            yield
+
+    with pytest.raises(AssertionError, match="the deletion of its znodes") as failure:
+        check_recipe(sleeps_first)
+    assert failure.value.__notes__ == ["check: cancelled_during_a_request"]

@@ -11,7 +11,9 @@ A `Lock` per item ensures that no other member works on it.
 - A worker runs only while its item's lock is held, and the lock is released after the worker has stopped.
 - When members join or leave, only the items that move are released, and only after the member list has been
   stable for `settle` seconds. If the list keeps changing, the items are divided among the members that stayed
-  throughout, so a member in a crash loop cannot block the others.
+  throughout or restarted only once, so a member in a crash loop cannot block the others.
+- A named or sticky member that joins a working group requests the locks of its share at once, so a rolling
+  restart interrupts only the member that is down. `Roster` decides which members count.
 - When the session is lost, all workers are cancelled, and the member rejoins in the next session.
 
 Synopsis::
@@ -32,12 +34,13 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack
 from hashlib import sha256
+from heapq import nsmallest
 from typing import Any, Final, NoReturn
 from uuid import uuid4
 
 import trio
 
-from coord import Client, Loss, SessionExpired, SessionState, States, is_valid_name
+from coord import Client, GetChildren, Loss, SessionExpired, SessionState, States, is_valid_name, read_many
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.background_task import unwrap_group
@@ -46,7 +49,9 @@ from coord.recipes.base.grant import Grant
 from coord.recipes.base.names import checked_name, invalid_name, stripped_path
 from coord.recipes.errors import LayoutConflict, LockLost
 from coord.recipes.lock import Lock
+from coord.recipes.party.layout import is_named_shallow_member
 from coord.recipes.party.party import Party
+from coord.recipes.roster import Roster
 from coord.values import Duration, seconds_of
 
 logger = logging.getLogger("recipes")
@@ -55,8 +60,8 @@ Worker = Callable[[Any, Grant], Awaitable[object]]
 
 SETTLE_SECONDS: Final = 5.0
 
-CHURN_SETTLES: Final = 3
-"""After this many `settle` periods, a member stops waiting for the list of members to become stable."""
+SAMPLED_LOCKS: Final = 100
+"""How many locks a member reads to find out whether its group is already at work."""
 
 STICKY_PREFIX: Final = "sticky-"
 """The start of a sticky member's znode name. The names of other members start with a hexadecimal digit."""
@@ -99,7 +104,8 @@ class Partitioner:
     strings that are valid znode names, or integers, which are sorted numerically.
 
     `identifier` determines the order of the members (host and process id if None). If `name` is given, it is
-    used for the order instead. It must be unique, and ensures that a restarted member is counted once.
+    used for the order instead. It must be unique. A restarted member is then counted once, and resumes its
+    items without waiting for `settle`.
     `settle` is the number of seconds for which the member list must be stable before the allocation changes.
 
     With `sticky`, an item moves only to a member that joins or from a member that leaves, but the shares are
@@ -168,12 +174,13 @@ class Partitioner:
             except LayoutConflict as error:
                 error.add_note(f"All members need the same `sticky`, and this one has sticky={self._sticky}.")
                 raise
+            roster = Roster(self._settle, self._can_return)
             while True:
                 await me.present.wait_value(True)
                 await self._wait_for_server()
                 with self._zk.session.guard(Loss.EXPIRED) as guard:  # cancelled when the session expires
                     try:
-                        await self._work_on_share(me.name, worker)
+                        await self._work_on_share(me.name, worker, roster)
                     except SessionExpired:
                         if not guard.lost:
                             raise
@@ -183,71 +190,91 @@ class Partitioner:
         states = (SessionState.CONNECTED, SessionState.CLOSED, SessionState.AUTH_FAILED)
         await self._zk.session.state.wait_value(lambda state: state in states)
 
-    async def _work_on_share(self, me: str, worker: Worker) -> None:
+    async def _work_on_share(self, me: str, worker: Worker, roster: Roster) -> None:
         """Work on our share for the rest of this session."""
         try:
             async with trio.open_nursery() as nursery, self._zk.watch_children(self._party.path) as lists:
                 share = _Share(self._lock_of, worker, nursery)
-                nursery.start_soon(self._follow_items, me, share)
-                await self._rebalance(me, lists, share)
+                members = await lists.receive() or ()
+                roster.begin_session(members, trio.current_time())
+                nursery.start_soon(self._follow_items, me, roster, share)
+                await self._follow_members(me, lists, roster, share)
         except BaseExceptionGroup as group:
             failure = unwrap_group(group)
         raise failure  # outside the `except` clause, to preserve its exception chain
 
     def _lock_of(self, item: object) -> Lock:
-        return Lock(self._zk, f"{self.path}/locks/{item}", self.identifier.encode(), policy=self._policy)
+        return Lock(self._zk, self._lock_path(item), self.identifier.encode(), policy=self._policy)
 
-    def _allocate(self, me: str, share: _Share) -> None:
-        if share.members:
-            share.adopt((sticky_share_of if self._sticky else share_of)(me, share.members, self.items))
+    def _lock_path(self, item: object) -> str:
+        return f"{self.path}/locks/{item}"
 
-    async def _follow_items(self, me: str, share: _Share) -> NoReturn:
+    def _can_return(self, member: str) -> bool:
+        """Whether a restart of this member can leave the shares of the others as they are."""
+        return self._sticky or is_named_shallow_member(member)
+
+    async def _is_group_working(self) -> bool:
+        reads = [GetChildren(self._lock_path(item)) for item in nsmallest(SAMPLED_LOCKS, self.items)]
+        return any(isinstance(names, list) and names for names in await read_many(self._zk, reads))
+
+    async def _follow_items(self, me: str, roster: Roster, share: _Share) -> NoReturn:
         while True:
+            items_changed = self._items_changed
+            can_resume = not roster.counted and self._can_return(me) and await self._is_group_working()
+            if can_resume and not roster.counted:  # the list may have become stable during the read
+                roster.resume()
+            self._update_members(me, roster, share)
             self._allocate(me, share)
-            await self._items_changed.wait()
+            await items_changed.wait()
 
-    async def _rebalance(self, me: str, lists: States[tuple[str, ...] | None], share: _Share) -> NoReturn:
-        """Change our share once the members are stable for `_settle` seconds, or unstable for too long."""
-
-        def adopt(members: set[str]) -> None:
-            if me in members:  # otherwise our znode was deleted and is being restored
-                share.members = {name for name in members if name.startswith(STICKY_PREFIX) == self._sticky}
-                if others := members - share.members:
-                    logger.warning(
-                        "the partitioner %s ignores members with a different value of sticky: %s",
-                        self.path,
-                        ", ".join(sorted(others)),
-                    )
+    async def _follow_members(
+        self, me: str, lists: States[tuple[str, ...] | None], roster: Roster, share: _Share
+    ) -> NoReturn:
+        while True:
+            has_warned = roster.excludes_unstable
+            with trio.move_on_at(roster.deadline):
+                members = await lists.receive() or ()
+                roster.observe(members, trio.current_time())
+            roster.advance(trio.current_time())
+            if roster.excludes_unstable and not has_warned:
+                logger.warning(
+                    "the members of the partitioner %s keep changing, so only the %d that have "
+                    "stayed get items",
+                    self.path,
+                    len(roster.counted),
+                )
+            if self._update_members(me, roster, share):
                 self._allocate(me, share)
 
-        members = set(await lists.receive() or ())
-        while True:
-            steady, since, warned = members, trio.current_time(), False
-            with trio.move_on_after(self._settle) as settled:
-                while True:
-                    members = set(await lists.receive() or ())
-                    settled.deadline = trio.current_time() + self._settle
-                    steady = steady & members
-                    if trio.current_time() - since >= CHURN_SETTLES * self._settle:
-                        if not warned:
-                            logger.warning(
-                                "the members of the partitioner %s keep changing, so only the %d that have "
-                                "stayed get items",
-                                self.path,
-                                len(steady),
-                            )
-                        adopt(steady)
-                        steady, since, warned = members, trio.current_time(), True
-            adopt(members)
-            members = set(await lists.receive() or ())
+    def _update_members(self, me: str, roster: Roster, share: _Share) -> bool:
+        """Copy the counted members to `share`, and return whether they have changed."""
+        if me not in roster.counted:  # the group has not settled, or our znode is being restored
+            return False
+        if roster.counted == share.members:
+            return False
+        share.members = roster.counted
+        if others := share.members - self._of_our_kind(share.members):
+            logger.warning(
+                "the partitioner %s ignores members with a different value of sticky: %s",
+                self.path,
+                ", ".join(sorted(others)),
+            )
+        return True
+
+    def _of_our_kind(self, members: Iterable[str]) -> set[str]:
+        return {name for name in members if name.startswith(STICKY_PREFIX) == self._sticky}
+
+    def _allocate(self, me: str, share: _Share) -> None:
+        if members := self._of_our_kind(share.members):
+            share.adopt((sticky_share_of if self._sticky else share_of)(me, members, self.items))
 
 
 class _Share:
     """Our present items, and a task for each item that is ours or is still being released."""
 
     def __init__(self, lock_of: Callable[[object], Lock], worker: Worker, nursery: trio.Nursery) -> None:
-        self.members: set[str] = set()
-        """The members among which the items are divided. It is empty until the group has settled."""
+        self.members: frozenset[str] = frozenset()
+        """The counted members from which `_items` was computed. It is empty until the first allocation."""
         self._lock_of = lock_of
         self._worker = worker
         self._nursery = nursery

@@ -210,6 +210,7 @@ class OnceRun(OnceTurn):
 class Timetable(Holder):
     recipe = "Timetable"
     needs_partner = stands_by = calls_function = runs_once = True
+    resumes = False  # an interrupted run is repeated after a backoff, because it may have crashed its worker
     invalid = (("function", None), ("every", 0), ("tries", 0))
     sequences = (ACL,)
 
@@ -288,7 +289,7 @@ class QueueTake(QueuePut):
 
 class Partitioner(Holder):
     recipe = "Partitioner"
-    named = calls_function = True
+    named = calls_function = divides_items = True
     invalid = (("function", None), ("items", "text"), ("items", ["a/b"]), ("settle", -1), ("name", "a/b"))
     sequences = (("items", ["item"]),)
     churn_options = MappingProxyType({"settle": 5})
@@ -420,6 +421,7 @@ class Discovery(Adapter):
 
 class ServiceProvider(Adapter):
     recipe = "ServiceProvider"
+    picks = True
     invalid = (("strategy", "first"), ("avoid_for", -1), ("name", "a/b"))
 
     def make(self):
@@ -429,6 +431,11 @@ class ServiceProvider(Adapter):
         async with self.make() as provider:
             self.actor.states.append(provider.pick())
             await self.body(provider)
+
+    async def visit(self):
+        instance = self.api.ServiceInstance("web", "host")
+        async with self.api.Discovery(self.zk, self.path).register(instance) as member:
+            await self.body(member)
 
 
 class BrokerRegistry(Adapter):

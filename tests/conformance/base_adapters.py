@@ -28,6 +28,12 @@ class Adapter:
     """Whether it has `watch`."""
     named = False
     """Whether it has the option `name`, and `count`."""
+    resumes = False
+    """Whether `use` can enter its body again at once after it was stopped."""
+    divides_items = False
+    """Whether it has the options `items` and `settle`, and runs one body for each item of its share."""
+    picks = False
+    """Whether the body receives an object whose `pick` returns a peer that runs `visit`."""
     has_timeout = False
     """Whether it has the option `timeout`."""
     has_layouts = False
@@ -186,7 +192,7 @@ class Adapter:
 class Holder(Adapter):
     """A recipe that gives out a grant."""
 
-    grants = waits = True
+    grants = waits = resumes = True
 
     def acquire(self, recipe):
         """Threads enter a recipe and the result of its `acquire` through different code, so use both."""

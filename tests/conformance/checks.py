@@ -1,4 +1,4 @@
-"""The checks of the nine rules. Each is written once, and takes a `Scene` with any recipe and flavor.
+"""The checks of the rules. Each is written once, and takes a `Scene` with any recipe and flavor.
 
 `check` registers a function under its rule, with the attribute that an adapter needs for the check to apply.
 The general checks, which `coord.testing.check_recipe` also runs on users' recipes, are only registered here.
@@ -50,6 +50,7 @@ class Rule(Enum):
     CANCELLATION = "A timeout or cancellation loses nothing and consumes nothing."
     EXPIRY = "After a session expires, the recipe restores itself or raises, and its state is true meanwhile."
     RESTART = "A restarted participant that has a name is counted once."
+    RESTART_COST = "A restart of a participant or of the server costs only what it must."
     ARGUMENTS = "Arguments are validated before any side effect, and an iterable is consumed once."
     WAITING = "A long wait says what it waits for, and churn cannot stall it indefinitely."
     LAYOUTS = "Beside kazoo or Curator on the same path, a recipe interoperates or raises `LayoutConflict`."

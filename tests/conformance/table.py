@@ -7,6 +7,7 @@ any check must be in `NOT_APPLICABLE`, with the reason.
 from __future__ import annotations
 
 import recipes
+from tests.conformance import restarts  # noqa: F401  # it registers its checks
 from tests.conformance.adapters import ADAPTERS
 from tests.conformance.checks import CHECKS, Rule
 

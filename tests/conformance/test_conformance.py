@@ -1,4 +1,4 @@
-"""Every public recipe follows the same nine rules in trio, asyncio and threads.
+"""Every public recipe follows the same rules in trio, asyncio and threads.
 
 docs/design/testing.md ("Recipe conformance") describes the suite. To run one row or one cell::
 

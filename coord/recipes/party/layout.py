@@ -89,7 +89,17 @@ def member_znode_name(layout: Layout, guid: str, data: bytes, name: str | None) 
         raise invalid_name("data", data, "as a part of a znode's name, it must be UTF-8, without a slash")
     if name not in (None, text):
         raise BadArguments(f"with KAZOO_SHALLOW, the data must be the member's name {name!r}, got {data!r}")
-    return f"{guid if name is None else sha256(data).hexdigest()[:32]}-{text}"
+    return f"{guid if name is None else _name_hash(data)}-{text}"
+
+
+def is_named_shallow_member(znode_name: str) -> bool:
+    """Whether the znode belongs to a member that has a `name`, in the layout KAZOO_SHALLOW."""
+    prefix, _, text = znode_name.partition("-")
+    return prefix == _name_hash(text.encode(errors="replace"))
+
+
+def _name_hash(name: bytes) -> str:
+    return sha256(name).hexdigest()[:32]
 
 
 def could_be_other_layout(layout: Layout, name: str) -> bool:

@@ -1,26 +1,73 @@
 """Picks an instance of a service for each request, from a cached view, like Curator's ServiceProvider.
 
-- `pick` sends no request. During an outage and after a session expiry, it uses the last view.
+- `pick` sends no request. During an outage, it uses the last view. The instances of that view then get one
+  session timeout to register again.
 - A disabled instance is never picked. A failing instance is picked only if all enabled ones are failing.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
+from math import inf
 from typing import Final
 
 import trio
 
-from coord import Client
+from coord import Client, LiveSession, SessionState
 from coord.recipes.base.acquire import SharedContextManager
 from coord.recipes.base.background_task import background_task
 from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInstance
 from coord.values import Duration, seconds_of
 
 AVOID_SECONDS: Final = 30.0
+OUTAGE_SECONDS: Final = 2.0
+"""After a disconnection of this length, the sessions of instances may have expired although ours has not."""
 _random: Final = random.SystemRandom()  # independent of the program's seed, which many clients may share
+
+
+class _View:
+    """The registered instances, and those that are retained because an outage may have unregistered them."""
+
+    def __init__(self, registered: tuple[ServiceInstance, ...]) -> None:
+        self._registered = registered
+        self._retained: dict[str, ServiceInstance] = {}
+        self._retained_until = -inf
+
+    def instances(self) -> Sequence[ServiceInstance]:
+        """Return the instances to pick from, sorted by id."""
+        if trio.current_time() >= self._retained_until:
+            return self._registered
+        by_id = self._retained | _by_id(self._registered)
+        return [by_id[key] for key in sorted(by_id)]
+
+    async def follow_instances(self, changes: ServiceChanges) -> None:
+        async for instances in changes:
+            self._registered = instances
+            self._retained |= {
+                instance.id: instance for instance in instances if instance.id in self._retained
+            }
+
+    async def follow_connection(self, session: LiveSession) -> None:
+        while True:
+            session_id = session.id
+            await session.state.wait_value(lambda state: state is not SessionState.CONNECTED)
+            disconnected_at = trio.current_time()
+            before = self._retained, self._retained_until
+            self._retained = _by_id(self.instances())
+            self._retained_until = inf
+            await session.state.wait_value(SessionState.CONNECTED)
+            now = trio.current_time()
+            if session.id != session_id or now - disconnected_at >= OUTAGE_SECONDS:
+                self._retained_until = now + session.timeout
+            else:
+                self._retained, self._retained_until = before
+
+
+def _by_id(instances: Iterable[ServiceInstance]) -> dict[str, ServiceInstance]:
+    return {instance.id: instance for instance in instances}
 
 
 class ServiceProvider(SharedContextManager["ServiceProvider"]):
@@ -40,6 +87,7 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
         avoid_for: Duration = AVOID_SECONDS,
     ) -> None:
         super().__init__()
+        self._zk = zk
         self._discovery = Discovery(zk, path)
         self._path = self._discovery._party(name).path
         where = f"(service {self._path})"
@@ -50,8 +98,8 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
         self._name = name
         self._strategy = strategy
         self._avoid_for = avoid_for
-        self._views: dict[ServiceChanges, tuple[ServiceInstance, ...]] = {}
-        """The last view of each open block, sorted by id. `pick` uses that of the oldest block."""
+        self._views: list[_View] = []
+        """The view of each open block. `pick` uses that of the oldest block."""
         self._avoided_until: dict[str, float] = {}
         self._clock: trio.abc.Clock | None = None  # the clock of the trio run that these times belong to
         self._last_id: str | None = None
@@ -65,7 +113,7 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
         if not self._views:
             raise RuntimeError(f"{self!r} is not watching the service: call pick() inside its `with` block")
         now = trio.current_time()
-        enabled = [instance for instance in next(iter(self._views.values())) if instance.enabled]
+        enabled = [instance for instance in self._views[0].instances() if instance.enabled]
         healthy = [instance for instance in enabled if self._avoided_until.get(instance.id, now) <= now]
         if not (choices := healthy or enabled):
             return None
@@ -87,16 +135,16 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
 
     @asynccontextmanager
     async def _new_block(self) -> AsyncIterator[ServiceProvider]:
-        async def follow() -> None:
-            async for instances in changes:
-                self._views[changes] = instances
-
         if self._clock is not (clock := trio.lowlevel.current_clock()):  # a `LazyClient` outlives a trio run
             self._clock, self._avoided_until = clock, {}
         async with self._discovery.watch(self._name) as changes:
-            self._views[changes] = await changes.receive()
+            view = _View(await changes.receive())
+            self._views.append(view)
             try:
-                async with background_task(follow):
+                async with (
+                    background_task(partial(view.follow_instances, changes)),
+                    background_task(partial(view.follow_connection, self._zk.session)),
+                ):
                     yield self
             finally:
-                del self._views[changes]
+                self._views.remove(view)

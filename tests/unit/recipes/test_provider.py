@@ -9,7 +9,7 @@ from itertools import pairwise
 import pytest
 import trio
 
-from coord import OPEN_ACL, BadArguments, NoAuth
+from coord import OPEN_ACL, BadArguments, NoAuth, SessionState
 from coord.recipes.party.discovery import encode_instance
 from coord.wire.records import Op
 from recipes import ServiceInstance, ServiceProvider
@@ -22,6 +22,13 @@ INSTANCES = {key: ServiceInstance("web", id=key) for key in "abcd"}
 async def register(zk, keys):
     for key in keys:
         await zk.create(f"{PATH}/web/{key}", encode_instance(INSTANCES[key]), make_parents=True)
+
+
+async def reconnect(member):
+    await member.zk.session.state.wait_value(lambda state: state is not SessionState.CONNECTED)
+    member.proxy.reopen()
+    await member.zk.session.state.wait_value(SessionState.CONNECTED)
+    await trio.sleep(0.1)
 
 
 def picks(provider, count):
@@ -75,6 +82,39 @@ async def test_the_last_view_outlasts_the_session(autojump_clock):
             assert picks(provider, 2) == "aa"
             await world.heal()
             assert member.zk.session.id != session
+            assert picks(provider, 2) == "bb"
+
+
+@pytest.mark.parametrize("seconds", [3, 3 * TIMEOUT], ids=["same session", "new session"])
+async def test_instances_get_one_session_timeout_to_return_after_an_outage(autojump_clock, seconds):
+    async with open_world(1) as world:
+        await register(world.zk, "abc")
+        (member,) = world.members
+        async with ServiceProvider(member.zk, PATH, "web") as provider:
+            member.proxy.close()
+            await world.zk.delete_recursive(f"{PATH}/web")
+            await trio.sleep(seconds)
+            await reconnect(member)
+            assert sorted(picks(provider, 3)) == list("abc")
+            await register(world.zk, "abd")
+            await world.zk.set(f"{PATH}/web/b", encode_instance(replace(INSTANCES["b"], enabled=False)))
+            await trio.sleep(1)
+            await world.zk.delete(f"{PATH}/web/b")  # it has drained, and must not be picked again
+            member.proxy.cut()  # a short disconnection neither ends nor extends the time
+            await trio.sleep(TIMEOUT - 2)
+            assert sorted(picks(provider, 3)) == list("acd")
+            await trio.sleep(1)
+            assert sorted(picks(provider, 4)) == list("aadd")
+
+
+async def test_a_short_disconnection_retains_no_instance(autojump_clock):
+    async with open_world(1) as world:
+        await register(world.zk, "ab")
+        (member,) = world.members
+        async with ServiceProvider(member.zk, PATH, "web") as provider:
+            member.proxy.close()
+            await world.zk.delete(f"{PATH}/web/a")
+            await reconnect(member)
             assert picks(provider, 2) == "bb"
 
 
@@ -132,6 +172,8 @@ class Model:
         self.enabled: dict[str, bool] = {}
         self.avoided_until: dict[str, float] = {}
         self.views = [set()]
+        self.retained: set[str] = set()
+        """The instances that the provider may have known during a fault since it was last healed."""
 
     async def change(self, zk, action, key):
         path = f"{PATH}/web/{key}"
@@ -147,9 +189,11 @@ class Model:
         self.views.append({key for key, enabled in self.enabled.items() if enabled})
 
     def check(self, provider):
-        """Twelve picks are whole rounds over one of the views. Older views must never return."""
+        """Twelve picks are whole rounds over one of the views, to which an outage may add retained instances.
+        Older views must never return."""
         picked = sorted(picks(provider, 12))
-        while self.views and picked != self._expected(self.views[0]):
+        extra = self.retained.intersection(picked)
+        while self.views and picked != self._expected(self.views[0] | extra):
             del self.views[0]
         assert self.views, picked
 
@@ -167,6 +211,7 @@ class Model:
 )
 async def test_the_picks_match_the_model(world: World, steps: list[Step]) -> None:
     model, (member,) = Model(), world.members
+    has_fault = False
     async with ServiceProvider(member.zk, PATH, "web", avoid_for=7.5) as provider:
         for step in (*steps, Step("heal", 0, 0)):
             key = "abcd"[step.number % 4]
@@ -182,7 +227,12 @@ async def test_the_picks_match_the_model(world: World, steps: list[Step]) -> Non
                 case "heal":
                     await world.heal()
                     del model.views[:-1]
+                    has_fault = False
+                    model.retained.clear()
                 case _:
                     await world.inflict(step)
+            has_fault |= step.action in ("suspend", "lose_read", EXPIRE)
+            if has_fault:
+                model.retained.update(*model.views)
             await world.settle()
             model.check(provider)

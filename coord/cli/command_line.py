@@ -40,8 +40,11 @@ MODULES: Final = (
     *("servers.options", "bench.options", "shell.options", "console_command"),
 )
 """The modules that define commands, in import order. The commands that scripts run most often come first."""
-SECTION = "Programs"
-SECTIONS: Final = ("Znodes", "Subtrees", "Locks, jobs and monitoring", "Servers", SECTION)
+SECTION = "Servers"
+EVERYDAY_SECTION: Final = "Everyday commands"
+EVERYDAY: Final = ("serve", "demo", "console", "shell", "lock", "once", "locks", "jobs", "members")
+"""The commands that `coord --help` lists first, instead of in the sections of their modules."""
+SECTIONS: Final = (EVERYDAY_SECTION, "Znodes", "Subtrees", "Locks, jobs and monitoring", SECTION)
 """The order of the sections in the help. Other sections come last."""
 
 
@@ -92,6 +95,9 @@ def show_version(ctx: click.Context, param: click.Parameter, wanted: bool) -> No
 class SectionedGroup(click.Group):
     """A group whose help lists the commands in order of definition, under the `SECTION` of their modules."""
 
+    everyday: tuple[str, ...] = ()
+    """The commands to list first, in their own section."""
+
     def add_command(self, cmd: click.Command, name: str | None = None) -> None:
         """Use the whole first sentence as the short help, which click would otherwise truncate."""
         cmd.short_help = cmd.get_short_help_str(sys.maxsize)
@@ -103,11 +109,12 @@ class SectionedGroup(click.Group):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         sections: dict[str, list[tuple[str, str]]] = {}
         widest = max(map(len, self.list_commands(ctx)))
-        for name, command in self.commands.items():
+        for name in dict.fromkeys([*self.everyday, *self.commands]):
+            command = self.commands[name]
             if command.hidden:
                 continue
             module = sys.modules.get(getattr(command.callback, "__module__", ""))
-            heading = getattr(module, "SECTION", "Others")
+            heading = EVERYDAY_SECTION if name in self.everyday else getattr(module, "SECTION", "Others")
             sections.setdefault(heading, []).append((name.ljust(widest), command.get_short_help_str()))
         for heading in sorted(sections, key=lambda section: (*SECTIONS, section).index(section)):
             with formatter.section(heading):
@@ -134,6 +141,8 @@ class LazyGroup(SectionedGroup):
     It also adds the global options to each command, so that they may follow the command's name.
     """
 
+    everyday = EVERYDAY
+
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         self._unimported = list(MODULES)
@@ -155,6 +164,11 @@ class LazyGroup(SectionedGroup):
         if not ctx.resilient_parsing and args[0][:1] != "-" and self.get_command(ctx, args[0]) is None:
             raise click.UsageError(unknown_command_message(args[0], self.all_commands()))
         return super().resolve_command(ctx, args)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands before the options."""
+        self.format_commands(ctx, formatter)
+        click.Command.format_options(self, ctx, formatter)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.all_commands())
@@ -231,7 +245,7 @@ class OptionWithZkCliAlias(click.Option):
     envvar="COORD_SERVER",
     show_default=True,
     metavar="HOST:PORT[,…][/CHROOT]",
-    help="Servers to connect to, or local: for an embedded server. Environment: COORD_SERVER.",
+    help="Servers to connect to, or local: for a local server. Environment: COORD_SERVER.",
 )
 @click.option(
     "--timeout",
@@ -290,11 +304,11 @@ class OptionWithZkCliAlias(click.Option):
 )
 @click.option("--json", "as_json", is_flag=True, help="Print each result as one line of JSON, for scripts.")
 def cli(**_: object) -> None:
-    """coord: ZooKeeper for people who write Python.
+    """Distributed locks, leader election and job scheduling for Python, with a ZooKeeper-compatible server
+    included.
 
-    To get started, run a server with `coord serve`. The commands below work with coord and Apache ZooKeeper
-    servers, and use the same names and options as zkCli. Run `coord help COMMAND` for details. Global options
-    can be given before or after the command, but --timeout must come before `lock`, `elect` and `once`.
+    Run `coord help COMMAND` for details. The commands for znodes have zkCli's names and options, and also
+    work with Apache ZooKeeper.
     """
 
 

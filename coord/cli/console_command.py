@@ -17,7 +17,7 @@ from coord.errors import how_to_install
 from coord.tools.command_io import Output
 from coord.tools.results import Message
 
-SECTION = "Programs"
+SECTION = "Other tools"  # the heading under which `coord --help` lists these commands
 WILDCARD_ADDRESSES: Final = ("0.0.0.0", "::")
 
 

@@ -14,8 +14,9 @@ from coord.version import __version__
 EPILOG: Final = """\b
 Examples:
   coord serve
-  coord create /znode_test "this is the data of the znode_test"
-  coord get -s /znode_test
+  coord create /config "host=db1"
+  coord get /config
+  coord lock /jobs/nightly -- make report
   coord --server zk1:2181,zk2:2181/app ls -R /
   coord --auth digest:ann:secret setAcl /app auth::cdrwa
   coord multi "check -v 3 /lock; set /state on; delete /todo/7"
@@ -33,9 +34,10 @@ Exit codes:
   130  interrupted by Ctrl-C (143: by SIGTERM)
 
 \b
---timeout covers both connecting and running the command. Commands on whole
-subtrees (ls -R, tree, locks, export, import, deleteall, setAcl -R) have no
-time limit while the client is connected.
+Options can be given before or after the command, but --timeout must come
+before `lock`, `elect` and `once`. It covers both connecting and running the
+command. Commands on whole subtrees (ls -R, tree, locks, export, import,
+deleteall, setAcl -R) have no time limit while the client is connected.
 """
 """The end of the help. ``\\b`` keeps click from wrapping the lines up to the next empty one."""
 
@@ -44,40 +46,23 @@ _INDENTED: Final = "\n".join(f"  {line}".rstrip() for line in EPILOG.splitlines(
 HELP: Final = f"""\
 Usage: coord [OPTIONS] COMMAND [ARGS]...
 
-  coord: ZooKeeper for people who write Python.
+  Distributed locks, leader election and job scheduling for Python, with a
+  ZooKeeper-compatible server included.
 
-  To get started, run a server with `coord serve`. The commands below work with
-  coord and Apache ZooKeeper servers, and use the same names and options as
-  zkCli. Run `coord help COMMAND` for details. Global options can be given
-  before or after the command, but --timeout must come before `lock`, `elect`
-  and `once`.
+  Run `coord help COMMAND` for details. The commands for znodes have zkCli's
+  names and options, and also work with Apache ZooKeeper.
 
-Options:
-  --server HOST:PORT[,…][/CHROOT]
-                                  Servers to connect to, or local: for an
-                                  embedded server. Environment: COORD_SERVER.
-                                  [default: 127.0.0.1:2181]
-  --timeout SECONDS               Time limit for connecting and running the
-                                  command.  [default: 10.0; x>0]
-  --auth SCHEME:CREDENTIALS       Credentials, e.g. digest:user:password.
-                                  Repeatable. Environment: COORD_AUTH (space-
-                                  separated), which other users of the machine
-                                  cannot see.
-  --tls                           Connect with TLS. Implied by the next three
-                                  options.
-  --tls-ca FILE                   CA bundle for verifying the servers (default:
-                                  the system's trust store). Environment:
-                                  COORD_TLS_CA.
-  --tls-cert FILE                 Client certificate, for servers that require
-                                  one. Environment: COORD_TLS_CERT.
-  --tls-key FILE                  Private key of the client certificate, if it
-                                  is in a separate file. Environment:
-                                  COORD_TLS_KEY, and COORD_TLS_PASSWORD for its
-                                  password.
-  --version                       Same as the `version` command.
-  --json                          Print each result as one line of JSON, for
-                                  scripts.
-  -h, --help                      Show this message and exit.
+Everyday commands:
+  serve                 Run a server: coord serve, or coord serve zoo.cfg
+  demo                  Watch a cluster of brokers elect a controller. `coord
+                        demo --list` lists all demos.
+  console               Show znodes, locks and servers in a browser.
+  shell                 Start an interactive shell, like zkCli.
+  lock                  Run a command while holding a lock.
+  once                  Run a cron job on only one of several machines.
+  locks                 List the holders and waiters of the locks in a subtree.
+  jobs                  List scheduled jobs, or the runs of one job.
+  members               Print the mode and the latest zxid of each server.
 
 Znodes:
   create                Create a znode and print its path.
@@ -105,11 +90,7 @@ Subtrees:
   import                Import a subtree from an export file.
 
 Locks, jobs and monitoring:
-  lock                  Run a command while holding a lock.
   elect                 Run a command as the elected leader.
-  once                  Run a cron job on only one of several machines.
-  jobs                  List scheduled jobs, or the runs of one job.
-  locks                 List the holders and waiters of the locks in a subtree.
   unlock                Ask the holder of a lock to release it, or force a
                         release.
   leader                List the leader and candidates of an election.
@@ -118,16 +99,6 @@ Locks, jobs and monitoring:
   top                   Show live server statistics.
 
 Servers:
-  members               Print the mode and the latest zxid of each server.
-  yield                 Transfer the leadership to another member.
-  config                Print the members of the ensemble.
-  reconfig              Change the members of the ensemble, and print them.
-  backup                Back up the ensemble's state to a file.
-  version               Print the versions of coord and of the servers.
-  bench                 Measure the throughput and latency of servers.
-
-Programs:
-  serve                 Run a server: coord serve, or coord serve zoo.cfg
   ensemble              Run a local ensemble of servers: coord ensemble 3
   init                  Bootstrap an ensemble from servers started with `coord
                         serve --join`.
@@ -140,11 +111,42 @@ Programs:
                         DATADIR zoo.cfg
   salvage               Recover the readable data from a server's damaged disk:
                         coord salvage zoo.cfg
-  demo                  Watch a cluster of brokers elect a controller. `coord
-                        demo --list` lists all demos.
-  shell                 Start an interactive shell, like zkCli.
+  yield                 Transfer the leadership to another member.
+  config                Print the members of the ensemble.
+  reconfig              Change the members of the ensemble, and print them.
+  backup                Back up the ensemble's state to a file.
+  version               Print the versions of coord and of the servers.
+  bench                 Measure the throughput and latency of servers.
+
+Other tools:
   completion            Print the completion script for bash, zsh or fish.
-  console               Show znodes, locks and servers in a browser.
+
+Options:
+  --server HOST:PORT[,…][/CHROOT]
+                                  Servers to connect to, or local: for a local
+                                  server. Environment: COORD_SERVER.  [default:
+                                  127.0.0.1:2181]
+  --timeout SECONDS               Time limit for connecting and running the
+                                  command.  [default: 10.0; x>0]
+  --auth SCHEME:CREDENTIALS       Credentials, e.g. digest:user:password.
+                                  Repeatable. Environment: COORD_AUTH (space-
+                                  separated), which other users of the machine
+                                  cannot see.
+  --tls                           Connect with TLS. Implied by the next three
+                                  options.
+  --tls-ca FILE                   CA bundle for verifying the servers (default:
+                                  the system's trust store). Environment:
+                                  COORD_TLS_CA.
+  --tls-cert FILE                 Client certificate, for servers that require
+                                  one. Environment: COORD_TLS_CERT.
+  --tls-key FILE                  Private key of the client certificate, if it
+                                  is in a separate file. Environment:
+                                  COORD_TLS_KEY, and COORD_TLS_PASSWORD for its
+                                  password.
+  --version                       Same as the `version` command.
+  --json                          Print each result as one line of JSON, for
+                                  scripts.
+  -h, --help                      Show this message and exit.
 
 {_INDENTED}
 """

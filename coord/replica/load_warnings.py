@@ -74,7 +74,8 @@ class SlowRequests:
         self._next_ms, self._slowest, self.lacks_path = now_ms + SLOW_LOG_INTERVAL_MS, None, False
         times = {"waited_ms": max(slowest.ms - slowest.agreed_ms, 0)}
         if slowest.disk_ms is not None:
-            times |= {"agreed_ms": slowest.agreed_ms, "disk_ms": slowest.disk_ms}
+            times |= {"quorum_ms": slowest.agreed_ms, "disk_ms": slowest.disk_ms}
+            times["agreed_ms"] = slowest.agreed_ms  # the released name of quorum_ms
         log.warning(
             "slow request",
             extra=fields(

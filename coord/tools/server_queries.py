@@ -22,7 +22,7 @@ from coord.tools.results import DataResult, Message, Note
 from coord.tools.server_table import ensemble_json, ensemble_summary, split_ensemble_warning
 from coord.tools.tls import needs_tls, open_stream
 from coord.wire.records import in_hex
-from coord.wire.server_status import UNREACHABLE, ServerStatus, parse_status
+from coord.wire.server_status import UNREACHABLE, ServerStatus, mode_label, parse_status
 
 CONFIG_PATH = "/zookeeper/config"
 POLL_SECONDS = 0.05
@@ -59,7 +59,7 @@ class MemberResult:
         status = self.server.status
         clients = "-" if status.connections is None else status.connections
         zxid = self._zxid.ljust(self.zxid_width)
-        line = f"{self.server.name:{self.width}}  {status.mode:10}  zxid {zxid}  clients {clients}"
+        line = f"{self.server.name:{self.width}}  {mode_label(status.mode):11} zxid {zxid}  clients {clients}"
         return f"{line}  {status.reason}" if status.reason else line
 
     def json(self) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from coord.wire.records import in_hex
-from coord.wire.server_status import UNREACHABLE, WAITING, ServerStatus
+from coord.wire.server_status import UNREACHABLE, WAITING, ServerStatus, mode_label
 
 UNKNOWN: Final = "-"
 
@@ -63,7 +63,7 @@ def _milliseconds(latency: tuple[float, float, float] | None) -> str:
 
 COLUMNS: Final[dict[str, Cell]] = {
     "server": lambda sample, _: sample.server,
-    "mode": lambda sample, _: sample.status.mode,
+    "mode": lambda sample, _: mode_label(sample.status.mode),
     "zxid": lambda sample, _: UNKNOWN if sample.status.zxid is None else in_hex(sample.status.zxid),
     "epoch": lambda sample, _: _or_unknown(sample.status.epoch),
     "in/s": lambda _, rates: _per_second(rates.received),
@@ -131,13 +131,16 @@ class Overview:
         return sorted(self.pairs, key=lambda pair: SORT_KEYS[order](*pair))
 
     def headline(self) -> str:
-        """Return a summary such as ``3 servers, 1 silent; host1:2181 leads``. Silent means unreachable."""
+        """Return a summary such as ``3 servers, 1 unreachable; leader: host1:2181``."""
         leaders = [sample.server for sample, _ in self.pairs if sample.status.mode == "leader"]
         modes = [sample.status.mode for sample, _ in self.pairs]
         text = f"{len(modes)} server{'s'[: len(modes) != 1]}"
-        text += "".join(f", {modes.count(mode)} {mode}" for mode in (UNREACHABLE, WAITING) if mode in modes)
+        for mode in (UNREACHABLE, WAITING):
+            if mode in modes:
+                text += f", {modes.count(mode)} {mode_label(mode)}"
         if leaders:
-            text = f"{text}; {' and '.join(leaders)} lead{'s'[: len(leaders) == 1]}"
+            label = "leader" if len(leaders) == 1 else "leaders"
+            text = f"{text}; {label}: {' and '.join(leaders)}"
         elif modes != ["standalone"]:
             text = f"{text}; no leader"
         summary = ensemble_summary(self.statuses.values())
@@ -154,8 +157,8 @@ class Overview:
 
 
 def ensemble_summary(statuses: Iterable[ServerStatus]) -> str:
-    """Return a summary such as ``3 voters, 1 may fail; ensemble 5f0c…``, without the parts that no server
-    reports. Return "" if the servers belong to different ensembles."""
+    """Return a summary such as ``3 voters, tolerates 1 failure; ensemble 5f0c…``, without the parts that no
+    server reports. Return "" if the servers belong to different ensembles."""
     reported = list(statuses)
     ids = {status.ensemble for status in reported if status.ensemble}
     if len(ids) > 1:
@@ -164,7 +167,8 @@ def ensemble_summary(statuses: Iterable[ServerStatus]) -> str:
     spare = next((status.spare_voters for status in reported if status.spare_voters is not None), None)
     parts = [] if voters is None else [f"{voters} voter{'s'[: voters != 1]}"]
     if voters is not None and spare is not None:
-        parts[0] += f", {spare or 'none'} may fail"
+        failures = "failure" if spare == 1 else "failures"
+        parts[0] += f", tolerates {spare} {failures}"
     return "; ".join(parts + [f"ensemble {ensemble}" for ensemble in ids])
 
 

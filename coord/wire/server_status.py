@@ -131,3 +131,8 @@ def _latency(value: str) -> tuple[float, float, float] | None:
     except ValueError:
         return None
     return (minimum, average, maximum) if isfinite(minimum + average + maximum) else None
+
+
+def mode_label(mode: str) -> str:
+    """Return the word that text output shows for a mode. JSON output keeps the released value."""
+    return "unreachable" if mode == UNREACHABLE else mode

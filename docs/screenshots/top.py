@@ -61,7 +61,7 @@ def show(ensemble: LocalEnsemble, victim: LocalServer) -> None:
     with Terminal([sys.executable, "-m", "coord", *command], columns=122, lines=10) as terminal:
         terminal.wait_for(BUSY)
         trio.from_thread.run(victim.kill)
-        terminal.wait_for("silent;")
+        terminal.wait_for("unreachable;")
         terminal.wait_for(BUSY)
         draw(terminal, PICTURE, title="coord top", masks=masks(ensemble))
         terminal.type("q")

@@ -120,13 +120,14 @@ def lock(shared: bool, nonblock: bool, **options: Any) -> Job:
 @cli.command(cls=RunsChildCommand, epilog=EXIT_CODES)
 @click.option("-w", "--wait", type=SECONDS, metavar="SECONDS", help="Wait at most this long.")
 @click.option(
+    "--rejoin",
     "--keep-standing",
     is_flag=True,
     help="After losing the leadership, rejoin the election and rerun the command when elected.",
 )
 @layout_option(KAZOO, CURATOR, CURATOR_LATCH)
 @shared_options
-def elect(keep_standing: bool, **options: Any) -> Job:
+def elect(rejoin: bool, **options: Any) -> Job:
     """Run a command as the elected leader.
 
     Example: coord elect /service/leader -- ./serve
@@ -137,7 +138,7 @@ def elect(keep_standing: bool, **options: Any) -> Job:
     leadership can no longer be guaranteed, the command is stopped as with `lock`. Its environment contains
     COORD_ELECTION_PATH and the other variables of `lock`.
     """
-    return _job(run_locked.elect, keep_standing=keep_standing, **options)
+    return _job(run_locked.elect, rejoin=rejoin, **options)
 
 
 def _job(

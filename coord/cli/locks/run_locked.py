@@ -131,11 +131,11 @@ async def elect(
     argv: Sequence[str],
     options: LockOptions,
     *,
-    keep_standing: bool = False,
+    rejoin: bool = False,
 ) -> int:
     """Run a command as the leader of the election at `path`, and return its exit status.
 
-    With `keep_standing`, rejoin the election after the leadership is lost or revoked, and run the command
+    With `rejoin`, rejoin the election after the leadership is lost or revoked, and run the command
     again when elected. Raises `ExitWith` like `lock`.
     """
     check_path(path, "elect")
@@ -152,11 +152,11 @@ async def elect(
                     options.conflict_code, f"not elected within {options.wait:g} s{holder}"
                 ) from None
             except ExitWith as loss:
-                if loss.code != LOST or not keep_standing:
+                if loss.code != LOST or not rejoin:
                     raise
                 print_error(str(loss))
             else:
-                if not (command.revoked and keep_standing):
+                if not (command.revoked and rejoin):
                     return result.status
             await trio.sleep(random.uniform(0, PAUSE_SECONDS))
 

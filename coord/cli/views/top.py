@@ -1,7 +1,8 @@
 """`coord top`: shows live statistics of an ensemble's servers, full-screen or as lines.
 
 It polls each server with the four-letter words `srvr` and `mntr`, without a session. A server that does not
-respond is shown as ``silent``, and does not delay the others. `coord.tools.server_table` computes the cells.
+respond is shown as ``unreachable``, and does not delay the others. `coord.tools.server_table` computes
+the cells.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ from coord.child_python import child_environment, module_command
 from coord.config.loading import load_config
 from coord.errors import ConfigError
 from coord.limits import TICK_TIME_MS
-from coord.wire.server_status import UNREACHABLE, parse_status
+from coord.wire.server_status import UNREACHABLE, mode_label, parse_status
 
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 
@@ -237,12 +237,12 @@ async def _run_member(member: LocalMember) -> None:
 
 
 async def _print_modes(member: LocalMember) -> None:
-    """Print the member's mode whenever it changes, but not "silent" before its first answer."""
+    """Print the member's mode whenever it changes, but not "unreachable" before its first answer."""
     known = mode = "starting"
     while True:
         mode = (await status_of(member.client_port)).mode
-        if mode != known and (mode != "silent" or known != "starting"):
-            _print_event(member, mode)
+        if mode != known and (mode != UNREACHABLE or known != "starting"):
+            _print_event(member, mode_label(mode))
             known = mode
         await trio.sleep(POLL_SECONDS)
 

@@ -39,7 +39,7 @@ def main(argv: Sequence[str]) -> int:
     remark = call_server(options, "init", partial(_send_when_started, options))
     if remark is None:
         return 1
-    print(remark if remark == ALREADY_BOOTSTRAPPED else f"founded\n{remark}".strip())
+    print(remark if remark == ALREADY_BOOTSTRAPPED else f"bootstrapped\n{remark}".strip())
     return 0
 
 

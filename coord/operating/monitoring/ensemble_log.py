@@ -6,7 +6,7 @@ each loop iteration, and derives the reason for a role change from the last stat
 
     lost the leader, looking for one leader=3 epoch=1 reason="the connection has closed" round=2 …
     joining a leader leader=2 round=2
-    following leader=2 epoch=2 zxid=0x100000005 synchronised_by=diff
+    following leader=2 epoch=2 zxid=0x100000005 sync_method=diff
 """
 
 from __future__ import annotations
@@ -186,9 +186,8 @@ class RoleLog:
             self._replica.totals.snap_count += sync_mode == "snap"
             self._replica.totals.diff_count += sync_mode != "snap"
             leader = role.leader
-            log.info(
-                "following", extra=fields(leader=leader, epoch=epoch, zxid=zxid, synchronised_by=sync_mode)
-            )
+            method = {"sync_method": sync_mode, "synchronised_by": sync_mode}  # the second name is released
+            log.info("following", extra=fields(leader=leader, epoch=epoch, zxid=zxid, **method))
 
 
 _LEAVE_REASONS: Final = {

@@ -185,9 +185,11 @@ class FeatureLevelWarnings:
         self._last_level = level
         if not self._had_data or self._stable_checks < _STABLE_CHECKS or level <= self._logged_level:
             return
+        versions = f"{FIRST_VERSIONS[level]} and later"
+        released_names = {"rules": level, "who_can": versions}
         log.warning(
             "the feature level was raised: older versions of coord can no longer read the data",
-            extra=fields(rules=level, who_can=f"{FIRST_VERSIONS[level]} and later"),
+            extra=fields(feature_level=level, readable_by=versions, **released_names),
         )
         self._logged_level = level
 

@@ -92,8 +92,11 @@ def test_the_help_and_the_version_need_neither_trio_nor_click() -> None:
 def test_sections_of_the_help_are_in_order(capsys: pytest.CaptureFixture[str]) -> None:
     main(["--help"])
     text = capsys.readouterr().out
-    places = [text.index(f"\n{section}:") for section in ("Znodes", "Subtrees", "Servers", "Programs")]
+    places = [
+        text.index(f"\n{section}:") for section in ("Everyday commands", "Znodes", "Servers", "Options")
+    ]
     assert places == sorted(places)
+    assert "\nEveryday commands:\n  serve " in text
 
 
 def test_a_standalone_server_has_no_members(run: Callable[[str], Ran], server: str) -> None:

@@ -76,8 +76,8 @@ async def test_silent_servers_are_listed(tmp_path: Path) -> None:
             await members(ensemble.hosts(), listed)
             assert str(listed.lines[leader - 1]).endswith("clients -  Connection refused")
             modes = [str(line).split()[1] for line in listed.lines]
-            assert modes[leader - 1] == "silent"
-            assert sorted(modes) == ["follower", "leader", "silent"]
+            assert modes[leader - 1] == "unreachable"
+            assert sorted(modes) == ["follower", "leader", "unreachable"]
             assert [
                 server.name for server in await query_servers(ensemble.hosts())
             ] == ensemble.hosts().split(",")

@@ -479,9 +479,9 @@ def test_a_revocation_ends_the_command(lasting: ThreadedServer, tmp_path: Path) 
     assert in_line(lasting, "/asked") == []
 
 
-def test_keep_standing_runs_the_command_again(lasting: ThreadedServer, tmp_path: Path) -> None:
+def test_rejoin_runs_the_command_again(lasting: ThreadedServer, tmp_path: Path) -> None:
     script = "echo $COORD_TOKEN >> tokens; [ -e again ] && exit 6; echo > again; while :; do sleep 0.01; done"
-    elect = ["elect", "--keep-standing", "/service"]
+    elect = ["elect", "--rejoin", "/service"]
     process = begin(lasting, *elect, "--", "sh", "-c", script, cwd=tmp_path)
     wait_until((tmp_path / "again").exists)
     leader, *_ = lasting.do(lambda zk: Election(zk, "/service").contenders())

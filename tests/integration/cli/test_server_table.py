@@ -53,21 +53,26 @@ def test_the_headline_names_the_leader() -> None:
     def headline(*modes: str) -> str:
         return Overview(tuple((of_mode(f"s{n}", mode), Rates()) for n, mode in enumerate(modes))).headline()
 
-    assert headline("follower", "leader", "silent") == "3 servers, 1 silent; s1 leads"
+    assert headline("follower", "leader", "silent") == "3 servers, 1 unreachable; leader: s1"
     assert headline("waiting", "waiting") == "2 servers, 2 waiting; no leader"
-    assert headline("leader", "leader") == "2 servers; s0 and s1 lead"
+    assert headline("leader", "leader") == "2 servers; leaders: s0 and s1"
     assert headline("standalone") == "1 server"
 
 
 def test_the_ensemble_summary() -> None:
     leader = ServerStatus("leader", ensemble="5f0c", voters=3, spare_voters=1)
     follower, silent = ServerStatus("follower", voters=3), ServerStatus("silent", reason="Connection refused")
-    assert ensemble_summary([silent, follower, leader]) == "3 voters, 1 may fail; ensemble 5f0c"
-    assert ensemble_summary([replace(leader, spare_voters=0)]) == "3 voters, none may fail; ensemble 5f0c"
+    assert ensemble_summary([silent, follower, leader]) == "3 voters, tolerates 1 failure; ensemble 5f0c"
+    assert (
+        ensemble_summary([replace(leader, spare_voters=0)]) == "3 voters, tolerates 0 failures; ensemble 5f0c"
+    )
     assert ensemble_summary([follower, silent]) == "3 voters"
     assert ensemble_summary([silent]) == ""
     overview = Overview(((Sample("a:1", 0, silent), Rates()), (Sample("b:1", 0, leader), Rates())))
-    assert overview.headline() == "2 servers, 1 silent; b:1 leads; 3 voters, 1 may fail; ensemble 5f0c"
+    assert (
+        overview.headline()
+        == "2 servers, 1 unreachable; leader: b:1; 3 voters, tolerates 1 failure; ensemble 5f0c"
+    )
     assert overview.warnings() == ["a:1: Connection refused"]
 
 

@@ -52,7 +52,7 @@ def options(secure: str, authority: Authority, certificate: Path) -> str:
 def test_every_kind_of_command(run: Callable[[str], Ran], options: str, line: str) -> None:
     ran = run(f"{options} {line}")
     assert (ran.code, ran.err) == (0, "")
-    assert "silent" not in ran.out
+    assert "unreachable" not in ran.out
 
 
 def test_config_reaches_the_server(refused: Refused, options: str) -> None:

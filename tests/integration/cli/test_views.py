@@ -337,8 +337,8 @@ async def test_top_once_prints_a_table(closed_address: str) -> None:
             assert await top(hosts, out, TopOptions(once=True), live=False) == 0
             head, first, second = map(str, out.lines)
             assert head.split()[:4] == ["server", "mode", "zxid", "epoch"]
-            assert first.startswith(f"{server.connect_string}  standalone  0x")
-            assert second.split()[:3] == [closed_address, "silent", "-"]
+            assert first.startswith(f"{server.connect_string}  standalone   0x")
+            assert second.split()[:3] == [closed_address, "unreachable", "-"]
             assert await top(closed_address, Recorder(), TopOptions(once=True), live=False) == 1
 
 
@@ -386,16 +386,16 @@ def test_the_live_view_fits_the_terminal(server: str, closed_address: str) -> No
     hosts = f"{server},{closed_address}"
     command = [sys.executable, "-m", "coord", "--server", hosts, "top", "--interval", "0.1"]
     with Terminal(command, columns=125, lines=12) as terminal:
-        terminal.wait_for("2 servers, 1 silent; no leader")
+        terminal.wait_for("2 servers, 1 unreachable; no leader")
         terminal.wait_for(re.compile(rf"{server} +standalone +0x\w+ +\d+ +\d+"))
         assert "watches" in terminal.text
         line = next(
-            n for n, row in enumerate(terminal.rows) if "silent" in row and f"{closed_address} " in row
+            n for n, row in enumerate(terminal.rows) if "unreachable" in row and f"{closed_address} " in row
         )
         assert terminal.screen.buffer[line][0].fg == "red"
         terminal.type("s")
         terminal.wait_for("sort by mode")
-        terminal.resize(40, 12)
+        terminal.resize(41, 12)
         terminal.wait_for(lambda: "watches" not in terminal.text and "zxid" in terminal.text)
         terminal.resize(125, 12)
         terminal.wait_for("watches")

@@ -196,7 +196,7 @@ async def play(options: argparse.Namespace) -> int:
         print(f"WRONG: {wrong.exceptions}\nthe members' files: {directory}")
         return 1
     shutil.rmtree(directory)
-    print("all well")
+    print("passed")
     return 0
 
 

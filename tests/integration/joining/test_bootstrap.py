@@ -218,7 +218,7 @@ async def test_init_waits_for_its_server_and_can_be_repeated(tmp_path: Path, cap
 
         world.nursery.start_soon(start_late)
         assert await run_command(init, machine, "--timeout", f"{WAIT_SECONDS:.0f}") == 0
-        assert capsys.readouterr().out == "founded\n"
+        assert capsys.readouterr().out == "bootstrapped\n"
         records = machine.member.server.replica.machine.tree.nodes["/zookeeper/disks"]
         version = records.version
         assert await run_command(init, machine) == 0

@@ -17,4 +17,4 @@ def test_pods_come_and_go() -> None:
     command = [sys.executable, "-m", "tests.integration.joining.scaling", "--most", "3", "--least", "1"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     print(done.stdout)
-    assert done.stdout.endswith("all well\n"), done.stderr
+    assert done.stdout.endswith("passed\n"), done.stderr

@@ -277,11 +277,6 @@ SEARCHES = {
 """Search terms, each with the page that must be among its first three results."""
 
 
-def test_the_command_reference_lists_every_command() -> None:
-    listed = re.findall(r"^\| `([\w-]+)` \|", text_of(DOCS / "reference" / "commands.md"), re.MULTILINE)
-    assert set(listed) == {name for name, command in cli.all_commands().items() if not command.hidden}
-
-
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The site as `make docs` builds it, which must give no warning."""
@@ -305,6 +300,13 @@ def test_the_site_is_complete(site: Path) -> None:
     names = {anchor.rpartition(".")[2] for anchor in anchors}
     assert {*coord.__all__, *recipes.__all__, "OnceExecutor", "lifespan"} - names == set()
     assert not any("Layout(name=" in re.sub(r"<[^>]*>", "", page) for page in pages), "a raw repr is shown"
+
+
+@pytest.mark.site
+@pytest.mark.timeout(600)  # the build takes minutes on a busy machine
+def test_the_command_reference_lists_every_command(site: Path) -> None:
+    listed = re.findall(r'<section id="coord-([\w-]+)"', text_of(site / "reference" / "commands.html"))
+    assert set(listed) == set(cli.all_commands())
 
 
 @pytest.mark.site

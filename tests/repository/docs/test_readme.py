@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.cli.static_help import HELP
 from coord.local_directory import AUTOSTART_MARKER
 from tests.repository.docs.documents import blocks, run_python
 
@@ -46,6 +47,11 @@ def test_its_figures_are_the_measured_ones() -> None:
     measured = (ROOT / "docs/explanation/speed.md").read_text(encoding="utf-8")
     assert figures
     assert [figure for figure in figures if figure not in measured] == []
+
+
+def test_the_help_opens_with_its_description() -> None:
+    description = re.findall(r"^\*\*(.+)\*\*$", TEXT, re.MULTILINE)[0]
+    assert " ".join(HELP.split("\n\n")[1].split()) == description
 
 
 def test_it_links_to_the_manual() -> None:

@@ -290,7 +290,7 @@ def main(argv: Sequence[str]) -> int:
             print(f"WRONG after {loop.kills} kills (--seed {options.seed}):\n{error}", flush=True)
             print(f"the server's last lines:\n{loop.server.tail()}", flush=True)
             return 1
-        print(f"all well\n{loop.summary()}" if loop.kills % 10 else "all well")
+        print(f"passed\n{loop.summary()}" if loop.kills % 10 else "passed")
     return 0
 
 

@@ -257,7 +257,7 @@ def main(argv: Sequence[str]) -> int:
         again += ["--kills", str(options.kills)] if options.kills else [f"--only={kind}" for kind in only]
         print("the same faults again: python -m tests.robustness.nemesis", shlex.join(again))
     else:
-        print("all well", flush=True)
+        print("passed", flush=True)
         if not options.directory:
             shutil.rmtree(directory)
     return 1 if errors else 0

@@ -71,7 +71,7 @@ def main(argv: Sequence[str]) -> int:
         print(f"{options.history}: {write(options.history, history(soak.store.counters))} operations")
     for problems in soak.problems:
         print(f"WRONG (--seed {options.seed}): {problems}")
-    print(f"the processes' files: {directory}" if soak.problems else "all well", flush=True)
+    print(f"the processes' files: {directory}" if soak.problems else "passed", flush=True)
     if not soak.problems:
         shutil.rmtree(directory)
     return 1 if soak.problems else 0

@@ -51,7 +51,7 @@ def main(argv: list[str] | None = None) -> int:
     if arguments.seed is not None:
         for part in parts:
             PARTS[part](arguments.seed, print if arguments.trace else None).run()
-            print(f"{part}, seed {arguments.seed}: nothing wrong")
+            print(f"{part}, seed {arguments.seed}: passed")
         return 0
     seeds = range(arguments.first, arguments.first + arguments.seeds)
     # Every part runs, even if an earlier one has failed.

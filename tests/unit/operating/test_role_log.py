@@ -92,7 +92,7 @@ def test_a_member_looks_joins_follows_and_loses_its_leader(caplog: pytest.LogCap
     assert watched.said() == [("joining a leader", {"leader": 3, "round": 1})]
     watched.peer.link_opened(watched.link)
     watched.receive(NewEpoch(1), NewLeader(1, 0), Commit(0))
-    following = {"leader": 3, "epoch": 1, "zxid": "0x0", "synchronised_by": "diff"}
+    following = {"leader": 3, "epoch": 1, "zxid": "0x0", "sync_method": "diff", "synchronised_by": "diff"}
     assert watched.said() == [("following", following)]
     watched.receive(Append(Proposal(1 << 32 | 1, 1 << 32 | 1, Member().log[0])), Commit(1 << 32 | 1))
     assert watched.said() == []
@@ -212,7 +212,13 @@ def test_the_sync_mode_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     watched.receive(NewEpoch(2), Truncate(end - 1), NewLeader(2, end - 1), Commit(end - 1))
     assert watched.said()[-1] == (
         "following",
-        {"leader": 3, "epoch": 2, "zxid": f"0x{end - 1:x}", "synchronised_by": "trunc"},
+        {
+            "leader": 3,
+            "epoch": 2,
+            "zxid": f"0x{end - 1:x}",
+            "sync_method": "trunc",
+            "synchronised_by": "trunc",
+        },
     )
     assert counted(watched) == (1, 0)
 

@@ -49,6 +49,7 @@ def test_a_slow_write_is_logged_with_where_its_time_went(caplog: pytest.LogCaptu
         "client": ann.connection.name,
         "session": f"{ann.connection.session_id:#x}",
         "waited_ms": 30,
+        "quorum_ms": 70,
         "agreed_ms": 70,
         "disk_ms": 65,
     }

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from coord.public_names import first_children as first_children  # for recipes
     from coord.public_names import get_many as get_many  # for recipes and commands
     from coord.public_names import in_hex as in_hex  # for recipes and commands
+    from coord.public_names import is_standalone as is_standalone  # for recipes
     from coord.public_names import is_valid as is_valid  # for recipes
     from coord.public_names import is_valid_name as is_valid_name  # for recipes
     from coord.public_names import owner_names as owner_names  # for recipes and commands

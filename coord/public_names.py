@@ -6,6 +6,7 @@ from coord.client.compound_operations import (
 )
 from coord.client.compound_operations import first_children as first_children  # for recipes
 from coord.client.compound_operations import get_many as get_many  # for recipes and commands
+from coord.client.compound_operations import is_standalone as is_standalone  # for recipes
 from coord.client.compound_operations import owner_names as owner_names  # for recipes and commands
 from coord.client.compound_operations import read_many as read_many  # for recipes and commands
 from coord.client.compound_operations import read_or_watch as read_or_watch  # for recipes and commands

@@ -9,6 +9,7 @@ all events.
 
 import json
 import sys
+import time
 from contextlib import suppress
 from itertools import count
 
@@ -19,6 +20,9 @@ import recipes
 
 WORKERS = 4
 REPEATS = 10
+LIMIT = 60
+"""The rate limit. It is above 50, so that the versions merge each other's entries."""
+PERIOD = 0.5
 
 
 class Worker:
@@ -60,6 +64,23 @@ class Worker:
         await self.meet()
         async with recipes.Queue(self.zk, f"/queue{self.next}").take() as item:
             self.record("retries", int(item.data), item.tries)
+
+    async def rate_limiter(self):
+        """Each worker wants a whole period's permits, in concurrent calls. Some calls time out and repeat."""
+        limiter = recipes.RateLimiter(self.zk, "/rate", LIMIT, PERIOD)
+
+        async def take(timeout):
+            for limit in (timeout, None):
+                began = time.monotonic()
+                with suppress(trio.TooSlowError):
+                    await limiter.acquire(timeout=limit)
+                    self.record("permit", began, time.monotonic())
+                    return
+
+        async with trio.open_nursery() as nursery:
+            for number in range(LIMIT):
+                nursery.start_soon(take, (None, 0, 0.01)[number % 3])
+                await trio.sleep(0.002)
 
     async def barrier(self):
         barrier = recipes.Barrier(self.zk, "/barrier")
@@ -136,7 +157,8 @@ async def main(hosts, journal, number):
         async with coord.connect(hosts, timeout=60) as zk:
             worker = Worker(zk, file, int(number))
             worker.record("imported", coord.__file__, recipes.__file__)
-            for part in (worker.lock, worker.queue, worker.barrier, worker.double_barrier, worker.registry):
+            parts = worker.lock, worker.queue, worker.rate_limiter, worker.barrier, worker.double_barrier
+            for part in (*parts, worker.registry):
                 await part()
                 await worker.meet()
 

@@ -1,4 +1,4 @@
-"""Workers of the last release and of this version share a lock, a queue, both barriers and a broker registry.
+"""Workers of the last release and of this version share a lock, a queue, a rate limiter and other recipes.
 
 This is the situation during a rolling upgrade. The released code comes from the git history, so the tests are
 skipped in a shallow clone or a source archive, unless ``COORD_TEST_REQUIRE_TOOLS=1`` makes them fail.
@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.repository.released.mixed_worker import REPEATS, WORKERS
+from tests.repository.released.mixed_worker import LIMIT, PERIOD, REPEATS, WORKERS
 from tests.support.archives import unpack
 from tests.support.threaded_server import ThreadedServer
 from tests.support.tools import missing_program, require
@@ -93,6 +93,14 @@ def test_each_item_is_consumed_once_and_its_tries_are_counted(journal):
     consumed = sorted(entry[1:] for entry in values(journal, "consumes"))
     assert consumed == [(f"{worker}.{index}", 1) for worker in EVERY_WORKER for index in range(REPEATS)]
     assert values(journal, "retries") == [(worker, (worker + 1) % WORKERS, 2) for worker in EVERY_WORKER]
+
+
+def test_both_versions_together_stay_within_the_rate_limit(journal):
+    calls = [(began, ended) for _, began, ended in values(journal, "permit")]
+    assert len(calls) == WORKERS * LIMIT
+    for start, _ in calls:
+        assert sum(start <= began and ended < start + PERIOD for began, ended in calls) <= LIMIT
+    assert max(ended for _, ended in calls) - min(calls)[0] >= (WORKERS - 1) * PERIOD
 
 
 def test_nobody_passes_the_barrier_before_it_opens(journal):

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 import coord
-from coord.testing import embedded_ensemble
+from coord.testing import embedded_ensemble, embedded_server
 from coord.wire.records import Op
 from recipes import LayoutConflict, RateLimiter
 from tests.unit.recipes.faults import cancel_everywhere, open_world
@@ -87,15 +87,15 @@ async def test_a_new_process_does_not_wait_for_an_idle_limiter(zk):
         assert await is_granted(RateLimiter(zk, PATH, 2, 0.2), 2)
 
 
-async def test_concurrent_calls_without_waiting_get_exactly_the_limit(zk):
+async def test_concurrent_calls_without_waiting_get_exactly_the_limit(zk, hosts):
     results = []
 
-    async def call():
-        results.append(await is_granted(RateLimiter(zk, PATH, 5, 3600)))
+    async def call(client):
+        results.append(await is_granted(RateLimiter(client, PATH, 5, 3600)))
 
-    async with trio.open_nursery() as nursery:
-        for _ in range(8):
-            nursery.start_soon(call)
+    async with coord.connect(hosts) as other, trio.open_nursery() as nursery:
+        for client in [zk, other] * 4:
+            nursery.start_soon(call, client)
     assert results.count(True) == 5
 
 
@@ -201,6 +201,24 @@ async def test_the_timestamps_of_two_leaders_are_not_compared(virtual):
         assert await is_granted(RateLimiter(zk, PATH, 1, 5))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("chroot", ["", "/app"])
+async def test_the_restarts_of_a_standalone_server_do_not_renew_permits(virtual, chroot):
+    """A cron job on ``local:`` starts a server for each run."""
+    async with embedded_server() as server:
+
+        async def run_job():
+            await server.restart()
+            async with coord.connect(server.connect_string + chroot) as zk:
+                return await is_granted(RateLimiter(zk, PATH, 2, PERIOD))
+
+        results = []
+        for pause in (0, 0, 0, 0.6, 0.6, 0.6, 0.6, 0.6):
+            await trio.sleep(pause * PERIOD)
+            results.append(await run_job())
+    assert results == [True, True, False, False, True, True, True, True]
+
+
 # -- waiting --------------------------------------------------------------------------------------------
 
 
@@ -264,6 +282,23 @@ async def test_the_lowest_limit_applies_until_its_permits_expire(world):
     assert not await is_granted(low)
 
 
+async def test_the_permits_of_a_higher_limit_do_not_keep_a_lower_one_in_force(world):
+    await RateLimiter(world.zk, PATH, 5, PERIOD).acquire()
+    high = RateLimiter(world.zk, PATH, 1000, PERIOD)
+    await trio.sleep(PERIOD - 1)
+    await high.acquire()
+    await trio.sleep(2)
+    assert await is_granted(high, 999)
+
+
+@pytest.mark.slow
+async def test_alternating_limits_keep_the_log_short(world):
+    limiters = [RateLimiter(world.zk, PATH, limit, PERIOD) for limit in (1000, 2000)]
+    for limiter in limiters * 20:
+        await limiter.acquire()
+    assert [entry[1:3] for entry in await stored_log(world.zk)] == [[20, 1000], [20, 2000]]
+
+
 # -- failures and size ----------------------------------------------------------------------------------
 
 
@@ -318,10 +353,10 @@ async def test_the_limit_holds_when_the_version_wraps_around(world):
     world.server.server.replica.machine.tree.nodes[f"{PATH}/state"].version = -1
     results = []
 
-    async def call():
-        results.append(await is_granted(RateLimiter(world.zk, PATH, 2, PERIOD)))
+    async def call(limit):
+        results.append(await is_granted(RateLimiter(world.zk, PATH, limit, PERIOD)))
 
     async with trio.open_nursery() as nursery:
-        for _ in range(3):
-            nursery.start_soon(call)
+        for limit in (2, 3, 4):  # calls with the same limit would share a write
+            nursery.start_soon(call, limit)
     assert results.count(True) == 1

@@ -71,7 +71,7 @@ async def once(
     waiting = trio.move_on_at(trio.current_time() + schedule.after(due) - clock.own_ms() / 1000)
     command = _ScheduledCommand(zk, path, argv, options, time_limit or inf, waiting)
     # The schedule starts just before `due`. With `late=0`, a run counts as missed after two session timeouts.
-    job = Job(path.rpartition("/")[2], schedule, late=0, since=due - 1)
+    job = Job(path.rpartition("/")[2], schedule, late=0, since=due - 1, is_coord_once=True)
     identity = Worker(  # the name and settings; without `runs_backlog`, each step makes at most one run
         options.data.decode(errors="replace"), clock, poll_seconds=POLL_SECONDS, runs_backlog=False
     )

@@ -144,12 +144,16 @@ class JobState(NamedTuple):
     asked: Command | None = None
     """The pending request for a manual run."""
     paused: Command | None = None
+    once_run: int | None = None
+    """The number of the latest run that `coord once` began, until a worker of a `Timetable` sees the job."""
     others: Mapping[str, Any] = {}
     """Unknown fields, written by later releases of coord."""
 
     def encode(self) -> bytes:
         fields = {**self.others, **self._asdict()}
         del fields["others"]
+        if self.once_run is None:
+            del fields["once_run"]
         for name in ("run", "last", "asked", "paused"):
             if fields[name] is not None:
                 fields[name] = fields[name]._asdict()
@@ -170,6 +174,7 @@ class JobState(NamedTuple):
                 last=_decode_optional(RunRecord.of, fields.pop("last")),
                 asked=_decode_optional(_decode_command, fields.pop("asked")),
                 paused=_decode_optional(_decode_command, fields.pop("paused")),
+                once_run=_decode_optional(_check_int, fields.pop("once_run", None)),
                 others=fields,
             )
         except (KeyError, TypeError, AttributeError):

@@ -58,6 +58,8 @@ class Job(NamedTuple):
     since: int | None = None
     """The time from which a new schedule applies. None means now."""
     time_limit: float = inf
+    is_coord_once: bool = False
+    """Whether the worker is `coord once`, which exits after one scheduled time and serves no manual runs."""
 
 
 class Idle(NamedTuple):
@@ -82,6 +84,17 @@ def next_step(state: JobState, job: Job, now_ms: int) -> Idle | Step:
 
     Before acting on a `Step`, the worker must hold the job's lock, and `now_ms` must be the server's time.
     """
+    if not job.is_coord_once:
+        if state.once_run is not None:
+            return Step(state._replace(once_run=None))
+        return _plan(state, job, now_ms)
+    step = _plan(state._replace(asked=None), job, now_ms)  # an older version may have stored a request
+    if isinstance(step, Step) and step.run is not None:
+        return step._replace(state=step.state._replace(once_run=step.run.number))
+    return step
+
+
+def _plan(state: JobState, job: Job, now_ms: int) -> Idle | Step:
     now = now_ms // 1000
     for text in state.schedules.keys() - _active_schedules(state.schedules).keys():
         backlog = state.schedules[text].backlog
@@ -287,6 +300,12 @@ def is_settled(state: JobState, job: Job, due: int) -> bool:
     cursor = state.schedules.get(job.schedule.text)
     is_decided = cursor is not None and due <= cursor.evaluated_s and due not in cursor.backlog
     return is_decided or _is_done_elsewhere(state, job, due)
+
+
+def is_run_by_coord_once(state: JobState) -> bool:
+    """Whether `coord once` began the latest run, and no worker of a `Timetable` has seen the job since."""
+    latest = state.run or state.last
+    return latest is not None and latest.number == state.once_run
 
 
 def waits_for_clock(state: JobState, job: Job, now_ms: int) -> bool:

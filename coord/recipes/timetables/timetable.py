@@ -37,7 +37,7 @@ from uuid import uuid4
 
 import trio
 
-from coord import ACL, Client, Loss, NoNode, NotEmpty, SessionExpired, get_many, is_valid_name
+from coord import ACL, BadArguments, Client, Loss, NoNode, NotEmpty, SessionExpired, get_many, is_valid_name
 from coord.callbacks import AsyncFunction
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.acquire import check_client
@@ -59,6 +59,7 @@ from coord.recipes.timetables.planning import (
     Job,
     Step,
     due_next,
+    is_run_by_coord_once,
     pause_job,
     request_run,
     resume_job,
@@ -242,7 +243,7 @@ class Timetable:
 
     async def start(self, name: str) -> None:
         """Make one of the job's workers run it now, or after the run that is in progress. Raises `NoNode` if
-        there is no such job."""
+        there is no such job, and `BadArguments` for a job of `coord once`, which has no waiting worker."""
         await self._send_command(name, request_run)
 
     async def pause(self, name: str) -> None:
@@ -272,6 +273,13 @@ class Timetable:
         """Apply `change` to the job's state, and wake all workers by writing to the commands znode."""
         znode, attempt_id = JobZnode(self._zk, self._path_of(name), self._worker.acl), uuid4().hex.encode()
         await znode.read(make=False)
+        if change is request_run and is_run_by_coord_once(znode.state):
+            raise BadArguments(
+                "`coord once` runs this job, so no worker waits for a manual run; run the job's command "
+                "yourself, or wait for its next scheduled time",
+                path=znode.job,
+                operation="start",
+            )
         command = Command(self.identifier, await self._server_ms())
         while True:
             step = change(znode.state, command)

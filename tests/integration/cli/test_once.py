@@ -14,12 +14,15 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+import trio
 
+from coord import BadArguments, Client
 from coord.__main__ import main
 from coord.cli.timetables import options
 from coord.cli.timetables import options as zones
-from coord.recipes.timetables.layout import CLAIM, STATE
-from recipes import RunRecord, Timetable
+from coord.console.recipe_views import send_job_command
+from coord.recipes.timetables.layout import CLAIM, STATE, Command, JobState
+from recipes import Run, RunRecord, Timetable
 from tests.integration.cli.conftest import Refused
 from tests.support.extent import nightly_only
 from tests.support.threaded_server import ThreadedServer
@@ -217,11 +220,48 @@ def test_jobs_lists_jobs_and_runs(own: ThreadedServer, run_jobs: Callable[..., l
     assert run.endswith(", exit status 1")
     (text,) = run_jobs(own, "--json", "/jobs")
     assert json.loads(text)["last"]["worker"] == "host1"
-    run_jobs(own, "--start", JOB)
     run_jobs(own, "--pause", JOB)
     assert "paused by" in run_jobs(own, "/jobs")[0]
     run_jobs(own, "--remove", JOB)
     assert run_jobs(own, "/jobs", code=1) == []
+
+
+def test_a_manual_run_is_refused(own: ThreadedServer, capsys: pytest.CaptureFixture[str]) -> None:
+    ended(begin(own, "--", "true"))
+    before = own.do(lambda zk: zk.get(f"{JOB}/{STATE}"))
+    assert main(["--server", own.address, "jobs", "--start", JOB]) != 0
+    assert "`coord once` runs this job" in capsys.readouterr().err
+    with pytest.raises(BadArguments, match="no worker waits"):
+        own.do(lambda zk: Timetable(zk, "/jobs").start("report"))
+    with pytest.raises(BadArguments, match="no worker waits"):
+        own.do(lambda zk: send_job_command(zk, {"path": JOB, "order": "start"}))
+    assert own.do(lambda zk: zk.get(f"{JOB}/{STATE}")) == before
+
+
+def test_a_request_from_an_older_version_causes_no_second_run(own: ThreadedServer) -> None:
+    state = JobState(asked=Command("operator", 0)).encode()
+    own.do(lambda zk: zk.create(f"{JOB}/{STATE}", state, make_parents=True))
+    assert ended(begin(own, "--", "echo", "sent"))[:2] == (0, "sent\n")
+    assert JobState.decode(own.do(lambda zk: zk.get(f"{JOB}/{STATE}"))[0], JOB).asked is None
+
+
+def test_a_timetable_that_takes_over_the_job_accepts_manual_runs(own: ThreadedServer) -> None:
+    async def take_over(zk: Client) -> None:
+        async def work(run: Run) -> None:
+            timetable.stop()
+
+        timetable = Timetable(zk, "/jobs")
+        timetable.add("report", work, cron=YEARLY[1])
+        async with trio.open_nursery() as nursery, zk.watch_data(f"{JOB}/{STATE}") as states:
+            nursery.start_soon(timetable.run)
+            with trio.fail_after(WAIT_SECONDS):
+                while b"once_run" in (await states.receive()).data:
+                    pass
+            await timetable.start("report")
+
+    ended(begin(own, "--", "true"))
+    own.do(take_over)
+    assert [bool(run.by) for run in history(own)] == [True, False]
 
 
 def test_bad_arguments(refused: Refused) -> None:

@@ -17,6 +17,7 @@ from coord.recipes.timetables.planning import (
     Step,
     begin_run,
     end_run,
+    is_run_by_coord_once,
     is_settled,
     mark_written,
     next_step,
@@ -90,6 +91,14 @@ class Server:
             for entry in self.history
             if entry.last_due_s
         ]
+
+
+def test_a_run_by_an_older_worker_outdates_the_mark_of_coord_once() -> None:
+    """An older worker preserves `once_run` as an unknown field."""
+    marked = JobState(runs=1, last=RunRecord(0, 60), once_run=0)
+    assert is_run_by_coord_once(JobState.decode(marked.encode(), "/job"))
+    assert not is_run_by_coord_once(marked._replace(runs=2, run=RunRecord(1, 120)))
+    assert not is_run_by_coord_once(JobState.decode(marked._replace(once_run=None).encode(), "/job"))
 
 
 def test_each_due_time_is_done_once() -> None:

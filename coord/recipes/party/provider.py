@@ -111,7 +111,10 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
         """Return an enabled instance, or None if there is none. Failing instances are returned only if all
         enabled ones are failing. Raises RuntimeError outside the provider's block."""
         if not self._views:
-            raise RuntimeError(f"{self!r} is not watching the service: call pick() inside its `with` block")
+            raise RuntimeError(
+                f"{self!r} is not watching the service: call pick() inside its `with` block, which a forked "
+                "worker must enter itself"
+            )
         now = trio.current_time()
         enabled = [instance for instance in self._views[0].instances() if instance.enabled]
         healthy = [instance for instance in enabled if self._avoided_until.get(instance.id, now) <= now]

@@ -22,7 +22,7 @@ from typing import Final
 
 from benchmarks.harness.servers import Flavour
 from benchmarks.report.svg import Chart, Group, Panel, draw
-from benchmarks.report.tables import Data, by_encryption, source, with_figures
+from benchmarks.report.tables import Data, by_encryption, not_ahead, source, with_figures
 
 BENCHMARKS: Final = Path(__file__).parents[1]
 DATA: Final = BENCHMARKS / "data"
@@ -136,7 +136,10 @@ def _megabytes(value: float) -> str:
 
 
 def main(argv: Sequence[str]) -> int:
-    """Draw the charts, and return the exit status."""
+    """Draw the charts, and return the exit status.
+
+    The rows in which coord is not ahead go to standard error, for the section "Where coord is behind".
+    """
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.report", description="Draw the stored figures."
     )
@@ -155,6 +158,7 @@ def main(argv: Sequence[str]) -> int:
     for document in options.documents:
         document.write_text(with_figures(document.read_text("utf-8"), runs, tls), encoding="utf-8")
         print(document)
+    print(not_ahead(runs) + not_ahead(tls, footprint=False), end="", file=sys.stderr)
     return 0
 
 

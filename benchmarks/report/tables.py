@@ -66,8 +66,7 @@ def figures(runs: Mapping[str, Data], *, footprint: bool = True) -> str:
     parts = [_table(heading, data) for heading, data in runs.items()]
     if footprint:
         parts.append(_footprint_table(runs))
-    if all(len(data["sides"]) > 1 for data in runs.values()):
-        parts.append(_not_ahead(runs, footprint=footprint))
+
     return "\n".join([*parts, f"{source(runs)}.{_background_load(runs)}\n"])
 
 
@@ -85,8 +84,9 @@ def _background_load(runs: Mapping[str, Data]) -> str:
     shares = [share for side in sides for values in side.get("others", {}).values() for share in values]
     if not shares:
         return ""
-    used = f"{round(100 * median(shares))} % of the CPU, at most {round(100 * max(shares))} %"
-    return f" Other programs used {used}."
+    typical = round(100 * median(shares))
+    highest = round(100 * max(shares))
+    return f" The CPU share of other programs had a median of {typical} % and a maximum of {highest} %."
 
 
 def _table(heading: str, data: Data) -> str:
@@ -109,8 +109,10 @@ def _ratio(sides: Sequence[Data], figure: str, title: str) -> float:
     return round(ratio, 2)
 
 
-def _not_ahead(runs: Mapping[str, Data], *, footprint: bool) -> str:
+def not_ahead(runs: Mapping[str, Data], *, footprint: bool = True) -> str:
     """List the rows in which coord is no better. `footprint`: include start time, memory and failover."""
+    if any(len(data["sides"]) == 1 for data in runs.values()):
+        return ""
     behind = []
     for heading, data in runs.items():
         sides = list(data["sides"].values())

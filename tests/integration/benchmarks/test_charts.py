@@ -11,7 +11,7 @@ import pytest
 from benchmarks.report import __main__ as charts
 from benchmarks.report.__main__ import DATA, DOCUMENTS, IMAGES
 from benchmarks.report.svg import Chart, Group, Panel, draw
-from benchmarks.report.tables import BEGIN, END, by_encryption, figures, with_figures
+from benchmarks.report.tables import BEGIN, END, by_encryption, figures, not_ahead, with_figures
 
 SVG = "{http://www.w3.org/2000/svg}"
 
@@ -97,12 +97,11 @@ def test_the_tables_in_the_documents_show_the_stored_data(document: Path) -> Non
 
 
 def test_a_table_has_medians_ratios_and_the_rows_in_which_coord_is_behind() -> None:
-    text = figures(
-        {
-            "Three members": _data(coord=_side(2, 3), zookeeper=_side(1, 3)),
-            "One server": _data(coord=_side(1, 0), zookeeper=_side(1.001, 0)),
-        }
-    )
+    runs = {
+        "Three members": _data(coord=_side(2, 3), zookeeper=_side(1, 3)),
+        "One server": _data(coord=_side(1, 0), zookeeper=_side(1.001, 0)),
+    }
+    text = figures(runs) + not_ahead(runs)
     assert "| reads <1x1> | 4,000 | 2,000 | 2.00 | 0.50 |" in text
     assert "| Three members: failover time, median (worst) | 0.50 s (0.75 s) |" in text
     assert "One server: failover time" not in text
@@ -115,7 +114,7 @@ LEANER = {"start_seconds": [0.5], "memory_bytes": [25_000_000], "failover_second
 
 
 def test_if_coord_is_ahead_in_all_rows_the_text_says_so() -> None:
-    text = figures({"One server": _data(coord=_side(2, 3) | LEANER, zookeeper=_side(1, 3))})
+    text = not_ahead({"One server": _data(coord=_side(2, 3) | LEANER, zookeeper=_side(1, 3))})
     assert "coord is ahead in every row for *One server*." in text
 
 
@@ -126,14 +125,14 @@ def test_if_coord_is_ahead_in_all_rows_the_text_says_so() -> None:
 def test_the_summary_covers_startup_memory_and_failover(figure: str, title: str) -> None:
     theirs = _side(1, 3)
     ours = _side(2, 3) | LEANER | {figure: [2 * value for value in theirs[figure]]}
-    text = figures({"Three members": _data(coord=ours, zookeeper=theirs)})
+    text = not_ahead({"Three members": _data(coord=ours, zookeeper=theirs)})
     assert f"**coord is behind or level in:** *{title}* (three members: 2.00 times ZooKeeper's).\n" in text
 
 
 def test_a_table_of_coord_alone_has_no_comparison() -> None:
     text = figures({"One server": _data(coord=_side(2, 0))})
     assert "| reads <1x1> | 4,000 |\n" in text
-    assert "ahead" not in text
+    assert not_ahead({"One server": _data(coord=_side(2, 0))}) == ""
 
 
 def test_rows_with_tls_have_a_table_of_their_own() -> None:
@@ -146,7 +145,7 @@ def test_rows_with_tls_have_a_table_of_their_own() -> None:
     assert "| Without TLS, operations per second | coord |\n| --- | ---: |\n| reads 1x1 | 2,000 |\n" in text
     assert "| With TLS, operations per second | coord |\n| --- | ---: |\n| reads 1x1 | 1,000 |\n" in text
     assert text.count("startup time") == 1
-    assert text.count("Other programs used 20 % of the CPU, at most 30 %.") == 1
+    assert text.count("other programs had a median of 20 % and a maximum of 30 %.") == 1
 
 
 def test_only_the_text_between_the_comments_is_replaced() -> None:

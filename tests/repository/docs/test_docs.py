@@ -208,14 +208,26 @@ def test_each_recipe_has_an_example_and_a_place_in_the_table(name: str) -> None:
     assert any(re.search(rf"\b{name}\(", example) for example in examples)
 
 
-ROUTINE = {"linked", "link closed"}
-"""Messages whose variable level is at most INFO."""
+NEEDS_NO_ENTRY = {
+    # These have a variable level that is at most INFO.
+    "link closed",
+    "linked",
+    # These need no action.
+    "cannot read the saved member list",
+    "the last task of",
+    "this member was removed from the ensemble and is shutting down",
+    # These say what to do.
+    "contradicts",
+    "every user of this machine can read",
+    "is ignored",
+}
+"""The beginnings of the messages that the troubleshooting pages omit on purpose."""
 
 
 def logged() -> Iterator[str]:
     """Yield the beginning of each warning and error that the server, the client or a recipe logs.
 
-    A message with a variable level counts as a warning, unless it is in `ROUTINE`.
+    A message with a variable level counts as a warning.
     """
     call = re.compile(
         r'\b_?log(?:ger)?\.(?!debug|info)\w+\(\s*(?:level, )?"(?:%\w|[ :])*([^"%,:;(]+)', re.IGNORECASE
@@ -231,7 +243,8 @@ def is_error(public: object) -> bool:
 
 def test_troubleshooting_has_every_warning_and_every_error() -> None:
     page = "".join(text_of(page) for page in (DOCS / "reference").glob("troubleshooting*.md"))
-    messages = set(logged()) - ROUTINE
+    assert set(logged()) >= NEEDS_NO_ENTRY
+    messages = set(logged()) - NEEDS_NO_ENTRY
     assert len(messages) > 50
     assert sorted(message for message in messages if message not in page) == []
     names = {(module, name) for module in (coord, recipes) for name in module.__all__}

@@ -1,6 +1,6 @@
 """Decides whether log entries change only ephemeral state: sessions and ephemeral znodes. Sans-I/O.
 
-A local server acknowledges such entries before it syncs them (see docs/design/disks.md). The decision is made
+A local server acknowledges such entries before it syncs them (docs/design/storage.md). The decision is made
 before the entries are applied, and uses an allowlist: an unknown or undecodable request needs a sync.
 
 No accepted request creates or deletes a persistent znode. A path that is not persistent in the applied state

@@ -250,7 +250,7 @@ def parse_peer_starts(text: str) -> PeerStarts:
     return {member: tuple(int(start, 16) for start in starts if start) for member, starts in entries}
 
 
-# -- lineage and committed (docs/design/lineage.md) ----------------------------------------------------
+# -- lineage and committed (docs/design/divergent_histories.md) ----------------------------------------
 
 LINEAGE: Final = "lineage"
 COMMITTED: Final = "committed"

@@ -279,7 +279,7 @@ class JobLine:
         if self.job.kind != TIMETABLE:
             return one_line(self._text_with_kind())
         job = self.job.status
-        parts = [job.name, "; ".join(job.schedules), self._next()]
+        parts = [job.name, "; ".join(map(_readable_schedule, job.schedules)), self._next()]
         if job.run is not None:
             parts.append(_describe_run(job.run))
         if job.last is not None:
@@ -334,6 +334,18 @@ class RunLine:
 
     def json(self) -> dict[str, Any]:
         return {**self.run.record._asdict(), **self.run.labels}
+
+
+def _readable_schedule(schedule: str) -> str:
+    """Add a unit to an interval, which is stored in seconds: ``every 3600`` becomes ``every 1h``."""
+    number = schedule.removeprefix("every ")
+    if not number.isdecimal():
+        return schedule
+    seconds = int(number)
+    for unit, length in (("h", 3600), ("m", 60)):
+        if seconds % length == 0:
+            return f"every {seconds // length}{unit}"
+    return f"every {seconds}s"
 
 
 def _scheduled_time(run: RunRecord) -> str:

@@ -1,7 +1,7 @@
 """Epochs that count half seconds since the start of 2026. Sans-I/O.
 
 A rollback cannot know which epochs the lost history has used, so it continues from the epoch of the current
-time (docs/design/lineage.md). Later elections count up from there as usual.
+time (docs/design/divergent_histories.md). Later elections count up from there as usual.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ which the history is known to be committed. Every branch of a history begins wit
 histories are equal up to a zxid if and only if both reach it in an epoch with the same tag.
 
 A lineage lists every epoch since the first one that it records. Missing information (an earlier epoch, or the
-tag 0) never counts as evidence. docs/design/lineage.md describes the design and its limits.
+tag 0) never counts as evidence. docs/design/divergent_histories.md describes the design and its limits.
 """
 
 from __future__ import annotations

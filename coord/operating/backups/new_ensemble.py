@@ -4,7 +4,7 @@
 new replicated secret (the key for session passwords), from which its id is derived. Members of the old
 ensemble cannot join it, because they may have writes that this state lacks.
 
-Every command that continues from an older state calls `roll_back` (docs/design/lineage.md).
+Every command that continues from an older state calls `roll_back` (docs/design/divergent_histories.md).
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""Reports divergent histories, and decides whether this member is the stale one (docs/design/lineage.md).
+"""Reports divergent histories, and decides whether this member is the stale one.
+
+docs/design/divergent_histories.md has the design.
 
 Histories diverge if a member starts from a stale disk, such as a restored copy, and helps to elect a leader
 that lacks committed writes. A *lineage* summarizes a history: the last zxid and a unique tag for each epoch,

@@ -34,8 +34,9 @@ PAUSE_SECONDS: Final = 3.0
 USED_ALREADY: Final[Mapping[str, tuple[str, ...]]] = {
     "howto-django": ("django", "flask"),
     "howto-kazoo": ("kazoo",),
-    "howto-observing": ("opentelemetry-sdk",),
-    "howto-schedulers": ("apscheduler<4", "celery"),
+    "howto-observability": ("opentelemetry-sdk",),
+    "howto-apscheduler": ("apscheduler<4",),
+    "howto-celery": ("celery",),
     "howto-testing": ("kazoo", "pytest"),
     "howto-web": ("fastapi", "httpx2"),
 }

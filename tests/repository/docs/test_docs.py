@@ -51,16 +51,16 @@ def name_of(page: Path) -> str:
     return page.relative_to(DOCS).with_suffix("").as_posix().replace("/", "-")
 
 
-ELSEWHERE = ("howto-recovery", "howto-secure")
+ELSEWHERE = ("howto-recovery", "howto-security")
 """Pages that a test of their own runs."""
 RUNNING = [
     page
     for page in PAGES
     if name_of(page) not in ELSEWHERE and any(block.language in LANGUAGES for block in blocks(text_of(page)))
 ]
-IN_A_CHECKOUT = ("explanation-simulator",)
+IN_A_CHECKOUT = ("explanation-verification",)
 """Pages whose commands are tests of coord, for those who have run `make test`."""
-ENSEMBLES = ("howto-changing", "explanation-simulator")
+ENSEMBLES = ("howto-upgrades", "explanation-verification")
 """Pages that start many processes."""
 
 
@@ -275,16 +275,17 @@ def test_every_key_of_zoo_cfg_has_a_meaning() -> None:
 SEARCHES = {
     "distributed lock": "howto/locks",
     "leader election": "howto/elections",
-    "barrier": "howto/work",
+    "barrier": "howto/barriers",
     "service discovery": "howto/discovery",
     "cron": "howto/timetable",
     "embedded": "howto/local",
-    "rolling upgrade": "howto/changing",
+    "unlock": "howto/locks",
+    "rolling upgrade": "howto/upgrades",
     "split brain": "howto/recovery",
     "disaster recovery": "howto/recovery",
-    "backpressure": "howto/growing",
-    "mTLS": "howto/secure",
-    "dead letter": "howto/work",
+    "backpressure": "howto/capacity",
+    "mTLS": "howto/security",
+    "dead letter": "howto/queues",
     "consensus": "design/consensus",
 }
 """Search terms, each with the page that must be among its first three results."""

@@ -42,11 +42,17 @@ def test_its_commands_are_found() -> None:
 
 
 def test_its_figures_are_the_measured_ones() -> None:
-    section = TEXT.partition("## Performance")[2].partition("\n## ")[0]
+    section = TEXT.partition("## Performance")[2].partition("\n| [Lock handovers]")[0]
     figures = re.findall(r"\d+(?:,\d+)+|\d+\.\d+ s|\d+ MB", section)
     measured = (ROOT / "docs/explanation/speed.md").read_text(encoding="utf-8")
     assert figures
     assert [figure for figure in figures if figure not in measured] == []
+
+
+def test_its_lock_figures_are_the_measured_ones() -> None:
+    measured = (ROOT / "benchmarks/recipes.md").read_text(encoding="utf-8")
+    ours, theirs = re.findall(r"lock, 200 waiters .* /s +([\d,]+) +([\d,]+) +kazoo", measured)[0]
+    assert f"| {ours} | kazoo: {theirs} |" in TEXT
 
 
 def test_the_help_opens_with_its_description() -> None:

@@ -30,7 +30,7 @@ from tests.support.waiting import until
 
 DOCS = Path(__file__).parents[3] / "docs"
 KEYS_PAGE = DOCS / "reference" / "zoo_cfg.md"
-PAGE = DOCS / "howto" / "secure.md"
+PAGE = DOCS / "howto" / "security.md"
 TEXT = PAGE.read_text(encoding="utf-8")
 
 

@@ -1,8 +1,8 @@
 """Injects disk faults: hangs, slowness, write errors, full disks, corruption and data loss.
 
 A member that has lost data notices it at startup, and returns as a recovering voter. Only faults that the
-design claims to survive are injected (docs/design/disks.md), and a member loses data only if the others still
-form a quorum.
+design claims to survive are injected (docs/design/storage.md), and a member loses data only if the others
+still form a quorum.
 """
 
 from __future__ import annotations

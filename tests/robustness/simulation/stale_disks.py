@@ -1,4 +1,4 @@
-"""Simulates rolling back disks to every earlier configuration (docs/design/lineage.md).
+"""Simulates rolling back disks to every earlier configuration (docs/design/divergent_histories.md).
 
 An ensemble begins with one voter, and changes its configuration several times, with new epochs and snapshots
 in between. All disks are copied under each configuration. Then, for each copy, one voter or a quorum of that

@@ -124,7 +124,7 @@ async def test_a_timetable_keeps_its_output_next_to_other_jobs(zk: coord.Client)
     async with Once(zk, "/jobs/report").turn("monday"):
         pass
     timetable, once = await listed(zk, "/jobs")
-    assert timetable.text() == f"report  every 1  next: {local_time(10**13 + 1000)}"
+    assert timetable.text() == f"report  every 1s  next: {local_time(10**13 + 1000)}"
     released = ["name", "schedules", "next_due", "run", "last", "paused_by"]
     assert list(timetable.json()) == list(once.json()) == [*released, "kind", "path"]
     assert (timetable.json()["kind"], once.json()["kind"]) == ("Timetable", "Once")
@@ -148,3 +148,14 @@ async def test_only_jobs_of_a_timetable_can_be_controlled(zk: coord.Client, orde
     with pytest.raises(coord.NoNode, match="but this job belongs to Celery"):
         await scheduled_jobs.control_job(zk, "/shop/entries/report", order)
     assert await text(zk, "/shop") == [f"report  Celery  last: {DUE} done"]
+
+
+@pytest.mark.parametrize(("seconds", "shown"), [(90, "90s"), (300, "5m"), (7200, "2h")])
+async def test_an_interval_is_shown_with_its_unit(zk: coord.Client, seconds: int, shown: str) -> None:
+    stored = f"every {seconds}"
+    await put(zk, "/jobs/report/timetable", JobState(schedules={stored: Cursor(10**10)}).encode())
+    await zk.ensure_path("/jobs/report/timetable/runs")
+    await zk.ensure_path("/jobs/report/timetable/troubles")
+    (job,) = await listed(zk, "/jobs")
+    assert job.text().startswith(f"report  every {shown}  ")
+    assert job.json()["schedules"] == [stored]

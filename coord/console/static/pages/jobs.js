@@ -92,7 +92,7 @@ export class JobsPage {
                 { class: job.last && job.last.outcome !== "done" ? "row-warn" : null },
                 element("td", {}, element("a", { href: linkTo("tree", job.path) }, job.name)),
                 element("td", { "data-label": "Scheduler" }, job.kind),
-                element("td", { class: "mono", "data-label": "Schedule" }, job.schedules.join("; ") || NONE),
+                element("td", { class: "mono", "data-label": "Schedule" }, schedules(job) || NONE),
                 element("td", { "data-label": "Next run" }, nextRun(job)),
                 element("td", { "data-label": "Last run" }, element("span", {}, lastRun(job))),
                 element("td", {}, actionButtons && element("div", { class: "job-actions" }, actionButtons)),
@@ -128,6 +128,16 @@ export class JobsPage {
             job.run && actionButton("Skip this run", "skip"),
         ];
     }
+}
+
+/** An interval is stored in seconds, such as "every 3600", and is shown with a unit, such as "every 1h". */
+function schedules(job) {
+    const withUnit = (_, seconds) => {
+        if (seconds % 3600 === 0) return `every ${seconds / 3600}h`;
+        if (seconds % 60 === 0) return `every ${seconds / 60}m`;
+        return `every ${seconds}s`;
+    };
+    return job.schedules.map((schedule) => schedule.replace(/^every (\d+)$/, withUnit)).join("; ");
 }
 
 function nextRun({ kind, run, paused_by, next_due }) {

@@ -288,6 +288,7 @@ class AsyncioSide(Side):
 
 
 async def _aenter(self: Proxy) -> Any:
+    self._refresh_binding()
     can_be_lost = isinstance(self._real, (Acquirable, AcquireContext)) or is_instance(
         self._real, "DoubleBarrier"
     )
@@ -305,6 +306,7 @@ async def _aexit(
 
 
 def _enter(self: Proxy) -> Any:
+    self._refresh_binding()
     block: AsyncioBlock[Any] = AsyncioBlock(self._portal, lambda: self._real)
     return _register_block(self, block, block.__enter__(), id(sys._getframe(1)))
 
@@ -334,6 +336,7 @@ def _pop_exiting_block(self: Proxy, frame_id: int) -> AsyncioBlock[Any]:
 
 
 async def _anext(self: Proxy) -> Any:
+    self._refresh_binding()
     if isinstance(self._real, Events):
         return await asyncio_calls.receive_event(self._portal, self._real._next(), "anext()")
     if (unread := take_unread(self)) is not END:
@@ -348,6 +351,7 @@ class AsyncioClientMixin(Proxy):
     __slots__ = ()
 
     def _check_usable(self) -> None:
+        self._refresh_binding()
         if not self._entered:
             raise RuntimeError("the client is not connected yet: use `async with connect(…) as zk:`")
 

@@ -44,6 +44,7 @@ import trio
 from coord.bridge import fast_path
 from coord.bridge.calls import CallFuture, CancellableCall, TaskCall
 from coord.bridge.fast_path import FastCall
+from coord.client.connection.fork_check import call_after_fork, detect_fork
 from coord.errors import ClientClosed, ForkedClient
 from coord.signal_safe import Inbox, call_locked
 from coord.urgent_warning import warn
@@ -152,6 +153,8 @@ class Portal:
     def start(self) -> Self:
         """Start the thread, and return when it accepts calls."""
         _check_threads_are_real()
+        if sys.is_finalizing():  # the thread would never run
+            raise ClientClosed
         try:
             _thread.start_new_thread(self._start_thread, ())
             self._ready.wait()
@@ -259,7 +262,7 @@ class Portal:
     @property
     def is_usable(self) -> bool:
         """Whether the portal accepts calls from this process."""
-        return not (self.is_forked or self._nursery is None or self.closing)
+        return not (self.is_forked or self._nursery is None or self.closing or sys.is_finalizing())
 
     @property
     def is_forked(self) -> bool:
@@ -267,8 +270,8 @@ class Portal:
 
     @property
     def has_exited(self) -> bool:
-        """Whether the portal was closed at process exit. Later destructors have nothing to wait for."""
-        return self.is_exiting and self._has_ended
+        """Whether the process's exit has stopped the thread. Later destructors have nothing to wait for."""
+        return (self.is_exiting and self._has_ended) or sys.is_finalizing()
 
     @property
     def is_stuck(self) -> bool:
@@ -310,6 +313,8 @@ class Portal:
         The caller's thread sends the request itself only if nothing is queued for the trio thread, so that it
         cannot overtake an earlier one.
         """
+        if sys.is_finalizing():
+            raise ClientClosed
         if not (self._inbox.pending or self.closing):
             self.fast_calls[call] = None
             if call.operation.begin_from_thread(call.finish, call.reader):
@@ -345,7 +350,7 @@ class Portal:
         if self.is_forked:
             raise ForkedClient
         assert self._nursery is not None, "the portal was not started"
-        return self._inbox.post(partial(fn, *args))
+        return not sys.is_finalizing() and self._inbox.post(partial(fn, *args))
 
     def check_may_block(self, call_name: str) -> None:
         """Check that the caller can wait for the portal. Raises RuntimeError in the portal's own thread,
@@ -391,10 +396,12 @@ class Portal:
 
 _default_lock = threading.RLock()
 _default_portals: list[Portal] = []  # a stack; the last one is the default
+_portals_to_close: list[Portal] = []  # those that `default_portal` has started
 
 
 def default_portal() -> Portal:
     """Return the portal that all clients of this process share, and start it if necessary."""
+    detect_fork()
     return call_locked(_default_lock, _find_or_start)
 
 
@@ -409,6 +416,7 @@ def _find_or_start() -> Portal:
 @contextmanager
 def as_default(portal: Portal) -> Iterator[Portal]:
     """Make clients that connect inside the block use `portal`."""
+    detect_fork()
     call_locked(_default_lock, _default_portals.append, portal)
     try:
         yield portal
@@ -419,13 +427,18 @@ def as_default(portal: Portal) -> Iterator[Portal]:
 
 def _start_default_portal() -> Portal:
     portal = Portal().start()
-    atexit.register(_close_at_exit, portal)
+    _portals_to_close.append(portal)
     # Child processes of multiprocessing and billiard skip atexit, but they run these finalizers.
     multiprocessing.util.Finalize(portal, _close_at_exit, args=(portal,), exitpriority=0)
     celery = sys.modules.get("celery.signals")
     if celery is not None:  # its prefork workers run neither, but send this signal
         celery.worker_process_shutdown.connect(lambda **_: _close_at_exit(portal), weak=False)
     return portal
+
+
+def _close_all_at_exit() -> None:
+    for portal in reversed(_portals_to_close):
+        _close_at_exit(portal)
 
 
 def _close_at_exit(portal: Portal) -> None:
@@ -458,7 +471,9 @@ def _reset_after_fork() -> None:
     global _default_lock  # another thread may have held it during the fork
     _default_lock = threading.RLock()
     _default_portals.clear()
+    _portals_to_close.clear()
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_reset_after_fork)
+call_after_fork(_reset_after_fork)
+# The newest exit handler runs first, so all that a program registers after this import can use its clients.
+atexit.register(_close_all_at_exit)

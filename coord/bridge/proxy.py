@@ -41,8 +41,9 @@ from coord.bridge.generator_task import GeneratorTask
 from coord.bridge.iterables import positional_names, read_iterables
 from coord.bridge.portal import Portal
 from coord.bridge.proxied_names import PROXIED
-from coord.bridge.rebinding import Binding, PortalClient, make_rebindable, shared_portal
+from coord.bridge.rebinding import Binding, PortalClient, make_rebindable, refresh_bindings, shared_portal
 from coord.callbacks import check_synchronous
+from coord.client.connection.fork_check import detect_fork
 from coord.errors import NOT_PICKLABLE, ClientClosed
 from coord.proxy_markers import async_callbacks_of, internal_members_of
 from coord.recipes.base.acquire import AcquireContext
@@ -163,7 +164,18 @@ class Proxy:
         return hasattr(self, "_callback")
 
     def _check_usable(self) -> None:
-        """Raise RuntimeError if the object cannot be used yet."""
+        """Prepare for a call. Raises RuntimeError if the object cannot be used yet."""
+        self._refresh_binding()
+
+    def _refresh_binding(self) -> None:
+        """Call this before `_portal` or `_real` is used for a call."""
+        if self._binding is not None:
+            refresh_bindings()
+
+    def _follow_fork(self) -> None:
+        """Call this before an attribute is read. That needs no new portal after the exit has closed one."""
+        if self._binding is not None:
+            detect_fork()
 
     def __repr__(self) -> str:
         if inspect.getattr_static(self._real, "__repr__") is object.__repr__:
@@ -192,6 +204,7 @@ class Proxy:
             return value
         if name.startswith("_") or name in self._hidden_names:
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
+        self._follow_fork()
         real = getattr(self._real, name)
         attribute = self._attribute_proxies.get(name)
         if attribute is None or _original_of(attribute) is not real:
@@ -289,9 +302,9 @@ class ProxyFactory:
                 f"module. A program that uses both modules needs two clients: {other}.connect(…) and "
                 f"{own_side}.connect(…)"
             )
+        proxy._check_usable()
         if proxy._portal is not portal:
             raise ValueError(f"{proxy!r} belongs to a different portal than the other arguments")
-        proxy._check_usable()
         return proxy._real
 
     def _wrap_awaited_callback(self, portal: Portal, fn: Callable[..., Any]) -> Callable[..., Awaitable[Any]]:
@@ -431,6 +444,7 @@ class ProxyFactory:
                 raise TypeError(
                     f"{name} requires a client from {side}; with a trio client, use `recipes.{name}`"
                 )
+            proxies[0]._refresh_binding()
             if proxies[0]._binding and all(arg._binding and arg._factory is factory for arg in proxies):
                 arguments = read_iterables(init, args, kwargs, except_for=Proxy)
                 make_rebindable(self, factory._builder(original, *arguments))
@@ -461,6 +475,7 @@ class ProxyFactory:
         portal of a proxy among its arguments, or else `portal_of()`."""
 
         def function(*args: Any, **kwargs: Any) -> Any:
+            refresh_bindings()
             argument_portal = next(
                 (arg._portal for arg in (*args, *kwargs.values()) if isinstance(arg, Proxy)), None
             )
@@ -509,6 +524,7 @@ def _public_members(original: type) -> Iterator[tuple[str, Any]]:
 
 def _property_getter(name: str) -> Callable[[Proxy], Any]:
     def read(self: Proxy) -> Any:
+        self._follow_fork()
         value = self._factory.call_in_trio(self._portal, getattr, self._real, name)
         return self._factory.wrap(self._portal, value)
 
@@ -587,6 +603,7 @@ def return_self(self: Proxy) -> Proxy:
 
 def iterate_copy(self: Proxy) -> Iterator[Any]:
     """Implement `__iter__` for a mapping, by copying its keys in the trio thread."""
+    self._follow_fork()
     values: list[Any] = self._factory.call_in_trio(self._portal, list, self._real)
     return iter(values)
 

@@ -3,11 +3,13 @@
 Such a proxy is *rebindable*: its slots `_portal` and `_real` may be empty, and `Proxy.__getattr__` then fills
 them from its `Binding`. All rebindable proxies share one portal, which starts when the first of them is used.
 Their slots are emptied in a forked child, and when that portal closes, as those of `coord.testing` do.
+A proxy calls `refresh_bindings` before each call, because not every fork or exit is announced in time.
 """
 
 from __future__ import annotations
 
-import os
+import sys
+import threading
 from collections.abc import Callable
 from contextlib import nullcontext
 from contextvars import Context
@@ -19,6 +21,8 @@ import trio
 from coord import Client, LazyClient
 from coord.bridge.block import Block
 from coord.bridge.portal import Portal, default_portal
+from coord.client.connection.fork_check import call_after_fork, detect_fork
+from coord.client.connection.hosts import Hosts
 
 _proxies: Final[WeakValueDictionary[int, Any]] = WeakValueDictionary()  # the rebindable proxies, by id
 _shared: Final[dict[str, Portal]] = {}  # their portal; `setdefault` gives racing threads the same value
@@ -30,6 +34,19 @@ def shared_portal() -> Portal:
         until_closed = portal.submit(trio.sleep_forever)
         until_closed.add_done_callback(lambda _: None if portal.is_exiting else _unbind_all())
     return portal
+
+
+def refresh_bindings() -> None:
+    """Empty the proxies if their portal belongs to the parent process, or if an exit handler needs them after
+    the portal has closed. Daemon threads must not take new locks then, so they do not cause that."""
+    detect_fork()
+    portal = _shared.get("portal")
+    if portal is not None and portal.is_exiting and portal.has_exited and _runs_exit_handlers():
+        _unbind_all()
+
+
+def _runs_exit_handlers() -> bool:
+    return threading.current_thread() is threading.main_thread() and not sys.is_finalizing()
 
 
 class Binding:
@@ -48,7 +65,13 @@ class PortalClient(LazyClient):
 
     def __init__(self, template: LazyClient) -> None:
         vars(self).update(vars(template))  # its state is per trio run, and each portal has its own run
+        self.template: Final = template
+        """Keeps the settings for later portals. It shares `_options` with this client."""
         self._client: Client | None = None
+
+    def set_hosts(self, hosts: Hosts) -> None:
+        super().set_hosts(hosts)
+        self.template.hosts = self.hosts
 
     def _current(self) -> Client:
         return self._client or shared_portal().call_sync(self._start)
@@ -85,5 +108,4 @@ def _unbind_all() -> None:
         proxy._blocks, proxy._attribute_proxies = blocks, attributes
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_unbind_all)
+call_after_fork(_unbind_all)

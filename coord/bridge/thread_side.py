@@ -412,6 +412,7 @@ def _with_timeout(signature: inspect.Signature) -> inspect.Signature:
 
 
 def _enter(self: Proxy) -> Any:
+    self._refresh_binding()
     thread = threading.current_thread()
     block: Block[Any] = Block(self._portal, lambda: self._real, owner=thread)
     entry = OpenBlock(thread, block, id(sys._getframe(1)))
@@ -462,6 +463,7 @@ def _exiting_block(blocks: list[OpenBlock], frame: FrameType) -> OpenBlock:
 
 
 def _next(self: Proxy) -> Any:
+    self._refresh_binding()
     if (unread := take_unread(self)) is not END:
         return unread
     if isinstance(self._real, Events) and _only_ctrl_c_interrupts():

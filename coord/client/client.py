@@ -30,6 +30,7 @@ import trio
 
 from coord.client.compound_operations import read_or_watch
 from coord.client.connection.connector import Connector
+from coord.client.connection.fork_check import detect_fork
 from coord.client.connection.hosts import (
     Host,
     HostProvider,
@@ -427,6 +428,7 @@ def connect(
     Raises `BadArguments` if `hosts` is invalid, and `ConfigError` if a file for `tls` is unusable. Entering
     raises `AuthFailed`, `LocalServerFailed` or `trio.TooSlowError`.
     """
+    detect_fork()
     start_timeout = _choose_start_timeout(seconds_of(start_timeout), seconds_of(patience))
     hosts, timeout = connect_string(hosts), seconds_of(timeout)
     addresses, chroot = parse_connect_string(hosts)

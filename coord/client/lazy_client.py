@@ -57,6 +57,20 @@ class LazyClient(Client):
             self._running.set(running)
         return running[0]
 
+    def set_hosts(self, hosts: Hosts) -> None:
+        """Use these servers from now on, as `Client.set_hosts` does. Forked children use them, too."""
+        checked = connect(self.hosts)
+        checked.set_hosts(hosts)  # validates them without connecting
+        self.hosts = checked.hosts
+        if trio.lowlevel.in_trio_run() and (running := self._running.get()) is not None:
+            running[0].set_hosts(self.hosts)
+
+    async def add_auth(self, scheme: str, credentials: bytes | str) -> None:
+        """Add credentials, as `Client.add_auth` does. If they are accepted, forked children use them."""
+        await super().add_auth(scheme, credentials)
+        if (scheme, credentials) not in self._options["auth"]:
+            self._options["auth"] += ((scheme, credentials),)
+
     async def __aenter__(self) -> Self:
         """Wait for the first session. Entering is optional, and leaving closes the client."""
         client = self._current()

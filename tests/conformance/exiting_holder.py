@@ -12,9 +12,6 @@ import json
 import sys
 from datetime import datetime
 
-from coord.bridge.portal import Portal
-from tests.conformance.adapters import ADAPTERS
-from tests.conformance.flavors import FLAVORS
 from tests.support.waiting import wait_until
 
 SESSION_SECONDS = 1000
@@ -28,6 +25,10 @@ def main(flavor_name, hosts, paths, server_time):
         print(session_id, flush=True)
         sys.stdin.read()
         print(json.dumps({name: entry.running and not entry.handle.lost for name, entry in entries.items()}))
+
+    from coord.bridge.portal import Portal  # this import registers coord's handler
+    from tests.conformance.adapters import ADAPTERS
+    from tests.conformance.flavors import FLAVORS
 
     flavor = FLAVORS[flavor_name](Portal().start() if flavor_name == "trio" else None)
 

@@ -3,13 +3,26 @@
 A fork copies the client's socket and session state, but not the tasks that keep the session alive, so the
 child must not use them. An object stores `this_process()` when it is created, and compares it by identity
 later.
+
+A program that embeds Python, such as uWSGI, may fork without calling Python's fork handlers. `detect_fork`
+notices that by the process id. Code calls it before it creates a client, or uses one that survives a fork.
 """
 
 from __future__ import annotations
 
 import os
+import threading
+from collections.abc import Callable
+from typing import Final
+
+import trio
+
+from coord.signal_safe import call_locked
 
 _process = object()
+_pid = os.getpid()
+_handlers: Final[list[Callable[[], None]]] = []
+_locks: Final[dict[int, threading.RLock]] = {}  # by process id, because a child may inherit a held lock
 
 
 def this_process() -> object:
@@ -17,10 +30,37 @@ def this_process() -> object:
     return _process
 
 
-def _renew_token() -> None:
-    global _process
+def call_after_fork(handler: Callable[[], None]) -> None:
+    """Call `handler` in each forked child. It is called again if Ctrl-C interrupts it."""
+    _handlers.append(handler)
+
+
+def detect_fork() -> None:
+    """If this process was forked without the fork handlers, call them. Other threads wait for that."""
+    if _pid != os.getpid():
+        call_locked(_locks.setdefault(os.getpid(), threading.RLock()), _handle_unannounced_fork)
+
+
+def _handle_unannounced_fork() -> None:
+    if _pid != os.getpid():  # another thread may have been faster
+        _discard_trio_workers()
+        _handle_fork()
+
+
+def _discard_trio_workers() -> None:
+    """trio's fork handler has not run either, so trio would pass its next jobs, such as host name lookups, to
+    idle worker threads that exist only in the parent. An empty job for each thread uses these workers up."""
+    for _ in range(threading.active_count() - 1):
+        trio.lowlevel.start_thread_soon(lambda: None, lambda _: None)
+
+
+def _handle_fork() -> None:
+    global _process, _pid
     _process = object()
+    for handler in _handlers:
+        handler()
+    _pid = os.getpid()  # last, so that no other thread continues before the handlers have finished
 
 
 if hasattr(os, "register_at_fork"):  # Windows has no forks
-    os.register_at_fork(after_in_child=_renew_token)
+    os.register_at_fork(after_in_child=_handle_fork)

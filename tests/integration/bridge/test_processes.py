@@ -29,7 +29,9 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[3]
 
 BEGIN = """
-import os, sys, threading, time
+import atexit, os, sys, threading, time
+after_coord = []  # these exit handlers are registered before coord's, and so run later
+atexit.register(lambda: [handler() for handler in after_coord])
 import coord.bridge.portal
 from coord import blocking
 coord.bridge.portal.CLOSE_SECONDS = 3600  # a slow close may finish, and a needless wait hangs the test
@@ -526,10 +528,10 @@ told.acquire()
 def test_grants_are_lost_when_the_exit_releases_them(server: EmbeddedServer, zk: Client) -> None:
     """Daemon threads keep running during the exit handlers that were registered before coord's."""
     text = """
-import asyncio, atexit
+import asyncio
 from coord import aio
 grants, holding = [], threading.Semaphore(0)
-atexit.register(lambda: say(*(grant.lost for grant in grants)))
+after_coord.append(lambda: say(*(grant.lost for grant in grants)))
 def work(grant):
     grants.append(grant)
     holding.release()

@@ -177,3 +177,24 @@ def test_the_wrong_flavor_is_rejected(world):
         blocking.Lock(aio.LazyClient(world.hosts), "/lock")
     with pytest.raises(RuntimeError, match="only works with trio"):
         asyncio.run(coord.LazyClient(world.hosts).exists("/"))
+
+
+def test_the_next_trio_run_keeps_the_hosts_and_credentials(coord_server):
+    zk = coord.LazyClient("127.0.0.1:1")
+    zk.set_hosts(coord_server.connect_string)
+    with pytest.raises(coord.BadArguments, match="chroot cannot be changed"):
+        zk.set_hosts(f"{coord_server.connect_string}/other")
+    trio.run(zk.add_auth, "digest", "me:secret")
+    with pytest.raises(coord.AuthFailed):
+        trio.run(zk.add_auth, "unknown", "x")
+    assert "digest" in [identity.scheme for identity in trio.run(zk.who_am_i)]
+
+
+def test_set_hosts_moves_a_running_client(coord_ensemble):
+    first, second, _ = coord_ensemble.members
+    zk = blocking.LazyClient(first.connect_string)
+    zk.create("/mine", ephemeral=True)
+    zk.set_hosts(second.connect_string)
+    first.stop()
+    assert zk.hosts == second.connect_string
+    assert zk.ephemerals(timeout=WAIT_SECONDS) == ["/mine"]

@@ -158,7 +158,7 @@ def once(
 
 
 @cli.command()
-@click.option("--start", "action", flag_value="start", help="Run the job at PATH now.")
+@click.option("--start", "action", flag_value="start", help="Run the job at PATH now (not for `coord once`).")
 @click.option("--pause", "action", flag_value="pause", help="Pause the job: no run starts until --resume.")
 @click.option(
     "--resume",

@@ -1,6 +1,6 @@
 """The child process that builds a snapshot by applying the closed log segments to the previous snapshot.
 
-`background_process` runs it, so the server neither pauses nor doubles its memory. The request is
+`background_process` runs it, so the server does not pause. It needs a copy of the state. The request is
 ``{"directory", "segments": [[path, first, last], …], "expected": [zxid, fingerprint], "keep"}``, and the
 reply is ``{"zxid", "fingerprint", "entries", "oldest"}``.
 

@@ -28,6 +28,7 @@ def test_a_job_is_started_and_paused(page: Any, address: str, hosts: str, zk: An
         page.goto(f"{address}#/jobs")
         row = page.locator(".timetable", has_text=root).get_by_role("row", name="report")
         expect(row).to_contain_text("none yet")
+        expect(row).to_contain_text("every 1000000000s")
         row.get_by_role("button", name="Start now").click()
         wait_until(ended.is_set, "the job runs")
         expect(row).to_contain_text("done by host7")

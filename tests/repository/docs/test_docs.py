@@ -214,12 +214,19 @@ NEEDS_NO_ENTRY = {
     "linked",
     # These need no action.
     "cannot read the saved member list",
+    "shutting down",
     "the last task of",
     "this member was removed from the ensemble and is shutting down",
-    # These say what to do.
+    # These give their reason, or say what to do.
+    "cannot run the job",
     "contradicts",
+    "could not update the data of",
     "every user of this machine can read",
     "is ignored",
+    "revoked certificates are accepted",
+    "skipped the run of",
+    "skipped the runs of",
+    "this beat is not the leader of",
 }
 """The beginnings of the messages that the troubleshooting pages omit on purpose."""
 

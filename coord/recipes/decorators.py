@@ -17,6 +17,7 @@ from uuid import UUID
 
 from coord import Client
 from coord.callbacks import check_synchronous
+from coord.recipes.base.call_binding import ADVICE, Call, CallBinder
 from coord.recipes.base.names import checked_path
 from coord.recipes.lock import Lock
 from coord.recipes.semaphore.declared_limit import DeclaredLimit
@@ -64,29 +65,69 @@ def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, 
 
     def decorate(fn: F) -> F:
         _check_function(fn, api, for_threads=module == "coord.blocking")
-        signature = inspect.signature(fn)
-        _check_path(path, signature, api)
-
-        def path_of(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-            if isinstance(path, str) and "{" not in path and "}" not in path:  # it needs no arguments
-                return path
-            call = signature.bind(*args, **kwargs)
-            call.apply_defaults()
-            if callable(path):
-                return path(*call.args, **call.kwargs)
-            return _PathFormatter().vformat(path, (), call.arguments)
+        _check_path(path, inspect.signature(fn), api)
+        resolve = _resolver(fn, path)
 
         def guarded(*args: Any, **kwargs: Any) -> Any:
-            with construct(path_of(args, kwargs)).acquire(**acquire_options):
-                return _checked_result(fn(*args, **kwargs), api)
+            call_path, call = resolve(args, kwargs)
+            with construct(call_path).acquire(**acquire_options), call:
+                return _checked_result(fn(*call.args, **call.kwargs), api)
 
         async def guarded_async(*args: Any, **kwargs: Any) -> Any:
-            async with construct(path_of(args, kwargs)).acquire(**acquire_options):
-                return _checked_result(await fn(*args, **kwargs), api)
+            call_path, call = resolve(args, kwargs)
+            async with construct(call_path).acquire(**acquire_options):
+                with call:
+                    return _checked_result(await fn(*call.args, **call.kwargs), api)
 
         return cast(F, functools.wraps(fn)(guarded if module == "coord.blocking" else guarded_async))
 
     return decorate
+
+
+def _resolver(fn: Callable[..., Any], path: Any) -> Callable[[Any, Any], tuple[Any, Call]]:
+    """Return a function that turns a caller's arguments into the path and the call of `fn`."""
+    if isinstance(path, str) and "{" not in path and "}" not in path:  # it needs no arguments
+        return lambda args, kwargs: (path, Call(args, kwargs))
+    signature = inspect.signature(fn)
+    names = _names_for_function(path, signature) if callable(path) else _names_in(path)
+    binder = CallBinder(fn, signature.parameters if callable(path) else _names_in(path))
+
+    def resolve(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Call]:
+        bound, call = binder.bind(args, kwargs)
+        if names is None:
+            return path(*bound.args, **bound.kwargs), call
+        if missing := [name for name in names if name not in bound.arguments]:
+            raise TypeError(f"the path needs the argument {missing[0]!r}, which is missing: {ADVICE}")
+        if callable(path):
+            return path(**bound.arguments), call
+        return _PathFormatter().vformat(path, (), bound.arguments), call
+
+    return resolve
+
+
+def _names_in(path: str) -> list[str]:
+    """Return the parameters that the fields of a format string refer to."""
+    fields = (field for _, field, _, _ in Formatter().parse(path) if field is not None)
+    return [re.split(r"[.\[]", field)[0] for field in fields]
+
+
+def _names_for_function(path: Callable[..., Any], signature: inspect.Signature) -> list[str] | None:
+    """Return the parameters that a path function takes by name, or None if it must take them by position."""
+    try:
+        path_signature = inspect.signature(path)
+        path_signature.bind(**signature.parameters)
+    except (TypeError, ValueError):  # the names differ, or a function that is written in C has no signature
+        return None
+    if any(map(_is_variadic, signature.parameters.values())):
+        return None
+    parameters = path_signature.parameters.values()
+    names = [parameter.name for parameter in parameters if not _is_variadic(parameter)]
+    takes_var_args = any(parameter.kind is parameter.VAR_POSITIONAL for parameter in parameters)
+    return None if takes_var_args or not signature.parameters.keys() >= set(names) else names
+
+
+def _is_variadic(parameter: inspect.Parameter) -> bool:
+    return parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
 
 
 def _check_function(fn: Callable[..., Any], api: str, *, for_threads: bool) -> None:
@@ -114,9 +155,9 @@ def _check_path(path: object, signature: inspect.Signature, api: str) -> None:
         return
     parts = list(Formatter().parse(path))
     checked_path("".join(text if field is None else f"{text}{{{field}}}" for text, field, _, _ in parts))
-    for _, field, _, _ in parts:
-        if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
-            raise ValueError(f"{{{field}}} in {path!r} must name one of the parameters {signature}")
+    for name in _names_in(path):
+        if name not in signature.parameters:
+            raise ValueError(f"{{{name}}} in {path!r} must name one of the parameters {signature}")
 
 
 class _PathFormatter(Formatter):

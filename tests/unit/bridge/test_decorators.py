@@ -6,7 +6,7 @@ import asyncio
 import inspect
 from contextlib import contextmanager
 from datetime import UTC, date, datetime
-from functools import wraps
+from functools import lru_cache, wraps
 from types import SimpleNamespace
 from uuid import UUID
 
@@ -206,3 +206,89 @@ def test_znode_names_never_change(text, name):
 def test_znode_name_requires_a_string():
     with pytest.raises(TypeError, match="requires a string, got 7"):
         blocking.znode_name(7)
+
+
+def with_session(fn):
+    return wraps(fn)(lambda *args, **kwargs: fn("session", *args, **kwargs))
+
+
+def transparent(fn):
+    return wraps(fn)(lambda *args, **kwargs: fn(*args, **kwargs))
+
+
+@pytest.mark.parametrize("path", ["/o/{order}", lambda order, **_: f"/o/{order}"], ids=["text", "function"])
+def test_a_function_never_runs_under_the_path_of_a_shifted_argument(zk, path):
+    @blocking.with_lock(zk, path)
+    @with_session
+    def pay(session, order=0, note=""):
+        return order, held(zk)
+
+    assert pay(order=13, note="gift") == (13, ["/o/13"])
+    for args in [(13,), (13, "gift")]:
+        with pytest.raises(TypeError, match="pass the arguments by keyword"):
+            pay(*args)
+
+
+def test_shifted_arguments_in_asyncio(world):
+    @aio.with_lock(aio.LazyClient(world.hosts), "/o/{order}")
+    @with_session
+    async def pay(session, order, note=""):
+        return order
+
+    assert asyncio.run(pay(order=13)) == 13
+    for args in [(13,), (13, "gift")]:
+        with pytest.raises(TypeError, match="pass the arguments by keyword"):
+            asyncio.run(pay(*args))
+
+
+def test_other_wrappers_that_change_the_arguments(zk):
+    def pay(session, order, note=""):
+        return order, held(zk)
+
+    def pay_all(session, order, *notes):
+        pytest.fail("it ran")
+
+    def refund(order, note=""):
+        pytest.fail("it ran")
+
+    locked = blocking.with_lock(zk, "/o/{order}")
+    explicit = wraps(pay)(lambda order, note="": pay("session", order, note))
+    assert locked(explicit)(13, "gift") == (13, ["/o/13"])
+    for wrapper in (wraps(pay)(lambda *args: pay("session", *args)), with_session(pay_all)):
+        with pytest.raises(TypeError, match="keyword"):
+            locked(wrapper)(13, "gift", *(["card"] if wrapper.__wrapped__ is pay_all else []))
+    drops_one = wraps(refund)(lambda request, *args, **kwargs: refund(*args, **kwargs))
+    with pytest.raises(TypeError, match="'order'"):
+        locked(drops_one)("request", 13)
+
+
+@pytest.mark.parametrize("decorator", [transparent, lru_cache(0), contextmanager(generate)()], ids=range(3))
+def test_a_decorator_that_passes_its_arguments_on_accepts_every_call(zk, decorator):
+    class Shop:
+        @blocking.with_lock(zk, "/o/{order}")
+        @decorator
+        def pay(self, user, order, note=""):
+            return user, order, held(zk)
+
+        @blocking.with_lock(zk, "/o/{order}")
+        @decorator
+        def ship(self, order, *items):
+            return items, held(zk)
+
+    shop = Shop()
+    calls = shop.pay("me", 13), shop.pay("me", 13, "gift"), shop.pay("me", order=13)
+    assert calls == (("me", 13, ["/o/13"]),) * 3
+    assert shop.ship(13, "a", "b") == (("a", "b"), ["/o/13"])
+
+
+@pytest.mark.parametrize(
+    "path",
+    [lambda order, user: f"/o/{order}", lambda order, **_: f"/o/{order}", lambda who, what: f"/o/{what}"],
+    ids=["other order", "some names", "other names"],
+)
+def test_a_path_function_gets_the_arguments_that_it_names(zk, path):
+    @blocking.with_lock(zk, path)
+    def pay(user, order):
+        return held(zk)
+
+    assert pay("me", 13) == pay(order=13, user="me") == ["/o/13"]

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from contextvars import Context
 from typing import Any, Final
-from weakref import WeakValueDictionary
+from weakref import WeakSet, WeakValueDictionary
 
 import trio
 
@@ -26,14 +26,32 @@ from coord.client.connection.hosts import Hosts
 
 _proxies: Final[WeakValueDictionary[int, Any]] = WeakValueDictionary()  # the rebindable proxies, by id
 _shared: Final[dict[str, Portal]] = {}  # their portal; `setdefault` gives racing threads the same value
+_watched_portals: Final[WeakSet[Portal]] = WeakSet()
 
 
 def shared_portal() -> Portal:
     if (portal := _shared.get("portal")) is None:
         portal = _shared.setdefault("portal", default_portal())
-        until_closed = portal.submit(trio.sleep_forever)
-        until_closed.add_done_callback(lambda _: None if portal.is_exiting else _unbind_all())
+        if portal not in _watched_portals:
+            _watched_portals.add(portal)
+            portal.submit(trio.sleep_forever).add_done_callback(lambda _: _on_closed(portal))
     return portal
+
+
+def _on_closed(portal: Portal) -> None:
+    if portal is _shared.get("portal") and not portal.is_exiting:
+        _abandon_portal()
+
+
+def restart_lazy_clients() -> None:
+    """Close the sessions of all lazy clients, and bind them to the default portal at their next use."""
+    detect_fork()
+    portal = _shared.get("portal")
+    if portal is not None and portal.is_usable:
+        for proxy in _live_proxies():
+            if isinstance(client := proxy._binding.built.get("real"), PortalClient):
+                portal.call(client.retire)
+    _unbind_all()
 
 
 def refresh_bindings() -> None:
@@ -42,7 +60,7 @@ def refresh_bindings() -> None:
     detect_fork()
     portal = _shared.get("portal")
     if portal is not None and portal.is_exiting and portal.has_exited and _runs_exit_handlers():
-        _unbind_all()
+        _abandon_portal()
 
 
 def _runs_exit_handlers() -> bool:
@@ -64,10 +82,12 @@ class PortalClient(LazyClient):
     """A lazy client for one portal. Any thread can reach its connection, as the fast path requires."""
 
     def __init__(self, template: LazyClient) -> None:
-        vars(self).update(vars(template))  # its state is per trio run, and each portal has its own run
+        vars(self).update(vars(template))
+        self._running = trio.lowlevel.RunVar("client", None)  # a restart can stay in the same trio run
         self.template: Final = template
         """Keeps the settings for later portals. It shares `_options` with this client."""
         self._client: Client | None = None
+        self._block: Block[Client] | None = None
 
     def set_hosts(self, hosts: Hosts) -> None:
         super().set_hosts(hosts)
@@ -77,10 +97,21 @@ class PortalClient(LazyClient):
         return self._client or shared_portal().call_sync(self._start)
 
     def _start(self) -> Client:
-        client = self._client = super()._current()
-        # When the portal closes, it marks the grants of the clients in its blocks as lost.
-        Context().run(lambda: Block(shared_portal(), lambda: nullcontext(client)).enter())
-        return client
+        if self._client is None:  # another thread may have been faster
+            self._client = super()._current()
+            Context().run(self._enter_block, self._client)
+        return self._client
+
+    def _enter_block(self, client: Client) -> None:
+        """When the portal closes, it marks the grants of the clients in its blocks as lost."""
+        self._block = Block(shared_portal(), lambda: nullcontext(client))
+        self._block.enter()
+
+    async def retire(self) -> None:
+        """Close the client, and remove it from a portal that keeps running."""
+        await self.aclose()
+        if self._block is not None:
+            self._block.exit(None)
 
 
 def make_rebindable(proxy: Any, build: Callable[[], object]) -> None:
@@ -96,16 +127,26 @@ def _unbind(proxy: Any, binding: Binding) -> None:
     proxy._binding = binding
 
 
-def _unbind_all() -> None:
-    if (portal := _shared.pop("portal", None)) is not None:
+def _live_proxies() -> list[Any]:
+    return [proxy for reference in _proxies.valuerefs() if (proxy := reference()) is not None]
+
+
+def _abandon_portal() -> None:
+    """Empty the proxies, because their portal has closed or belongs to the parent process."""
+    if (portal := _shared.get("portal")) is not None:
         for block in portal.blocks:
             if isinstance(block, Block):
                 block.caller.has_ended = True  # it no longer counts for reentrancy
-    for proxy in [alive for reference in _proxies.valuerefs() if (alive := reference()) is not None]:
+    _unbind_all()
+
+
+def _unbind_all() -> None:
+    _shared.pop("portal", None)
+    for proxy in _live_proxies():
         blocks, attributes = proxy._blocks, proxy._attribute_proxies
         _unbind(proxy, proxy._binding)
         # A child may still leave its parent's blocks, and must not mistake one of its own for them.
         proxy._blocks, proxy._attribute_proxies = blocks, attributes
 
 
-call_after_fork(_unbind_all)
+call_after_fork(_abandon_portal)

@@ -6,7 +6,8 @@ system task. That client is never replaced within a run, so a recipe cannot move
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Self
 
 import trio
@@ -57,12 +58,29 @@ class LazyClient(Client):
             self._running.set(running)
         return running[0]
 
+    def _running_here(self) -> tuple[Client, trio.Event] | None:
+        return self._running.get() if trio.lowlevel.in_trio_run() else None
+
+    @contextmanager
+    def _redirected(self, hosts: Hosts, options: dict[str, Any]) -> Iterator[None]:
+        """Act as a new client with other settings during the block. This serves `coord.testing.redirect`."""
+        replacement = vars(LazyClient(hosts, **(self._options | options)))
+        original = {name: vars(self)[name] for name in replacement}
+        vars(self).update(replacement)
+        try:
+            yield
+        finally:
+            if (running := self._running_here()) is not None:
+                _, closing = running
+                closing.set()
+            vars(self).update(original)
+
     def set_hosts(self, hosts: Hosts) -> None:
         """Use these servers from now on, as `Client.set_hosts` does. Forked children use them, too."""
         checked = connect(self.hosts)
         checked.set_hosts(hosts)  # validates them without connecting
         self.hosts = checked.hosts
-        if trio.lowlevel.in_trio_run() and (running := self._running.get()) is not None:
+        if (running := self._running_here()) is not None:
             running[0].set_hosts(self.hosts)
 
     async def add_auth(self, scheme: str, credentials: bytes | str) -> None:

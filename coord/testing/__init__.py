@@ -18,6 +18,9 @@ Synopsis::
     with server_in_thread() as server:  # for tests without trio; all methods are plain calls
         server.expire_session(kazoo_client)
 
+    with redirect(app.zk, server.connect_string):  # an application's module-level LazyClient
+        ...
+
 With pytest, use the fixtures of `pytest_coord`. To read the code, start with the module ``embedded``.
 """
 
@@ -27,6 +30,7 @@ from coord.testing.conformance import check_recipe
 from coord.testing.embedded import EmbeddedServer, embedded_server
 from coord.testing.ensemble import EmbeddedEnsemble, EmbeddedMember, embedded_ensemble
 from coord.testing.processes import LocalEnsemble, LocalServer, local_ensemble
+from coord.testing.redirection import redirect
 from coord.testing.threads import (
     EnsembleHandle,
     MemberHandle,
@@ -51,5 +55,6 @@ __all__ = [
     "embedded_server",
     "ensemble_in_thread",
     "local_ensemble",
+    "redirect",
     "server_in_thread",
 ]

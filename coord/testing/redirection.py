@@ -1,0 +1,36 @@
+"""`redirect`: points an application's module-level `LazyClient` at a test server."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from coord import Hosts, LazyClient
+from coord.bridge.proxy import Proxy
+from coord.bridge.rebinding import PortalClient, restart_lazy_clients
+
+
+@contextmanager
+def redirect(zk: object, hosts: Hosts, **options: Any) -> Iterator[None]:
+    """Make the `LazyClient` `zk`, its recipes and its decorated functions use `hosts` during the block.
+
+    `hosts` replaces the whole connect string, including its chroot. `options` replace those of the
+    constructor, as in ``tls=None``. The block has a session of its own, which is closed at its end.
+
+    With `coord.blocking` and `coord.aio`, every `LazyClient` of the process starts afresh when the block
+    begins and when it ends, as it does after a fork: it loses its session, and its recipes are reset.
+    """
+    real = zk._real if isinstance(zk, Proxy) else zk
+    if isinstance(real, PortalClient):
+        try:
+            with real.template._redirected(hosts, options):
+                restart_lazy_clients()
+                yield
+        finally:
+            restart_lazy_clients()
+    elif isinstance(real, LazyClient):
+        with real._redirected(hosts, options):
+            yield
+    else:
+        raise TypeError(f"redirect expects a LazyClient, got {zk!r}: pass other clients' hosts to `connect`")

@@ -43,8 +43,8 @@ from coord.bridge.portal import Portal
 from coord.bridge.proxied_names import PROXIED
 from coord.bridge.rebinding import Binding, PortalClient, make_rebindable, refresh_bindings, shared_portal
 from coord.callbacks import check_synchronous
-from coord.client.connection.fork_check import detect_fork
 from coord.errors import NOT_PICKLABLE, ClientClosed
+from coord.fork_check import detect_fork
 from coord.proxy_markers import async_callbacks_of, internal_members_of
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.fence import FencedTransaction

@@ -30,7 +30,6 @@ import trio
 
 from coord.client.compound_operations import read_or_watch
 from coord.client.connection.connector import Connector
-from coord.client.connection.fork_check import detect_fork
 from coord.client.connection.hosts import (
     Host,
     HostProvider,
@@ -57,6 +56,7 @@ from coord.client.protocol.requests import (
 from coord.client.protocol.session import Session
 from coord.client.watching import Events, Node, States, Watch
 from coord.errors import AuthFailed, BadArguments
+from coord.fork_check import detect_fork
 from coord.security.tls_settings import TlsSettings
 from coord.values import Duration, bytes_of, seconds_of
 from coord.wire.records import (

@@ -2,5 +2,5 @@
 
 Start with `connector`. `hosts` chooses the server, and `transport`, `direct_read` and `tls` move the bytes.
 `probes`, `outage` and `tls_errors` diagnose failed connections. `session_guard` cancels code before its
-session can expire. `session_handoff` and `fork_check` keep two clients from using one session.
+session can expire. `session_handoff` keeps two clients from using one session.
 """

@@ -27,7 +27,6 @@ from typing import Final, NoReturn
 import trio
 
 from coord.client.connection.direct_read import DirectReader, ReadOwnership
-from coord.client.connection.fork_check import this_process
 from coord.client.connection.hosts import LOCAL_PORT, Address, Host, HostProvider, OpenStream
 from coord.client.connection.outage import Outage
 from coord.client.connection.probes import CONNECTION_ERRORS, find_read_write_server, query_last_zxids
@@ -57,6 +56,7 @@ from coord.errors import (
     SessionExpired,
     error_of,
 )
+from coord.fork_check import this_process
 from coord.signal_safe import Scheduler, current_scheduler
 from coord.urgent_warning import warn
 from coord.wire.client_names import name_of_process

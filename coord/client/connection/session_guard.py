@@ -41,10 +41,10 @@ from typing import Final
 import trio
 from trio_util import AsyncValue
 
-from coord.client.connection.fork_check import this_process
 from coord.client.protocol.calls import SessionHandle, SessionState
 from coord.client.protocol.session import Session
 from coord.errors import ForkedClient, SessionExpired
+from coord.fork_check import this_process
 from coord.proxy_markers import internal_members
 from coord.signal_safe import Scheduler, call_locked, current_scheduler
 from coord.wire.records import in_hex

@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from coord.client.connection.fork_check import this_process
+from coord.fork_check import this_process
 from coord.signal_safe import Scheduler, current_scheduler
 
 _newest: Final[WeakValueDictionary[tuple[int, bytes], SessionHandoff]] = WeakValueDictionary()

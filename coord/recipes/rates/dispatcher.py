@@ -25,6 +25,7 @@ from coord.recipes.base.background_task import unwrap_group
 from coord.recipes.base.contender_names import KAZOO
 from coord.recipes.base.contender_queue import ContenderQueue
 from coord.recipes.base.grant import OwnZnode, release_znode
+from coord.recipes.base.run_dict import RunDict
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.rates.pending_calls import Call, PendingCalls
 from coord.recipes.rates.permit_log import BUCKETS, PermitLog, Settings, Snapshot
@@ -35,16 +36,7 @@ TICKETS_MAX: Final = 4
 PAUSE_SECONDS_MAX: Final = 0.1
 """The longest pause between two writes for attempts."""
 
-_busy = trio.lowlevel.RunVar[dict[tuple[Client, Settings], "Dispatcher"]]("busy dispatchers")
-
-
-def _busy_dispatchers() -> dict[tuple[Client, Settings], Dispatcher]:
-    """Return the dispatchers of this trio run that have pending calls."""
-    try:
-        return _busy.get()
-    except LookupError:
-        _busy.set({})
-        return _busy.get()
+_busy = RunDict[tuple[Client, Settings], "Dispatcher"]("dispatchers that have pending calls")
 
 
 @dataclass(eq=False, slots=True)
@@ -73,7 +65,7 @@ class Dispatcher:
 
     def shared(self) -> Dispatcher:
         """Return the equivalent dispatcher that has pending calls, or this one if there is none."""
-        return _busy_dispatchers().get((self._zk, self._settings), self)
+        return _busy.current.get((self._zk, self._settings), self)
 
     # -- the caller's side ----------------------------------------------------------------------------
 
@@ -103,7 +95,7 @@ class Dispatcher:
             self._waiting, serve = calls, self._serve_waiting
         else:
             self._attempts, serve = calls, self._serve_attempts
-        _busy_dispatchers()[self._zk, self._settings] = self
+        _busy.current[self._zk, self._settings] = self
         trio.lowlevel.spawn_system_task(_run, calls, serve, context=copy_context())
         return calls
 
@@ -120,7 +112,7 @@ class Dispatcher:
 
     def _on_close(self) -> None:
         if not self._waiting and not self._attempts:
-            _busy_dispatchers().pop((self._zk, self._settings), None)
+            _busy.current.pop((self._zk, self._settings), None)
         self._defer_refund()
 
     def _defer_refund(self) -> None:

@@ -98,6 +98,21 @@ class Semaphore(Lock):
     def make(self):
         return self.api.Semaphore(self.zk, self.path, **self.pick("data", "layout", "acl", limit=1))
 
+    async def keep_using(self):
+        semaphore = self.make()
+
+        async def hold(handle):
+            async with semaphore:
+                await self.body(handle)
+
+        if self.options.get("is_decorated"):
+            hold = self.api.with_semaphore(self.zk, self.path, self.options["limit"])(self.body)
+        while True:
+            await hold(None)
+
+    async def set_limit(self):
+        await self.api.Semaphore(self.zk, self.path).set_limit(self.options["limit"])
+
 
 class Lease(Adapter):
     recipe = "Lease"
@@ -148,6 +163,11 @@ class RateLimiter(Adapter):
 
     async def use(self):
         await self.body(await self.make().acquire(**self.pick("permits", "timeout")))
+
+    async def keep_using(self):
+        limiter = self.make()
+        while True:
+            await self.body(await limiter.acquire())
 
     async def occupy(self):
         async with self.api.Lock(self.zk, f"{self.path}/waiters", b"1") as grant:  # a waiter that hangs
@@ -228,6 +248,18 @@ class Timetable(Holder):
 
     async def use(self):
         await self.make_with_job().run()
+
+    async def keep_failing(self):
+        async def fail(run):
+            self.record(run)
+            raise ZeroDivisionError
+
+        self.options["function"] = fail
+        await self.use()
+
+    async def answer_is_busy(self):
+        """Tell whether the job has a run that has not ended."""
+        await self.body((await self.make().jobs())[0].run is not None)
 
     async def allow(self):
         """Request a run. The job exists only after a worker has started."""

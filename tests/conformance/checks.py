@@ -51,6 +51,7 @@ class Rule(Enum):
     EXPIRY = "After a session expires, the recipe restores itself or raises, and its state is true meanwhile."
     RESTART = "A restarted participant that has a name is counted once."
     RESTART_COST = "A restart of a participant or of the server costs only what it must."
+    LIMITS = "A changed limit takes effect as documented, in both directions, for running and new processes."
     ARGUMENTS = "Arguments are validated before any side effect, and an iterable is consumed once."
     WAITING = "A long wait says what it waits for, and churn cannot stall it indefinitely."
     LAYOUTS = "Beside kazoo or Curator on the same path, a recipe interoperates or raises `LayoutConflict`."

@@ -6,7 +6,9 @@ from functools import partial
 
 from coord import SessionState
 from coord.testing.scene import SESSION_SECONDS, STEP_SECONDS
+from tests.conformance import adapters
 from tests.conformance.checks import BRIDGED, Rule, check
+from tests.unit.recipes.wall_clocks import virtual_wall_clocks
 
 MEMBERS, ITEMS, SETTLE_SECONDS = 4, range(12), 5.0
 
@@ -76,6 +78,24 @@ def peers_get_time_to_return_after_an_outage(scene):
     assert pick() is not None
     scene.advance(SESSION_SECONDS)
     assert pick() is None
+
+
+@check(Rule.RESTART_COST, lambda adapter: adapter is adapters.RateLimiter)
+def permits_keep_their_age(scene):
+    """Each run of a job is a new process, and on ``local:`` also starts a new server."""
+
+    def is_granted_after_a_restart():
+        restart_server(scene)
+        job = scene.start(period=period, timeout=0)
+        scene.wait(lambda: job.entries or job.done, "the answer to the attempt")
+        return bool(job.entries)
+
+    period = 60
+    with virtual_wall_clocks():
+        scene.enter(period=period)
+        assert not is_granted_after_a_restart()
+        scene.advance(period)
+        assert is_granted_after_a_restart()
 
 
 # -- restarts of participants ---------------------------------------------------------------------------

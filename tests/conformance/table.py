@@ -7,7 +7,7 @@ any check must be in `NOT_APPLICABLE`, with the reason.
 from __future__ import annotations
 
 import recipes
-from tests.conformance import restarts  # noqa: F401  # it registers its checks
+from tests.conformance import limits, restarts  # noqa: F401  # they register their checks
 from tests.conformance.adapters import ADAPTERS
 from tests.conformance.checks import CHECKS, Rule
 
@@ -40,6 +40,11 @@ NOT_APPLICABLE = {
         "It does not count its participants. A restarted one waits until its old grant has expired.": """
             ContenderQueue Controller Election Lock MultiLock Once Queue RateLimiter ReadWriteLock Semaphore
             Timetable""",
+    },
+    Rule.LIMITS: {
+        "It has no limit that a program chooses.": """Barrier BrokerRegistry Cache ContenderQueue Controller
+            Counter Discovery DoubleBarrier Election EphemeralNode Lease Lock MultiLock Once Partitioner Party
+            ReadWriteLock ServiceProvider Topics watch_config""",
     },
     Rule.LAYOUTS: {
         "It reads any znodes, and has no layout.": "Cache watch_config",

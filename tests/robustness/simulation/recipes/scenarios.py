@@ -209,7 +209,9 @@ async def rate_limiter(work: Workload) -> None:
         calls.append((began, trio.current_time()))
         work.done["permits"] += 1
 
-    await work.contend(attempt)
+    async with trio.open_nursery() as nursery:
+        for _ in range(3):  # the concurrent calls of a client share their writes
+            nursery.start_soon(work.contend, attempt, 3)
     moments = sorted(moment for call in calls for moment in call)
     for start, end in combinations_with_replacement(moments, 2):
         granted = sum(start <= began and ended <= end for began, ended in calls)

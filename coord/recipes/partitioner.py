@@ -13,7 +13,7 @@ A `Lock` per item ensures that no other member works on it.
   stable for `settle` seconds. If the list keeps changing, the items are divided among the members that stayed
   throughout or restarted only once, so a member in a crash loop cannot block the others.
 - A named or sticky member that joins a working group requests the locks of its share at once, so a rolling
-  restart interrupts only the member that is down. `Roster` decides which members count.
+  restart interrupts only the member that is down. `MemberTracker` decides which members count.
 - When the session is lost, all workers are cancelled, and the member rejoins in the next session.
 
 Synopsis::
@@ -49,9 +49,9 @@ from coord.recipes.base.grant import Grant
 from coord.recipes.base.names import checked_name, invalid_name, stripped_path
 from coord.recipes.errors import LayoutConflict, LockLost
 from coord.recipes.lock import Lock
+from coord.recipes.member_tracker import MemberTracker
 from coord.recipes.party.layout import is_named_shallow_member
 from coord.recipes.party.party import Party
-from coord.recipes.roster import Roster
 from coord.values import Duration, seconds_of
 
 logger = logging.getLogger("recipes")
@@ -174,13 +174,13 @@ class Partitioner:
             except LayoutConflict as error:
                 error.add_note(f"All members need the same `sticky`, and this one has sticky={self._sticky}.")
                 raise
-            roster = Roster(self._settle, self._can_return)
+            tracker = MemberTracker(self._settle, self._can_return)
             while True:
                 await me.present.wait_value(True)
                 await self._wait_for_server()
                 with self._zk.session.guard(Loss.EXPIRED) as guard:  # cancelled when the session expires
                     try:
-                        await self._work_on_share(me.name, worker, roster)
+                        await self._work_on_share(me.name, worker, tracker)
                     except SessionExpired:
                         if not guard.lost:
                             raise
@@ -190,15 +190,15 @@ class Partitioner:
         states = (SessionState.CONNECTED, SessionState.CLOSED, SessionState.AUTH_FAILED)
         await self._zk.session.state.wait_value(lambda state: state in states)
 
-    async def _work_on_share(self, me: str, worker: Worker, roster: Roster) -> None:
+    async def _work_on_share(self, me: str, worker: Worker, tracker: MemberTracker) -> None:
         """Work on our share for the rest of this session."""
         try:
             async with trio.open_nursery() as nursery, self._zk.watch_children(self._party.path) as lists:
                 share = _Share(self._lock_of, worker, nursery)
                 members = await lists.receive() or ()
-                roster.begin_session(members, trio.current_time())
-                nursery.start_soon(self._follow_items, me, roster, share)
-                await self._follow_members(me, lists, roster, share)
+                tracker.begin_session(members, trio.current_time())
+                nursery.start_soon(self._follow_items, me, tracker, share)
+                await self._follow_members(me, lists, tracker, share)
         except BaseExceptionGroup as group:
             failure = unwrap_group(group)
         raise failure  # outside the `except` clause, to preserve its exception chain
@@ -217,42 +217,42 @@ class Partitioner:
         reads = [GetChildren(self._lock_path(item)) for item in nsmallest(SAMPLED_LOCKS, self.items)]
         return any(isinstance(names, list) and names for names in await read_many(self._zk, reads))
 
-    async def _follow_items(self, me: str, roster: Roster, share: _Share) -> NoReturn:
+    async def _follow_items(self, me: str, tracker: MemberTracker, share: _Share) -> NoReturn:
         while True:
             items_changed = self._items_changed
-            can_resume = not roster.counted and self._can_return(me) and await self._is_group_working()
-            if can_resume and not roster.counted:  # the list may have become stable during the read
-                roster.resume()
-            self._update_members(me, roster, share)
+            can_resume = not tracker.counted and self._can_return(me) and await self._is_group_working()
+            if can_resume and not tracker.counted:  # the list may have become stable during the read
+                tracker.resume()
+            self._update_members(me, tracker, share)
             self._allocate(me, share)
             await items_changed.wait()
 
     async def _follow_members(
-        self, me: str, lists: States[tuple[str, ...] | None], roster: Roster, share: _Share
+        self, me: str, lists: States[tuple[str, ...] | None], tracker: MemberTracker, share: _Share
     ) -> NoReturn:
         while True:
-            has_warned = roster.excludes_unstable
-            with trio.move_on_at(roster.deadline):
+            has_warned = tracker.excludes_unstable
+            with trio.move_on_at(tracker.deadline):
                 members = await lists.receive() or ()
-                roster.observe(members, trio.current_time())
-            roster.advance(trio.current_time())
-            if roster.excludes_unstable and not has_warned:
+                tracker.observe(members, trio.current_time())
+            tracker.advance(trio.current_time())
+            if tracker.excludes_unstable and not has_warned:
                 logger.warning(
                     "the members of the partitioner %s keep changing, so only the %d that have "
                     "stayed get items",
                     self.path,
-                    len(roster.counted),
+                    len(tracker.counted),
                 )
-            if self._update_members(me, roster, share):
+            if self._update_members(me, tracker, share):
                 self._allocate(me, share)
 
-    def _update_members(self, me: str, roster: Roster, share: _Share) -> bool:
+    def _update_members(self, me: str, tracker: MemberTracker, share: _Share) -> bool:
         """Copy the counted members to `share`, and return whether they have changed."""
-        if me not in roster.counted:  # the group has not settled, or our znode is being restored
+        if me not in tracker.counted:  # the group has not settled, or our znode is being restored
             return False
-        if roster.counted == share.members:
+        if tracker.counted == share.members:
             return False
-        share.members = roster.counted
+        share.members = tracker.counted
         if others := share.members - self._of_our_kind(share.members):
             logger.warning(
                 "the partitioner %s ignores members with a different value of sticky: %s",

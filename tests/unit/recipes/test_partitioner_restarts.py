@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from coord.recipes.roster import Roster
+from coord.recipes.member_tracker import MemberTracker
 from tests.unit.recipes.faults import TIMEOUT, open_world
 from tests.unit.recipes.test_partitioner import Floor
 from tests.unit.recipes.test_partitioner_sticky import LETTERS, Run
@@ -84,37 +84,37 @@ async def test_a_member_resumes_at_once_in_a_new_session(autojump_clock, sticky)
         assert trio.current_time() - reopened_at < SETTLE
 
 
-def settled_roster(can_return=lambda name: True):
-    roster = Roster(SETTLE, can_return)
-    roster.begin_session("abc", 0)
-    roster.advance(SETTLE)
-    return roster
+def settled_tracker(can_return=lambda name: True):
+    tracker = MemberTracker(SETTLE, can_return)
+    tracker.begin_session("abc", 0)
+    tracker.advance(SETTLE)
+    return tracker
 
 
 def test_an_absent_member_is_dropped_although_the_list_keeps_changing():
-    roster = settled_roster()
-    roster.observe("ab", 10)
-    roster.observe("abd", 13)
-    assert (roster.counted, roster.deadline) == (set("abc"), 15)
-    roster.advance(15)
-    assert (roster.counted, roster.deadline) == (set("ab"), 18)
+    tracker = settled_tracker()
+    tracker.observe("ab", 10)
+    tracker.observe("abd", 13)
+    assert (tracker.counted, tracker.deadline) == (set("abc"), 15)
+    tracker.advance(15)
+    assert (tracker.counted, tracker.deadline) == (set("ab"), 18)
 
 
 def test_without_names_only_a_stable_list_counts():
-    roster = settled_roster(lambda name: False)
-    roster.observe("ab", 10)
-    roster.observe("abd", 13)
-    assert (roster.counted, roster.deadline) == (set("abc"), 18)
-    roster.advance(18)
-    assert roster.counted == set("abd")
+    tracker = settled_tracker(lambda name: False)
+    tracker.observe("ab", 10)
+    tracker.observe("abd", 13)
+    assert (tracker.counted, tracker.deadline) == (set("abc"), 18)
+    tracker.advance(18)
+    assert tracker.counted == set("abd")
 
 
 def test_a_named_member_in_a_crash_loop_is_excluded_until_it_is_stable():
-    roster = settled_roster()
+    tracker = settled_tracker()
     for now in range(10, 50, 4):
-        roster.observe("ab", now)
-        roster.observe("abc", now + 2)
-        assert roster.counted == set("abc" if now < 25 else "ab")
-    assert roster.excludes_unstable
-    roster.advance(roster.deadline)
-    assert (roster.counted, roster.excludes_unstable) == (set("abc"), False)
+        tracker.observe("ab", now)
+        tracker.observe("abc", now + 2)
+        assert tracker.counted == set("abc" if now < 25 else "ab")
+    assert tracker.excludes_unstable
+    tracker.advance(tracker.deadline)
+    assert (tracker.counted, tracker.excludes_unstable) == (set("abc"), False)

@@ -14,7 +14,7 @@ CHURN_SETTLES: Final = 3
 """After this many `settle` periods, a member stops waiting for the list of members to become stable."""
 
 
-class Roster:
+class MemberTracker:
     """One member's view of its group. Members are identified by their znode names.
 
     `can_return` says whether a member may get its position back after a restart. Call `begin_session` with

@@ -168,6 +168,10 @@ class Ensemble(Cluster):
         if not self.is_calm:
             self._require_progress_without(one)
 
+    def _require_progress_despite_lost_packets(self) -> None:
+        self.is_calm = False  # Clients may disconnect, because the faulty leader stalls instead of dying.
+        super()._require_progress_despite_lost_packets()
+
     def _kill_leader(self) -> None:
         """Crash the leader, if all members are serving and the other voters form a quorum."""
         members = self.full_members

@@ -111,7 +111,7 @@ def test_methods_and_constructors_in_threads(zk, kind):
     partitioner = blocking.Partitioner(zk, "/parts", kind("a"))
     assert list(partitioner.items) == ["a"]
     partitioner.set_items(items=kind("b", "c"))
-    assert list(partitioner.items) == ["b", "c"]
+    assert sorted(partitioner.items) == ["b", "c"]
     assert len(blocking.Queue(zk, "/queue", acl=kind(*coord.OPEN_ACL)).put_all(kind("x", "y"))) == 2
 
 

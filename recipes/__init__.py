@@ -7,6 +7,8 @@ coord itself never imports this package, because an application may have its own
 an application imports from `coord.recipes` instead.
 """
 
+from typing import TYPE_CHECKING as _TYPE_CHECKING
+
 # fmt: off
 from coord.recipes import (
     # Locks, semaphores and leases
@@ -42,6 +44,7 @@ from coord.recipes import (
     # Primitives for your own recipes
     Retry, EphemeralNode, ContenderQueue,
 )
+from coord.usage_hints import missing_name_error as _missing_name_error
 
 __all__ = [
     # Locks, semaphores and leases
@@ -78,3 +81,9 @@ __all__ = [
     # Primitives for your own recipes
     "Retry", "EphemeralNode", "ContenderQueue",
 ]
+# fmt: on
+
+if not _TYPE_CHECKING:  # a type checker would accept every name
+
+    def __getattr__(name: str) -> object:
+        raise _missing_name_error(__name__, name, "coord")

@@ -48,6 +48,7 @@ from coord.bridge.proxy import (
 )
 from coord.callbacks import call_async, check_async
 from coord.recipes.base.acquire import Acquirable, AcquireContext
+from coord.usage_hints import WITH_HINT
 
 T = TypeVar("T")
 
@@ -272,9 +273,9 @@ class AsyncioSide(Side):
 
         return method
 
-    def block_members(self, *, is_async: bool) -> dict[str, Callable[..., Any]]:
+    def block_members(self, *, is_async: bool) -> dict[str, Any]:
         if is_async:
-            return {"__aenter__": _aenter, "__aexit__": _aexit}
+            return {"__aenter__": _aenter, "__aexit__": _aexit, **WITH_HINT}
         return {"__enter__": _enter, "__exit__": _exit}
 
     def iterator_members(self) -> dict[str, Callable[..., Any]]:

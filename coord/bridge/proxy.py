@@ -48,6 +48,7 @@ from coord.fork_check import detect_fork
 from coord.proxy_markers import async_callbacks_of, internal_members_of
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.fence import FencedTransaction
+from coord.usage_hints import invalid_watch_error
 
 TRIO_PACKAGES: Final = frozenset(("coord", "recipes", "trio", "trio_util", "contextlib", "builtins"))
 """Context managers and iterators from these packages need a proxy. All others belong to the user."""
@@ -347,6 +348,8 @@ class ProxyFactory:
             return [self.unwrap(portal, arg) for arg in args], {
                 name: self.unwrap(portal, arg) for name, arg in kwargs.items()
             }
+        if callable(kwargs.get("watch")) and fn.__module__.startswith("coord.client."):
+            raise invalid_watch_error(kwargs["watch"])  # an async function would get a misleading error below
         awaited = async_callbacks_of(fn)
         return (
             [

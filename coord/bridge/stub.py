@@ -206,7 +206,7 @@ def _base(base: ast.expr) -> tuple[str, list[str]]:
         return "", [f"def __enter__(self) -> {argument}: ...", EXIT]
     if name == "ReceiveChannel":
         return f"Channel[{argument}]", []
-    return ("", []) if name == "ABC" else (text, [])
+    return ("", []) if name in ("ABC", "AsyncWithOnly") else (text, [])
 
 
 def _members(owner: type, node: ast.ClassDef) -> Iterator[str]:

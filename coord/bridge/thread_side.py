@@ -68,6 +68,7 @@ from coord.recipes.base.grant import Grant
 from coord.recipes.base.reentrancy import runs_event_loop
 from coord.recipes.base.timeouts import timeout_seconds
 from coord.urgent_warning import warn
+from coord.usage_hints import ASYNC_WITH_HINT
 from coord.values import Duration
 
 T = TypeVar("T")
@@ -389,8 +390,12 @@ class ThreadSide(Side):
         method.__signature__ = signature if has_own_timeout else _with_timeout(signature)  # type: ignore[attr-defined]  # for help()
         return method
 
-    def block_members(self, *, is_async: bool) -> dict[str, Callable[..., Any]]:
-        return {"__enter__": _enter, "__exit__": exit_innermost_block}
+    def block_members(self, *, is_async: bool) -> dict[str, Any]:
+        return {
+            "__enter__": _enter,
+            "__exit__": exit_innermost_block,
+            **(ASYNC_WITH_HINT if is_async else {}),
+        }
 
     def iterator_members(self) -> dict[str, Callable[..., Any]]:
         return {"__iter__": return_self, "__next__": _next}

@@ -58,6 +58,7 @@ from coord.client.watching import Events, Node, States, Watch
 from coord.errors import AuthFailed, BadArguments
 from coord.fork_check import detect_fork
 from coord.security.tls_settings import TlsSettings
+from coord.usage_hints import AsyncWithOnly
 from coord.values import Duration, bytes_of, seconds_of
 from coord.wire.records import (
     ACL,
@@ -80,7 +81,7 @@ CLOSE_SECONDS: Final = 1.0
 _READY = (SessionState.CONNECTED, SessionState.CONNECTED_READ_ONLY)
 
 
-class Client(Operations):
+class Client(Operations, AsyncWithOnly):
     """A client, created by `coord.connect`. Entering it waits for the first session."""
 
     def __init__(

@@ -39,6 +39,7 @@ from coord.errors import (
     NotReadOnly,
     error_of,
 )
+from coord.usage_hints import invalid_watch_error
 from coord.values import Duration
 from coord.wire.fast_client import pack_delete, pack_path_watch, pack_set_data, read_data_stat, read_stat
 from coord.wire.jute import Reader, pack_buffer, pack_int
@@ -371,6 +372,8 @@ class Operations:
             return await self._send_read(call, linearizable=linearizable and is_first)
 
         check_path(path, "children_pages")
+        if watch is not None and not isinstance(watch, Watch):
+            raise invalid_watch_error(watch)
         return _ChildrenPages(request_page, size)
 
     def _watchable_read_call(
@@ -378,6 +381,8 @@ class Operations:
     ) -> Call:
         server_path = checked_server_path(self._chroot, path, name)
         body = pack_path_watch(server_path, watch is not None) + suffix
+        if watch is not None and not isinstance(watch, Watch):
+            raise invalid_watch_error(watch)
         registration = None if watch is None else (kind, server_path, watch._receiver)
         return Call(op, body, path=path, operation=name, repeatable=True, watch=registration)
 

@@ -25,6 +25,7 @@ from coord.client.protocol.requests import (
     create_request,
 )
 from coord.errors import CoordError, ErrorCode, RequestFailed, RolledBack, error_of
+from coord.usage_hints import AsyncWithOnly
 from coord.values import Duration
 from coord.wire.records import (
     ACL,
@@ -53,7 +54,7 @@ class _Operation(NamedTuple):
     request: Record
 
 
-class Transaction:
+class Transaction(AsyncWithOnly):
     """A transaction, created by `Client.transaction`. Only `commit` sends anything."""
 
     def __init__(self, ask: Callable[[Call], Awaitable[bytes]], chroot: Chroot) -> None:

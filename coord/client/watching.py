@@ -40,6 +40,7 @@ from coord.client.protocol.requests import Chroot
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import BadArguments, SessionExpired
 from coord.proxy_markers import internal_members
+from coord.usage_hints import AsyncWithOnly
 from coord.wire.records import REPLY_HEADER_BYTES, AddWatchMode, AddWatchRequest, Op, Stat, WatcherEvent
 
 E = TypeVar("E")
@@ -256,7 +257,7 @@ class Watch:
 _NO_KEY: Final = object()  # differs from every key
 
 
-class States(trio.abc.ReceiveChannel[T]):
+class States(AsyncWithOnly, trio.abc.ReceiveChannel[T]):
     """A channel that yields a znode's current state at once, and then each state that differs from the last.
 
     A slow consumer may miss intermediate states, but never the latest one. The znode is read in the
@@ -340,7 +341,7 @@ class States(trio.abc.ReceiveChannel[T]):
 
 
 @internal_members("fired", "session_ended", "resynced")
-class Events(trio.abc.ReceiveChannel[WatchEvent | Resynced]):
+class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
     """A persistent watch, as a channel of events. Entering its `async with` block registers the watch.
 
     ZooKeeper allows only one mode per path and client: recursive or not.

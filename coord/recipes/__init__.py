@@ -86,6 +86,7 @@ from coord.recipes.errors import (
 )
 from coord.recipes.errors import BadRecord as BadRecord
 from coord.recipes.lazy_names import MODULES, NAMES_BY_MODULE, load
+from coord.usage_hints import missing_name_error
 
 if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.barrier import Barrier
@@ -140,7 +141,7 @@ if not TYPE_CHECKING:  # a type checker would accept every name
             return globals().setdefault(name, load(name))
         if (submodule := f"{__name__}.{name}") in NAMES_BY_MODULE:
             return import_on_first_use(submodule)
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        raise missing_name_error(__name__, name, "coord")
 
 
 def __dir__() -> list[str]:

@@ -20,6 +20,7 @@ import trio
 
 from coord import Acquisition
 from coord.callbacks import check_async
+from coord.usage_hints import ASYNC_WITH_ADVICE
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,19 +29,19 @@ T_co = TypeVar("T_co", covariant=True)
 _NOT_BLOCKING_ADVICE: Final = "use `wait=False` for one attempt, because acquire(False) is only for threads"
 
 
-class AsyncWithOnly:
-    """A mixin that makes a plain ``with`` statement raise a TypeError that asks for ``async with``."""
+class _RejectsWith:
+    """Like `AsyncWithOnly`, but with a real `__enter__`, which is part of the recipes' released interface."""
 
     if not TYPE_CHECKING:  # type checkers report the mistake statically
 
         def __enter__(self) -> NoReturn:
-            raise TypeError(f"{self!r} requires `async with`; in threads, use `coord.blocking`")
+            raise TypeError(f"{self!r} {ASYNC_WITH_ADVICE}")
 
         def __exit__(self, *_: object) -> None:
             """Python looks for this method before it calls `__enter__`."""
 
 
-class AcquireContext(AsyncWithOnly, AbstractAsyncContextManager[T_co], Generic[T_co]):
+class AcquireContext(_RejectsWith, AbstractAsyncContextManager[T_co], Generic[T_co]):
     """A context manager that can be entered once: ``async with lock.acquire() as grant:``."""
 
     def __init__(
@@ -161,7 +162,7 @@ def acquire_method(acquire: Callable[P, AbstractAsyncContextManager[T]]) -> Call
     return acquiring
 
 
-class SharedContextManager(AsyncWithOnly, ABC, Generic[T]):
+class SharedContextManager(_RejectsWith, ABC, Generic[T]):
     """An async context manager that any number of tasks can enter concurrently, and also in nested blocks."""
 
     def __init__(self) -> None:

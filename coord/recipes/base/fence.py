@@ -15,11 +15,12 @@ from typing import Any, Self
 from coord import BadVersion, NoNode, Stat, Transaction
 from coord.recipes.base.exit_status import is_successful_exit
 from coord.recipes.errors import GrantLost
+from coord.usage_hints import AsyncWithOnly
 
 Write = Callable[["Transaction | CollectedWrites"], None]
 
 
-class CollectedWrites(ABC):
+class CollectedWrites(AsyncWithOnly, ABC):
     """A transaction that is committed at the end of its block. `results` has one item for each added write,
     or is empty if the reply was lost."""
 

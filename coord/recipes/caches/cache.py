@@ -66,6 +66,7 @@ from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.caches.tree import Change, TreeCopy, apply_changes, child_path, difference
 from coord.retry import Retry
+from coord.usage_hints import AsyncWithOnly
 
 logger = logging.getLogger("recipes.cache")
 
@@ -91,7 +92,7 @@ ReadResult = tuple[bytes, Stat] | list[str] | CoordError
 
 
 @internal_members("tell", "end")
-class CacheEvents(trio.abc.ReceiveChannel[Event]):
+class CacheEvents(AsyncWithOnly, trio.abc.ReceiveChannel[Event]):
     """The changes of a `CachedTree`, starting with the call of `events()`. Ends with the cache's block."""
 
     def __init__(self, tree: TreeCopy) -> None:

@@ -42,6 +42,7 @@ from coord.recipes.base.names import checked_name, stripped_path
 from coord.recipes.party.layout import SERVICES, Member
 from coord.recipes.party.party import Membership, Party, PartyChanges
 from coord.retry import Retry
+from coord.usage_hints import AsyncWithOnly
 
 logger = logging.getLogger("recipes.discovery")
 
@@ -217,7 +218,7 @@ class Discovery:
         return Party(self._zk, f"{self.path.rstrip('/')}/{name}", layout=SERVICES, acl=self._acl)
 
 
-class ServiceChanges(trio.abc.ReceiveChannel[tuple[ServiceInstance, ...]]):
+class ServiceChanges(AsyncWithOnly, trio.abc.ReceiveChannel[tuple[ServiceInstance, ...]]):
     """A channel of the instances of a service. Each state differs from the last, and is read on demand."""
 
     def __init__(self, path: str, changes: PartyChanges) -> None:

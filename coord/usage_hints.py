@@ -1,0 +1,70 @@
+"""Errors for programs that mix up the APIs for trio, asyncio, threads and kazoo. Each says what to write."""
+
+from __future__ import annotations
+
+import sys
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Final, NoReturn
+
+ASYNC_WITH_ADVICE: Final = "requires `async with`; in threads, use `coord.blocking`"
+
+_FIRST_METHOD: Final = "exit" if sys.version_info >= (3, 14) else "enter"
+"""The method of a context manager that Python looks up first."""
+
+
+class WrongWithStatement(TypeError, AttributeError):
+    """``with`` was used in place of ``async with``, or the reverse."""
+
+
+class _MissingMethod:
+    """A special method whose lookup raises an error with advice. The error is an AttributeError, too, so a
+    library that accepts both kinds of context manager still finds only the right methods."""
+
+    def __init__(self, advice: str) -> None:
+        self._advice = advice
+
+    def __get__(self, manager: object, owner: type) -> NoReturn:
+        raise WrongWithStatement(f"{owner.__name__} {self._advice}")
+
+
+WITH_HINT: Final = {f"__{_FIRST_METHOD}__": _MissingMethod(ASYNC_WITH_ADVICE)}
+"""Class attributes that reject a plain ``with`` statement."""
+ASYNC_WITH_HINT: Final = {
+    f"__a{_FIRST_METHOD}__": _MissingMethod("requires a plain `with`; in asyncio, use `coord.aio`")
+}
+"""Class attributes that reject an ``async with`` statement."""
+
+
+class AsyncWithOnly:
+    """A mixin that makes a plain ``with`` statement raise a TypeError that asks for ``async with``."""
+
+    vars().update(WITH_HINT)
+
+
+def invalid_watch_error(watch: object) -> TypeError:
+    """Return the error for a `watch` argument that is not a `Watch`, such as kazoo's callback."""
+    return TypeError(
+        f"watch must be a Watch, got {type(watch).__name__}: pass the object from "
+        "`with zk.watch() as watch:` and call `watch.wait()`, or iterate over `zk.watch_data(path)` or "
+        "`zk.watch_children(path)`"
+    )
+
+
+def missing_name_error(package: str, name: str, other_package: str) -> ImportError | AttributeError:
+    """Return the error that the `__getattr__` of `package` raises for an unknown name. If `other_package`
+    exports the name, the error says where to import it from.
+
+    An import statement would discard the message of an AttributeError, so it then gets an ImportError. Other
+    callers, such as `hasattr`, need the AttributeError.
+    """
+    message = f"module {package!r} has no attribute {name!r}"
+    if not name.isidentifier() or name.startswith("_") or find_spec(f"{package}.{name}") is not None:
+        return AttributeError(message)  # importing a submodule must not import the other package
+    if name not in getattr(import_module(other_package), "__all__", ()):
+        return AttributeError(message)
+    advice = f"use `coord.blocking` for threads, `coord.aio` for asyncio or `{other_package}` for trio"
+    caller = sys._getframe(1).f_back
+    if caller is not None and caller.f_code.co_name == "_handle_fromlist":  # a function of importlib
+        return ImportError(f"cannot import name {name!r} from {package!r}: {advice}", name=package)
+    return AttributeError(f"{message}: {advice}")

@@ -126,7 +126,7 @@ class SessionExpired(CoordError):
 
 
 class ClientClosed(CoordError):
-    """The client was used after the end of its `async with` block, or after its background task crashed."""
+    """The client was used after the end of its block, or after its background task crashed."""
 
     explanation = "the client is closed"
 

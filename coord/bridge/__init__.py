@@ -9,6 +9,7 @@ thread that runs trio, and programs use generated proxies that forward to them. 
 - `generator_task` is the trio task behind an async generator.
 - `proxy` generates the proxy classes, `proxied_names` lists them, and `exports` creates them on first use.
 - `iterables` reads a caller's iterables in the caller's thread.
+- `docstrings` rewords the trio docstrings for each side.
 - `rebinding` makes a `LazyClient` and its recipes work after a fork.
 - `thread_side` and the other ``thread_*`` modules implement `coord.blocking`. `stub` generates its type stub.
 - `asyncio_side` and the other ``asyncio_*`` modules implement `coord.aio`.

@@ -32,6 +32,7 @@ from coord.bridge.asyncio_cancel import RepeatedCancel, Stopped, check_entered_i
 from coord.bridge.block import Block, ContextManager, OpenBlock, ensure_grants, find_exiting_block
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture, TaskCall
+from coord.bridge.docstrings import FOR_ASYNCIO
 from coord.bridge.fast_path import keyword_checker
 from coord.bridge.portal import Portal
 from coord.bridge.proxied_names import is_instance
@@ -250,6 +251,7 @@ def _exit_result(task_call: TaskCall[bool], error: BaseException | None) -> bool
 class AsyncioSide(Side):
     name = "coord.aio"
     context_manager_type = "AbstractAsyncContextManager"
+    reworded = FOR_ASYNCIO
 
     def wrap_async_method(self, name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         # If the method is a single request or a wait for an event, one of these runs it without a trio task.

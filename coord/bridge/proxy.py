@@ -25,7 +25,7 @@ import functools
 import inspect
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from types import AsyncGeneratorType, FunctionType, MethodType
 from typing import Any, ClassVar, Final, NoReturn, Self
@@ -36,6 +36,7 @@ from coord import Client, Events, LazyClient, Transaction, Watch
 from coord.bridge.block import OpenBlock
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture
+from coord.bridge.docstrings import reword
 from coord.bridge.fast_path import NextEvent
 from coord.bridge.generator_task import GeneratorTask
 from coord.bridge.iterables import positional_names, read_iterables
@@ -87,6 +88,8 @@ class Side(ABC):
     """The name of this side's context manager type, for signatures."""
     renamed: ClassVar[dict[str, str]] = {}
     """Maps a member's name to its name on this side. An empty name omits the member."""
+    reworded: ClassVar[Mapping[str, str]] = {}
+    """Maps passages of the trio docstrings to the passages that are true on this side."""
 
     factory: ProxyFactory
 
@@ -550,7 +553,7 @@ def _wrap_sync_method(name: str, original: Callable[..., Any]) -> Callable[..., 
 
 
 def _translated_docstring(text: str | None, side: Side) -> str | None:
-    return text and side.translate_text(text)
+    return text and reword(side.translate_text(text), side.reworded)
 
 
 # -- iterators and channels -------------------------------------------------------------------------

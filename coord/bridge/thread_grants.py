@@ -48,10 +48,11 @@ FRESH_GRANT_SECONDS: Final = 0.001
 
 ACQUIRE_DOCSTRING_SUFFIX: Final = """
 
-        This method acquires immediately and returns the grant, which is truthy. Call its `release`, or use it
-        in a `with` block. If the grant is not acquired in time, or would have to wait, the result is falsy,
-        and entering it raises the error named above. If the grant is lost, `on_lost(grant)` is called once,
-        in its own thread. As in `threading`, `acquire` also takes `False` or ``blocking=False``.
+This method acquires immediately and returns the grant, which is truthy. Call its `release`, or use it
+in a `with` block. If the grant is not acquired in time, or would have to wait, the result is falsy,
+and entering it raises `TooSlowError` or `WouldBlock`. If the grant is lost, the thread keeps running,
+and `on_lost(grant)` is called once, in its own thread. As in `threading`, `acquire` also takes
+`False` or ``blocking=False``.
 """
 
 
@@ -104,7 +105,7 @@ class ThreadSideWithGrants(ThreadSide):
         acquire.__signature__ = signature.replace(  # type: ignore[attr-defined]  # for help()
             parameters=[*signature.parameters.values(), on_lost], return_annotation="Grant"
         )
-        acquire.__doc__ = (original.__doc__ or "").rstrip() + ACQUIRE_DOCSTRING_SUFFIX
+        acquire.__doc__ = inspect.cleandoc(original.__doc__ or "") + ACQUIRE_DOCSTRING_SUFFIX
         return acquire
 
 

@@ -44,6 +44,7 @@ from coord.bridge.block import (
 )
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import SIGNAL_POLL_SECONDS, CallFuture, CancellableCall, TaskCall, TooSlowError
+from coord.bridge.docstrings import FOR_THREADS
 from coord.bridge.fast_path import FastCall, FastOperation, NextEvent, ThreadDirectReader, keyword_checker
 from coord.bridge.portal import Portal
 from coord.bridge.proxied_names import is_instance
@@ -348,6 +349,7 @@ class ThreadSide(Side):
     name = "coord.blocking"
     context_manager_type = "AbstractContextManager"
     renamed: ClassVar[dict[str, str]] = {"aclose": "close"}
+    reworded = FOR_THREADS
 
     def translate_text(self, text: str) -> str:
         return re.sub(r"\b(async (?=with|for|def)|await )", "", super().translate_text(text))

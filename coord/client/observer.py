@@ -60,7 +60,7 @@ class Observer:
         """
 
     def wait_began(self, recipe: str, path: str) -> None:
-        """A task waits for the recipe at `path`. `granted` or `not_granted` follows."""
+        """A caller waits for the recipe at `path`. `granted` or `not_granted` follows."""
 
     def not_granted(self, recipe: str, path: str, waited: float, error: str) -> None:
         """The wait ended without a grant: because of `error`, or because a reentrant lock needed none."""

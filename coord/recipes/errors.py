@@ -19,7 +19,8 @@ class BadEntry(ValueError):
 class GrantLost(CoordError):
     """A lock, leadership or another grant can no longer be guaranteed.
 
-    The block that held it was cancelled and raises this error, never wrapped in an exception group.
+    Async code that held it was cancelled, whereas a thread keeps running. The block raises this error, never
+    wrapped in an exception group.
     """
 
     explanation = "the grant was lost"

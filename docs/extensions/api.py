@@ -3,7 +3,8 @@
 The pages are written to ``reference/api/`` at the start of a build, and are not under version control.
 
 A public name is documented under the name that users import (`coord.Client`). If comments divide a module's
-``__all__`` into groups, each group is a section. Otherwise there is one section per defining module.
+``__all__`` into groups, each group is a section, also on the pages for threads and asyncio.
+Otherwise there is one section per defining module.
 """
 
 from __future__ import annotations
@@ -26,6 +27,14 @@ import recipes
 
 DIRECTORY: Final = Path("reference", "api")
 CONTRIB: Final = "coord.contrib"
+FLAVORS: Final = ("coord.blocking", "coord.aio")
+CLIENT_TOPICS: Final = {
+    "Client": ["connect", "Client", "LazyClient", "Transaction"],
+    "Watches": ["States", "Events", "Watch"],
+    "Sessions": ["LiveSession", "Guard", "Janitor"],
+    "Timeouts": ["fail_after", "move_on_after", "TooSlowError", "WouldBlock"],
+}
+"""The topics that precede those of `recipes` on the pages of the `FLAVORS`."""
 EXCLUDED_BASES: Final = (
     "object, tuple, int, str, Enum, IntEnum, IntFlag, Exception, AsyncResource, ReceiveChannel"
 )
@@ -79,8 +88,9 @@ def page(
         lines += [f"These names are documented on other pages: {_listed(sorted(elsewhere))}.", ""]
     groups = {
         heading: [name for name in names if name not in elsewhere]
-        for heading, names in _groups(module).items()
+        for heading, names in _topics(module).items()
     }
+    groups = {heading: names for heading, names in groups.items() if names}
     sections = groups or _by_submodule(
         module, [name for name in public_names(module) if name not in elsewhere]
     )
@@ -121,6 +131,16 @@ def _listed(names: Sequence[str]) -> str:
 
 def _section(title: str) -> list[str]:
     return ["", title, "-" * len(title), ""]
+
+
+def _topics(module: ModuleType) -> dict[str, list[str]]:
+    """Return a module's names by topic. The APIs for threads and asyncio have the topics of `recipes`."""
+    if module.__name__ not in FLAVORS:
+        return _groups(module)
+    topics = {**CLIENT_TOPICS, **_groups(recipes)}
+    assigned = {name for names in topics.values() for name in names}
+    topics["Other names"] = [name for name in public_names(module) if name not in assigned]
+    return {topic: [name for name in names if name in module.__all__] for topic, names in topics.items()}
 
 
 def _groups(module: ModuleType) -> dict[str, list[str]]:

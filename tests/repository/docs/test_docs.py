@@ -332,6 +332,21 @@ def test_the_command_reference_lists_every_command(site: Path) -> None:
 
 @pytest.mark.site
 @pytest.mark.timeout(600)  # the build takes minutes on a busy machine
+def test_the_site_describes_each_flavor_by_topic(site: Path) -> None:
+    pages = {
+        name: text_of(site / "reference" / "api" / f"{name}.html")
+        for name in ("recipes", "coord.blocking", "coord.aio")
+    }
+    for page in pages.values():
+        assert re.search(r"<h2>Barriers", page)
+    texts = {name: " ".join(re.sub(r"<[^>]*>", "", page).split()) for name, page in pages.items()}
+    assert "the block is cancelled" in texts["coord.aio"]
+    assert "the block is cancelled" not in texts["coord.blocking"]
+    assert "the thread keeps running" in texts["coord.blocking"]
+
+
+@pytest.mark.site
+@pytest.mark.timeout(600)  # the build takes minutes on a busy machine
 def test_the_search_finds_the_right_pages(site: Path) -> None:
     """Runs the site's JavaScript in the Node.js that Playwright ships."""
     node = Path(require_module("playwright").__file__).parent / "driver" / "node"

@@ -191,9 +191,8 @@ class Dispatcher:
             async with self._mutex:
                 snapshot = await self._log.read()
                 wanted = calls.first.permits if calls else 0
-                if await self._grant_in_order(calls, snapshot, ticket) or not calls.has_call_up_to(
-                    ticket.last
-                ):
+                is_granted = await self._grant_in_order(calls, snapshot, ticket)
+                if is_granted or not calls.has_call_up_to(ticket.last):
                     return
                 next_expiry = self._log.next_expiry(snapshot)
             if wanted > ticket.announced and ticket.znode is not None:  # attempts must not starve this call
@@ -203,10 +202,12 @@ class Dispatcher:
             if ticket.znode is not None and error.path == ticket.znode.path:
                 ticket.znode = None  # the ticket keeps trying beside its successor
             raise
+
+        def has_first_call_changed() -> bool:
+            return not calls.has_call_up_to(ticket.last) or calls.first.permits != wanted
+
         with trio.move_on_at(next_expiry):
-            await calls.wait_until(
-                lambda: not calls.has_call_up_to(ticket.last) or calls.first.permits != wanted
-            )
+            await calls.wait_until(has_first_call_changed)
 
     async def _grant_in_order(self, calls: PendingCalls, snapshot: Snapshot, ticket: _Ticket | None) -> bool:
         """Serve the first calls for which permits are free. Returns whether there were any."""

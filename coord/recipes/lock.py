@@ -39,6 +39,7 @@ from coord.recipes.base.acquire import Acquirable, acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
 from coord.recipes.base.contender_queue import Contender, ContenderQueue, describe_holders
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant, release_znode
+from coord.recipes.base.overload import enforce_in_queue
 from coord.recipes.base.reentrancy import Claim, is_grant_deadline, qualified_path
 from coord.recipes.base.timeouts import LongWait, WaitLimit, checked_timeout
 from coord.recipes.errors import GrantLost, LockLost
@@ -124,7 +125,7 @@ class QueuedRecipe(Acquirable[Grant]):
         zk = self._zk
         with claim:
             while claim.grant is None:
-                async with limit.enforce(zk, self.path, "was not granted", reason=self._held_by):
+                async with enforce_in_queue(limit, zk, self.path, self._held_by):
                     describe = partial(self._describe_wait, trio.current_effective_deadline())
                     first, *others = await take(LongWait(describe, expected=self._expects_long_waits))
                 hold_deadline, other_paths = (

@@ -3,7 +3,7 @@
 A server listens on Unix sockets in the directory. It is started either by `coord serve`, or on demand by a
 program that connects to ``local:`` (a *local server*). This module has the sockets, the markers that record
 which kind of server uses the directory, the names of the files that tie sessions to processes, and the status
-lines that a local server sends to the program that started it. docs/design/client.md gives the reasons.
+lines that a local server sends to the program that started it. docs/design/local_server.md gives the reasons.
 
 On macOS, a socket path has at most 103 bytes. Both sides reach a longer path through a short alias.
 """

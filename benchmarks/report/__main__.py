@@ -29,7 +29,7 @@ DATA: Final = BENCHMARKS / "data"
 IMAGES: Final = BENCHMARKS.parent / "docs" / "images"
 FILES: Final = {"Three members": "server-3.json", "One server": "server-1.json"}
 TLS_FILE: Final = "server-tls.json"
-DOCUMENTS: Final = (BENCHMARKS.parent / "docs" / "explanation" / "speed.md",)
+DOCUMENTS: Final = (BENCHMARKS.parent / "docs" / "explanation" / "performance.md",)
 """The pages that contain generated tables."""
 
 

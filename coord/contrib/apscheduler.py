@@ -5,7 +5,7 @@ Synopsis::
     scheduler = BackgroundScheduler(executors={"default": OnceExecutor("/jobs/shop", "127.0.0.1:2181")})
 
 Each scheduled time of a job is a *turn* of the `Once` recipe, which grants it to one scheduler. `due_times`
-maps times to turns, and `job_runs` calls the job and keeps its history. docs/design/recipes.md
+maps times to turns, and `job_runs` calls the job and keeps its history. docs/design/plugins.md
 ("APScheduler") explains what happens if a scheduler dies.
 
 Each start of the scheduler creates a client, and a thread with an event loop in which runs wait for their

@@ -1,6 +1,6 @@
 """The stored record of one entry in Celery's beat schedule. Sans-I/O.
 
-This module does not import Celery, so `coord jobs` can use it. docs/design/recipes.md ("Celery beat")
+This module does not import Celery, so `coord jobs` can use it. docs/design/plugins.md ("Celery beat")
 describes the format.
 """
 

@@ -9,7 +9,7 @@ Set `coord_path` if several programs share a server and an app name. `coord_opti
 for `coord.blocking.connect`.
 
 The leader stores each entry's last run in coord (`beat_term`), so the next leader continues from there.
-docs/design/recipes.md ("Celery beat") lists the steps for each message, and the effect of a crash after each.
+docs/design/plugins.md ("Celery beat") lists the steps for each message, and the effect of a crash after each.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A *turn* is one occurrence of a job, which `Once` grants to one scheduler. Cron and date triggers name the
 turn after its time. Interval triggers count from each scheduler's own start, so they use unnamed turns, which
-`Once` matches by the time of the request. docs/design/recipes.md ("APScheduler") has all the rules.
+`Once` matches by the time of the request. docs/design/plugins.md ("APScheduler") has all the rules.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 `Once` provides the lock and remembers completed turns. `JobRuns` keeps a history with what `Once` does not
 store (failures, skips and interruptions), and decides from it whether a run starts. Each update is a
 compare-and-set that can be retried after a lost reply. `Attempt` calls the job's function.
-docs/design/recipes.md ("APScheduler") has the rules.
+docs/design/plugins.md ("APScheduler") has the rules.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The recent runs of one Celery beat schedule entry or APScheduler job, stored as JSON in one znode.
 
-docs/design/recipes.md ("Run history of the plugins") describes the format. `coord jobs` reads these records
+docs/design/plugins.md ("Run history of the plugins") describes the format. `coord jobs` reads these records
 like those of coord's scheduler, `Timetable`, so they include its required fields and use its outcomes and
 `ERROR_MAX`. These definitions are repeated here because plugins may import only coord's public API.
 """

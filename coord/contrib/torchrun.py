@@ -2,7 +2,7 @@
 
 PyTorch implements the rendezvous protocol, and finds `backend` by its entry point. This module stores the
 rendezvous state and the key-value store that the agents (one torchrun process per host) share.
-docs/design/recipes.md ("torchrun") describes the znodes.
+docs/design/plugins.md ("torchrun") describes the znodes.
 
 Synopsis::
 

@@ -2,7 +2,7 @@
 
 A client opts in by creating a process file, and opts out by deleting it (`coord.client.local.process_file`).
 The server therefore reads the files only after it has seen the exit. If anything fails, the session keeps its
-timeout. docs/design/client.md gives the reasons.
+timeout. docs/design/local_server.md gives the reasons.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The recipes `Timetable` (a scheduler) and `Once` (deduplication of runs) and the plugins for Celery and
 APScheduler each store jobs in znodes of their own format. This module recognizes the format, as
-docs/design/recipes.md ("Listing jobs") describes, and converts each job to a `StoredJob`. It needs neither
+docs/design/jobs.md ("Listing jobs") describes, and converts each job to a `StoredJob`. It needs neither
 Celery nor APScheduler. It skips znodes that are not jobs, or that the client may not read.
 
 A *turn* is one occurrence of a `Once` job. An *entry* is one periodic task of Celery's scheduler, beat.

@@ -2,7 +2,7 @@
 
 The request is an empty file in the data directory. It must be gone before another process can learn the
 session's password, or the server could expire a session that the other process relies on.
-docs/design/client.md describes both sides.
+docs/design/local_server.md describes both sides.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The stored format of `Once`: the names and data of its znodes. It needs no server and no clock.
 
-A *turn* is one occurrence of a job. docs/design/recipes.md ("Once znodes") describes the format.
+A *turn* is one occurrence of a job. docs/design/jobs.md ("Once znodes") describes the format.
 
 - Each completed turn has a record at ``JOB/turns/BUCKET/SHARD/NAME``. Two names never share a record.
 - A *bucket* is named after the hour until which its records must be kept, such as ``2027-03-20T08Z``. A

@@ -1,6 +1,6 @@
 """The stored format of `Timetable`: the state of each job, and the records of its runs. Sans-I/O.
 
-docs/design/recipes.md ("Timetable znodes") describes the format, and `timetables.planning` interprets it.
+docs/design/jobs.md ("Timetable znodes") describes the format, and `timetables.planning` interprets it.
 Times are Unix times by the server's clock, in whole seconds or, if the name ends in ``_ms``, in milliseconds.
 Unknown top-level fields of the state are preserved. Those inside a record or a cursor are dropped.
 """

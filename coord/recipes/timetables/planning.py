@@ -1,7 +1,7 @@
 """The state machine of a `Timetable` job: which scheduled time runs next, and which are skipped. Sans-I/O.
 
 All functions are pure: they take a `JobState` and return the next one, which `timetables.worker` writes.
-docs/design/recipes.md ("The at-least-once guarantee") explains the rules.
+docs/design/jobs.md ("The at-least-once guarantee") explains the rules.
 
 Scheduled times (`due`) are in Unix seconds. Each schedule has a `Cursor` with the time up to which it
 has been evaluated and the backlog of scheduled times that still have to run. During a rolling deployment,

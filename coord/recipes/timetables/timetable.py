@@ -1,7 +1,7 @@
 """`Timetable`, a distributed cron: all workers define the same jobs, and one runs each scheduled time.
 
 This module has the public API. `timetables.worker` runs each job, and cancels it if the worker loses the
-job's lock. docs/design/recipes.md describes the znodes and the effect of each crash.
+job's lock. docs/design/jobs.md describes the znodes and the effect of each crash.
 
 - Every scheduled time ends in one recorded outcome: done, failed or skipped. A run whose worker stopped
   before recording the outcome is repeated, and `history` shows that attempt as interrupted. Writes in

@@ -1,6 +1,6 @@
 """Runs one `Timetable` job on one worker: waits until it is due, claims it, calls it and records the outcome.
 
-`timetables.planning` decides what runs next. docs/design/recipes.md ("The at-least-once guarantee") explains
+`timetables.planning` decides what runs next. docs/design/jobs.md ("The at-least-once guarantee") explains
 what happens after a crash between two steps.
 
 - The *claim* is the job's lock, an ephemeral znode that is used as a try-lock. Like the holder of a `Lock`,

@@ -1,4 +1,4 @@
-"""One test for each reliance on internals of CPython, asyncio or trio; docs/design/client.md lists them.
+"""One test for each reliance on internals of CPython, asyncio or trio, as internals.md lists them.
 
 If one fails on a new version, the code that the table names for it must change.
 """
@@ -37,8 +37,10 @@ def output_of(program):
     return ended.stdout.strip()
 
 
-def test_the_design_page_lists_every_test_of_a_reliance():
-    listed = re.findall(r"\| `(test_\w+)` \|$", (ROOT / "docs/design/client.md").read_text(), re.MULTILINE)
+def test_the_table_lists_every_test_of_a_reliance():
+    listed = re.findall(
+        r"\| `(test_\w+)` \|$", Path(__file__).with_name("internals.md").read_text(), re.MULTILINE
+    )
     assert listed == [name for name in globals() if name.startswith("test_")][2:]
 
 

@@ -390,7 +390,7 @@ with connect(HOSTS, timeout=60) as zk:
 
 LEADERS = {
     block.caption: block.text
-    for block in blocks((ROOT / "docs" / "howto" / "threads_and_asyncio.md").read_text(encoding="utf-8"))
+    for block in blocks((ROOT / "docs" / "howto" / "lifecycle.md").read_text(encoding="utf-8"))
     if block.caption.endswith(".py") and "/service/main" in block.text
 }
 """the programs of the documentation"""

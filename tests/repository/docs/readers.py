@@ -38,7 +38,7 @@ USED_ALREADY: Final[Mapping[str, tuple[str, ...]]] = {
     "howto-apscheduler": ("apscheduler<4",),
     "howto-celery": ("celery",),
     "howto-testing": ("kazoo", "pytest"),
-    "howto-web": ("fastapi", "httpx2"),
+    "howto-fastapi": ("fastapi", "httpx2"),
 }
 """Packages that readers of a page have, because it is about them."""
 

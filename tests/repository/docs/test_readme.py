@@ -44,7 +44,7 @@ def test_its_commands_are_found() -> None:
 def test_its_figures_are_the_measured_ones() -> None:
     section = TEXT.partition("## Performance")[2].partition("\n| [Lock handovers]")[0]
     figures = re.findall(r"\d+(?:,\d+)+|\d+\.\d+ s|\d+ MB", section)
-    measured = (ROOT / "docs/explanation/speed.md").read_text(encoding="utf-8")
+    measured = (ROOT / "docs/explanation/performance.md").read_text(encoding="utf-8")
     assert figures
     assert [figure for figure in figures if figure not in measured] == []
 

@@ -26,7 +26,7 @@ from coord.testing import ServerHandle
 from tests.repository.docs.documents import blocks
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
-NAMES = ("celery.md", "apscheduler.md", "web.md", "django.md")
+NAMES = ("celery.md", "apscheduler.md", "fastapi.md", "django.md")
 PAGES = [Path(__file__).parents[3] / "docs" / "howto" / name for name in NAMES]
 
 Worker = Callable[[str], ModuleType]

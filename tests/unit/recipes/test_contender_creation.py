@@ -1,6 +1,6 @@
 """A lock creates its path, its znode and its watch in one round trip, without losing any guarantee.
 
-The tests follow the tables in docs/design/recipes.md, "Round trips of a lock".
+The tests follow the tables in requests.md, "Lock".
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The requests and bytes that a queue item and a semaphore permit cost (see docs/design/recipes.md)."""
+"""The requests and bytes that a queue item and a semaphore permit cost (see requests.md)."""
 
 from __future__ import annotations
 

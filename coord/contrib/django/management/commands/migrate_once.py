@@ -1,7 +1,7 @@
 """``manage.py migrate_once``: runs `migrate` under a distributed lock, one process at a time.
 
 A thread cannot be cancelled, so the command checks the lock before each migration and before each statement
-in a transaction. docs/design/recipes.md ("Django") explains the limits.
+in a transaction. docs/design/plugins.md ("Django") explains the limits.
 """
 
 from __future__ import annotations

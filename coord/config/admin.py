@@ -15,17 +15,12 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from coord.config.deferred_keys import ADMIN, METRICS
-from coord.config.keys import Group, Notes, take_group
+from coord.config.key_parser import Group, Notes, take_group
+from coord.config.keys import SECURITY_KEYS
 from coord.config.security_features import clients_must_authenticate
-from coord.config.security_keys import (
-    SECURITY_KEYS,
-    Ignored,
-    ignore,
-    is_off,
-    similar_security_key,
-    strictness_of,
-)
+from coord.config.security_keys import Ignored, ignore, similar_security_key, strictness_of
 from coord.config.settings import AdminSettings, Config, MetricsSettings
+from coord.config.strictness import is_off
 from coord.config.values import (
     ALL_INTERFACES,
     address,

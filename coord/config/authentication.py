@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from coord.config.deferred_keys import JAAS_FILE, DeferredValue, is_authentication_key
 from coord.config.files import read_text, warn_if_public
-from coord.config.keys import Notes
+from coord.config.key_parser import Notes
 from coord.config.properties import locate_key
 from coord.config.security_keys import Ignored, ignore
 from coord.config.values import names

@@ -16,10 +16,11 @@ from typing import Any, Final
 
 from coord.config.deferred_keys import THROTTLE
 from coord.config.files import read_text
-from coord.config.keys import Group, Notes, take_group
+from coord.config.key_parser import Group, Notes, take_group
 from coord.config.properties import locate_key
-from coord.config.security_keys import Ignored, ignore, is_loopback, strictness_of
+from coord.config.security_keys import Ignored, ignore, strictness_of
 from coord.config.settings import ThrottleSettings, format_ids
+from coord.config.strictness import is_loopback
 from coord.config.values import ALL_INTERFACES, InvalidValue, Member, any_number, java_number, java_switch
 from coord.errors import ConfigError
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from coord.config.keys import Notes
+from coord.config.key_parser import Notes
 from coord.errors import ConfigError
 from coord.text_files import SAVE_AS_UTF_8, decode_text
 

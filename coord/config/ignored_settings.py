@@ -18,24 +18,25 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from coord.config.deferred_keys import JAAS_FILE
+from coord.config.effective_values import EffectiveValues, as_text
+from coord.config.keys import WHITELIST
 from coord.config.properties import parse
-from coord.config.security_features import clients_must_authenticate, members_need_certificates
+from coord.config.security_features import clients_must_authenticate
 from coord.config.security_keys import (
     ANY_AUTHENTICATION,
     KAFKA_SASL,
     METRICS_TLS,
     QUORUM_SASL,
     UNSUPPORTED,
-    WHITELIST,
     Ignored,
     accepted_value,
-    is_off,
     is_stricter,
     requests_security,
     strictest,
     strictness_of,
 )
-from coord.config.settings import Config, demands_certificates
+from coord.config.settings import Config
+from coord.config.strictness import is_off
 from coord.config.values import names
 from coord.errors import ConfigError
 
@@ -96,13 +97,10 @@ class EffectiveSecurity:
 
     def __init__(self, config: Config, ignored: Sequence[Ignored] = (), *, joins: bool = False) -> None:
         self._config = config
-        self._has_member_ports = config.is_ensemble or joins
+        self._effective = EffectiveValues(config, joins)
         self._in_file = {key: line.value for key, line in strictest(parse(config.text)).items()}
         # What the operator wrote, whether or not it is applied. `_effective` is what the server does.
         self._written = {setting.key: setting.value for setting in ignored} | self._in_file
-        self._effective = dict(_client_values(config)) | dict(_http_values(config))
-        if self._has_member_ports:
-            self._effective |= _member_values(config, joins=joins)
 
     def lacks(self, key: str, value: str) -> bool:
         """Whether the server is less secure than this setting asks for."""
@@ -118,12 +116,13 @@ class EffectiveSecurity:
             return config.sasl is None and not clients_must_authenticate(config)
         if key == "largeRequestMaxBytes" and key not in self._in_file and value.isdecimal():
             return 0 < int(value[:20]) < config.large_request_max_bytes  # this limit has a default
-        return key in self._effective and is_stricter(key, value, self._effective[key])
+        effective = self._effective.of(key)
+        return effective is not None and is_stricter(key, value, effective)
 
     def _lacks_tls(self, key: str, value: str) -> bool:
         config = self._config
         if key.startswith("ssl.quorum."):
-            if not self._has_member_ports:
+            if not self._effective.has_member_ports:
                 return False
             tls, switch, name = config.quorum_tls, "sslQuorum", key.removeprefix("ssl.quorum.")
         else:
@@ -214,79 +213,14 @@ def _missing_stores(prefix: str, tls: TlsSettings | None) -> Iterator[tuple[str,
         yield f"{prefix}trustStore.location", "FILE"
 
 
-# -- effective values -----------------------------------------------------------------------------------
-# These functions yield each security key with the value that describes the server. They omit a key if the
-# server does not have the port or the feature that the key restricts.
-
-
-def _switch(is_on: object) -> str:
-    return "true" if is_on else "false"
-
-
-def _client_values(config: Config) -> Iterator[tuple[str, str]]:
-    has_plain_port, has_tls_port = config.client_port >= 0, config.secure_client_port >= 0
-    plain_address, tls_address = config.client_port_address, config.secure_client_port_address
-    if has_tls_port:
-        yield "clientPort", "2181" if has_plain_port else "0"
-    yield "clientPortAddress", plain_address if has_plain_port else tls_address
-    yield "secureClientPort", "2281" if has_tls_port else "false"
-    yield "secureClientPortAddress", tls_address if has_tls_port else plain_address
-    yield "client.portUnification", _switch(config.client_port_unification)
-    yield _ENFORCED, _switch(config.enforced_schemes or clients_must_authenticate(config))
-    yield _SASL_REQUIRED, _switch(config.enforced_schemes == {"sasl"})
-    yield "DigestAuthenticationProvider.enabled", _switch(config.digest_enabled)
-    if config.sasl is not None:
-        yield "fips-mode", _switch(config.sasl.kerberos)
-        yield "allowSaslFailedClients", _switch(config.sasl.allow_failed_clients and not config.sasl.required)
-    yield "skipACL", _switch(config.skip_acl)
-    yield WHITELIST, ",".join(config.four_letter_whitelist)
-    yield "reconfigEnabled", _switch(config.reconfig_enabled)
-    yield "enforceQuota", _switch(config.enforce_quota)
-    yield "audit.enable", _switch(config.audit_enable)
-    yield "maxCnxns", str(config.max_cnxns)
-    yield "connection_throttle_tokens", str(config.connect_throttle.tokens)
-    yield "globalOutstandingLimit", str(config.global_outstanding_limit)
-    yield "largeRequestThreshold", str(config.large_request_threshold)
-    yield "largeRequestMaxBytes", str(config.large_request_max_bytes)
-
-
-def _member_values(config: Config, *, joins: bool) -> Iterator[tuple[str, str]]:
-    # --join does not start without a secret or certificates.
-    authenticate = _switch(joins or config.member_secret or members_need_certificates(config))
-    for key in ("enableSasl", "learnerRequireSasl", "serverRequireSasl"):
-        yield f"quorum.auth.{key}", authenticate
-    yield "memberSecretFile", authenticate
-    yield "sslQuorum", _switch(config.ssl_quorum)
-    yield "portUnification", _switch(config.port_unification)
-    yield "quorumListenOnAllIPs", _switch(config.quorum_listen_on_all_ips)
-    yield "observerMasterPort", str(config.observer_master_port)
-
-
-def _http_values(config: Config) -> Iterator[tuple[str, str]]:
-    admin = config.admin
-    if config.admin_enable_server and not admin.problem:
-        yield "admin.enableServer", "true"
-        yield "admin.serverPort", str(admin.port)
-        yield "admin.serverAddress", admin.address
-        yield "admin.portUnification", _switch(admin.tls)
-        yield "admin.forceHttps", _switch(admin.https_only)
-        yield "admin.needClientAuth", _switch(admin.https_only and demands_certificates(admin.tls))
-        yield "admin.snapshot.enabled", _switch(admin.snapshot_enabled)
-    if config.metrics is not None:
-        yield "metricsProvider.httpPort", str(config.metrics.port)
-        yield "metricsProvider.httpHost", config.metrics.address
-        for key in ("httpsPort", "ssl.keyStore.location", "ssl.trustStore.location", "ssl.need.client.auth"):
-            yield f"metricsProvider.{key}", "false"
-
-
 def _tls_values(tls: TlsSettings) -> Iterator[tuple[str, str]]:
-    """Yield the keys without their prefix `ssl.` or `ssl.quorum.`."""
+    """Yield the effective value of each TLS key, without the key's prefix `ssl.` or `ssl.quorum.`."""
     yield "clientAuth", tls.client_auth.value
-    yield "hostnameVerification", _switch(tls.hostname_verification)
+    yield "hostnameVerification", as_text(tls.hostname_verification)
     yield "context.supplier.class", ""
     if tls.client_auth.value != "none":
         yield "trustStore.location", "FILE" if tls.trust_store else ""
         yield "authProvider", "x509"
-    yield "clientHostnameVerification", _switch(tls.client_hostname_verification)
-    yield "crl", _switch(tls.check_revoked)
+    yield "clientHostnameVerification", as_text(tls.client_hostname_verification)
+    yield "crl", as_text(tls.check_revoked)
     yield "ocsp", "false"

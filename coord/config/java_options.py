@@ -19,13 +19,11 @@ from typing import Any, Final, NamedTuple
 from coord.config.deferred_keys import JAAS_FILE, is_deferred
 from coord.config.files import read_text
 from coord.config.ignored_settings import EffectiveSecurity
-from coord.config.keys import KEYS, Notes, intended_key, read_setting, replace_setting
+from coord.config.key_parser import Notes, intended_key, read_setting, replace_setting
+from coord.config.keys import KEYS, NOT_IN_JAVA, SECURITY_KEYS, WHITELIST
 from coord.config.properties import Property
 from coord.config.security_keys import (
     ANY_AUTHENTICATION,
-    NOT_IN_JAVA,
-    SECURITY_KEYS,
-    WHITELIST,
     Ignored,
     closest_match,
     ignore,

@@ -22,7 +22,8 @@ from coord.config.deferred_keys import DeferredValue, asks_for_tls
 from coord.config.files import read_text, warn_if_keys_public
 from coord.config.ignored_settings import check_ignored, where_to_add_lines
 from coord.config.java_options import add_java_options
-from coord.config.keys import KEYS, Notes, NoteSink, apply_stricter_aliases, read_settings, without_secrets
+from coord.config.key_parser import Notes, NoteSink, apply_stricter_aliases, read_settings, without_secrets
+from coord.config.keys import KEYS
 from coord.config.properties import locate_key, parse
 from coord.config.security_keys import IGNORED, strictest
 from coord.config.settings import Config

@@ -12,7 +12,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Self
 
-from coord.config.keys import NUMBERED, read_settings
+from coord.config.key_parser import read_settings
+from coord.config.keys import NUMBERED
 from coord.config.properties import parse
 from coord.config.values import Member
 from coord.errors import ConfigError

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from coord.config.security_keys import is_loopback
 from coord.config.settings import Config, demands_certificates
+from coord.config.strictness import is_loopback
 from coord.config.values import ALL_INTERFACES
 
 SECURITY_FEATURES: Final = (

@@ -1,6 +1,6 @@
-"""The table of *security keys*, the zoo.cfg keys that restrict access, and the strictness of their values.
+"""The rules for *security keys*, the zoo.cfg keys that restrict access. The table in `keys` lists them.
 
-A value *asks for security* if it ranks as stricter than the key's default. For each key in the table:
+A value *asks for security* if it ranks as stricter than the key's default. For each security key:
 
 - The server refuses to start if an invalid or empty value may have been meant to restrict access.
 - If two values conflict, the stricter one wins, wherever it is set. The exception is
@@ -14,180 +14,36 @@ together, or a container variable. Names are those of zoo.cfg; Java options add 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any, Final, NamedTuple, TypeAlias
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Any, Final, NamedTuple
 
 from coord.config.deferred_keys import JAAS_FILE
+from coord.config.keys import SECURITY_KEYS, WHITELIST
 from coord.config.properties import Property
-from coord.config.values import ALL_INTERFACES, names
+from coord.config.strictness import (
+    NO,
+    YES,
+    Strictness,
+    is_off,
+    lax_if_off,
+    lax_if_on,
+    rank_address,
+    rank_client_auth,
+    rank_closed_port,
+    rank_limit,
+    rank_opened_port,
+    strict_if_off,
+    strict_if_on,
+    strict_if_zero,
+    strict_unless_no,
+    unranked,
+)
+from coord.config.values import names
 from coord.errors import ConfigError
 
-Strictness: TypeAlias = Callable[[str], int]
-"""Ranks a key's value. 0 is as strict as the default, less is more permissive, and more asks for security."""
-
-_YES: Final = ("true", "yes")
-_NO: Final = ("false", "no")
-
-WHITELIST: Final = "4lw.commands.whitelist"
 ANY_AUTHENTICATION: Final = "any authentication"
 """Takes the place of a key for a setting that asks clients to authenticate, but names no scheme."""
 
-
-def is_off(text: str) -> bool:
-    return text.lower() in (*_NO, "off", "0", "disabled", "none")
-
-
-def _strict_if_on(text: str) -> int:
-    return int(not is_off(text))
-
-
-def _strict_if_off(text: str) -> int:
-    return int(text.lower() not in _YES)
-
-
-def _lax_if_on(text: str) -> int:
-    return -int(text.lower() in _YES)
-
-
-def _strict_if_zero(text: str) -> int:
-    """Rank a port for which 0 means closed."""
-    return int(text == "0")
-
-
-def _unranked(_text: str) -> int:
-    """Whitelists have no total order, so `is_stricter` compares their words."""
-    return 0
-
-
-def _strict_unless_no(text: str) -> int:
-    return int(text.lower() not in _NO)
-
-
-def _strict_if_set(text: str) -> int:
-    return int(bool(text))
-
-
-def _rank_provider(text: str) -> int:
-    return int(text.lower() not in ("", "x509"))
-
-
-def _rank_opened_port(text: str) -> int:
-    return int(text.lower() not in (*_NO, "0", "-1"))
-
-
-def _rank_closed_port(text: str) -> int:
-    return int(text.lower() in (*_NO, "-1", ""))
-
-
-def _rank_limit(text: str) -> int:
-    """Rank a numeric limit. An empty value counts as a limit that the operator forgot to fill in."""
-    return int(not text or (text.lstrip("+#")[:1].isdigit() and text != "0"))
-
-
-def _rank_address(text: str) -> int:
-    """Rank all interfaces as 0, a specific address as 1, and loopback as 2."""
-    name = text.strip("[]").lower()
-    if name in ALL_INTERFACES:
-        return 0
-    return 2 if name in ("localhost", "::1") or name.startswith("127.") else 1
-
-
-def _rank_schemes(text: str) -> int:
-    """Rank a list of schemes. Digest is the weakest, because it accepts any name and password."""
-    return 1 if "digest" in text or not text else 2
-
-
-def _rank_client_auth(text: str) -> int:
-    return {"want": -1, "none": -2}.get(text.lower(), 0)
-
-
-def _lax_if_off(text: str) -> int:
-    return -int(text.lower() in _NO)
-
-
-_TLS: Final[Mapping[str, Strictness]] = {
-    "keyStore.location": _strict_if_set,
-    "trustStore.location": _strict_if_set,
-    "clientAuth": _rank_client_auth,
-    "hostnameVerification": _lax_if_off,
-    "crl": _strict_if_on,
-    "ocsp": _strict_if_on,
-    "context.supplier.class": _strict_if_set,
-    "authProvider": _rank_provider,
-}
-
-SECURITY_KEYS: Final[Mapping[str, Strictness]] = {
-    # access to the ports
-    "clientPort": _strict_if_zero,
-    "clientPortAddress": _rank_address,
-    "secureClientPort": _rank_opened_port,
-    "secureClientPortAddress": _rank_address,
-    "client.portUnification": _lax_if_on,
-    "sslQuorum": _strict_if_on,
-    "portUnification": _lax_if_on,
-    "memberSecretFile": _strict_unless_no,
-    "quorumListenOnAllIPs": _lax_if_on,
-    "observerMasterPort": _strict_if_zero,
-    **{f"ssl.{name}": strictness for name, strictness in _TLS.items()},
-    **{f"ssl.quorum.{name}": strictness for name, strictness in _TLS.items()},
-    "ssl.clientHostnameVerification": _strict_if_on,
-    "ssl.quorum.clientHostnameVerification": _lax_if_off,
-    # client authentication
-    "enforce.auth.enabled": _strict_if_on,
-    "enforce.auth.schemes": _rank_schemes,
-    "sessionRequireClientSASLAuth": _strict_if_on,
-    "requireClientAuthScheme": _strict_unless_no,
-    "DigestAuthenticationProvider.enabled": _strict_if_off,
-    "fips-mode": _strict_if_on,
-    "allowSaslFailedClients": _lax_if_on,
-    "skipACL": _lax_if_on,
-    # authorization and auditing
-    WHITELIST: _unranked,
-    "reconfigEnabled": _lax_if_on,
-    "enforceQuota": _strict_if_on,
-    "audit.enable": _strict_if_on,
-    # resource limits
-    "maxCnxns": _rank_limit,
-    "connection_throttle_tokens": _rank_limit,
-    "globalOutstandingLimit": _rank_limit,
-    "largeRequestThreshold": _rank_limit,
-    "largeRequestMaxBytes": _rank_limit,
-    # member authentication
-    "quorum.auth.enableSasl": _strict_if_on,
-    "quorum.auth.learnerRequireSasl": _strict_if_on,
-    "quorum.auth.serverRequireSasl": _strict_if_on,
-    # the HTTP ports
-    "admin.enableServer": _strict_if_off,
-    "admin.serverPort": _rank_closed_port,
-    "admin.serverAddress": _rank_address,
-    "admin.portUnification": _strict_if_on,
-    "admin.forceHttps": _strict_if_on,
-    "admin.needClientAuth": _strict_if_on,
-    "admin.snapshot.enabled": _strict_if_off,
-    "metricsProvider.httpPort": _rank_closed_port,
-    "metricsProvider.httpHost": _rank_address,
-    "metricsProvider.httpsPort": _rank_opened_port,
-    "metricsProvider.ssl.keyStore.location": _strict_unless_no,
-    "metricsProvider.ssl.trustStore.location": _strict_unless_no,
-    "metricsProvider.ssl.need.client.auth": _strict_if_on,
-}
-"""Maps each security key to the function that ranks its values."""
-
-NOT_IN_JAVA: Final = frozenset(
-    {
-        *(
-            "clientPort",
-            "clientPortAddress",
-            "observerMasterPort",
-            "secureClientPort",
-            "secureClientPortAddress",
-        ),
-        *("sslQuorum", "portUnification", "memberSecretFile", "quorumListenOnAllIPs", "reconfigEnabled"),
-        *("quorum.auth.enableSasl", "quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl"),
-        "requireClientAuthScheme",
-    }
-)
-"""The security keys that ZooKeeper does not accept as Java options."""
 
 # Each pair is the key and the value of a zoo.cfg line that a container variable may stand for.
 _PASSWORDS: Final = ("sessionRequireClientSASLAuth", "true")
@@ -196,16 +52,16 @@ _TLS_PORT: Final = ("secureClientPort", "2281")
 _SECRET: Final = ("memberSecretFile", "FILE")
 _TLS_MEMBERS: Final = ("sslQuorum", "true")
 CONTAINER_VARIABLES: Final[Mapping[str, tuple[Strictness, tuple[str, str]]]] = {
-    "ALLOW_ANONYMOUS_LOGIN": (_strict_if_off, _NO_ANONYMOUS),
-    "ZOO_ENABLE_AUTH": (_strict_if_on, _PASSWORDS),
-    "ZOO_SERVER_USERS": (_strict_unless_no, _PASSWORDS),
-    "ZOO_SERVER_PASSWORDS": (_strict_unless_no, _PASSWORDS),
-    "ZOO_SERVER_PASSWORDS_FILE": (_strict_unless_no, _PASSWORDS),
-    "ZOO_ENABLE_QUORUM_AUTH": (_strict_if_on, _SECRET),
-    "ZOO_TLS_CLIENT_ENABLE": (_strict_if_on, _TLS_PORT),
-    "ZOO_TLS_PORT_NUMBER": (_rank_opened_port, _TLS_PORT),
-    "ZOO_TLS_QUORUM_ENABLE": (_strict_if_on, _TLS_MEMBERS),
-    "ZOO_ENABLE_ADMIN_SERVER": (_strict_if_off, ("admin.enableServer", "false")),
+    "ALLOW_ANONYMOUS_LOGIN": (strict_if_off, _NO_ANONYMOUS),
+    "ZOO_ENABLE_AUTH": (strict_if_on, _PASSWORDS),
+    "ZOO_SERVER_USERS": (strict_unless_no, _PASSWORDS),
+    "ZOO_SERVER_PASSWORDS": (strict_unless_no, _PASSWORDS),
+    "ZOO_SERVER_PASSWORDS_FILE": (strict_unless_no, _PASSWORDS),
+    "ZOO_ENABLE_QUORUM_AUTH": (strict_if_on, _SECRET),
+    "ZOO_TLS_CLIENT_ENABLE": (strict_if_on, _TLS_PORT),
+    "ZOO_TLS_PORT_NUMBER": (rank_opened_port, _TLS_PORT),
+    "ZOO_TLS_QUORUM_ENABLE": (strict_if_on, _TLS_MEMBERS),
+    "ZOO_ENABLE_ADMIN_SERVER": (strict_if_off, ("admin.enableServer", "false")),
 }
 """The security variables of third-party ZooKeeper images, each with its ranking and the equivalent zoo.cfg
 line. Variables that are named after a key, such as ZOOKEEPER_SECURE_CLIENT_PORT, or that match `_WORDS` need
@@ -241,27 +97,26 @@ _SECURITY_WORDS: Final = re.compile(
     "|require|restrict|sasl|secret|secur|ssl|tls|trust|whitelist|x509|all.?ips|^host$|^ip$"
 )
 
-_SWITCHES: Final = (_strict_if_on, _strict_if_off)
-_MAY_BE_EMPTY: Final = (
-    *("clientPortAddress", "secureClientPortAddress", "memberSecretFile"),
-    *("admin.serverAddress", "admin.serverPort", "enforce.auth.schemes", "requireClientAuthScheme"),
-)
-"""Keys whose own parser reports an empty value, or falls back to a strict default."""
+_SWITCHES: Final = (strict_if_on, strict_if_off)
 _STRICTEST: Final[Mapping[Strictness, str]] = {
-    _strict_if_on: "true",
-    _lax_if_off: "true",
-    _strict_if_off: "false",
-    _lax_if_on: "false",
-    _strict_if_zero: "0",
-    _rank_closed_port: "-1",
+    strict_if_on: "true",
+    lax_if_off: "true",
+    strict_if_off: "false",
+    lax_if_on: "false",
+    strict_if_zero: "0",
+    rank_closed_port: "-1",
 }
 _SIMILARITY_MIN: Final = 0.85
 _GENERIC_WORDS: Final = ("enable", "enabled")
 
 
+def _ranking_of(name: str) -> Strictness:
+    return SECURITY_KEYS[name].strictness if name in SECURITY_KEYS else unranked
+
+
 def strictness_of(name: str, text: str) -> int:
     """Return how much security a setting asks for; 0 or less means none."""
-    return SECURITY_KEYS[name](text) if name in SECURITY_KEYS else 0
+    return _ranking_of(name)(text)
 
 
 def requests_security(name: str, text: str) -> bool:
@@ -290,12 +145,14 @@ def resists_override(name: str, earlier: str, later: str) -> bool:
 
 def accepted_value(name: str, text: str) -> str:
     """Return a valid value for a key that asks for the same security as `text`, which may be invalid."""
-    strictness = SECURITY_KEYS.get(name, _unranked)
-    if strictness in (_rank_limit, _rank_opened_port):
-        return text if text.isdecimal() else "2281" if strictness is _rank_opened_port else "1000"
-    if strictness is _rank_address:
+    strictness = _ranking_of(name)
+    if strictness is rank_limit:
+        return text if text.isdecimal() else "1000"
+    if strictness is rank_opened_port:
+        return text if text.isdecimal() else "2281"
+    if strictness is rank_address:
         return text if re.fullmatch(r"[\w.:\[\]-]+", text) else "127.0.0.1"
-    if strictness is _rank_client_auth:
+    if strictness is rank_client_auth:
         return "want" if text.lower() == "want" else "need"
     if name == "skipACL":
         return "no"
@@ -317,15 +174,15 @@ def normalize_value(name: str, text: str, where: str) -> str:
     """Return the intended value of a boolean security key: `yes` enables security even where ZooKeeper
     requires `true`. Raises `ConfigError` for an invalid boolean or a missing value. Other values are returned
     unchanged."""
-    strictness = SECURITY_KEYS.get(name)
+    strictness = _ranking_of(name)
     if strictness in _SWITCHES:
         if is_off(text):
             return "false"
-        if text.lower() not in _YES:
+        if text.lower() not in YES:
             raise ConfigError(f"{where}: expected true or false, got {text!r}")
-        if strictness is _strict_if_on:
+        if strictness is strict_if_on:
             return "true"
-    elif not text and strictness_of(name, text) > 0 and name not in _MAY_BE_EMPTY:
+    elif not text and strictness_of(name, text) > 0 and not SECURITY_KEYS[name].may_be_empty:
         raise ConfigError(f"{where}: has no value; set one, or remove the line")
     return text
 
@@ -397,8 +254,8 @@ def abbreviated_security_key(name: str, text: str) -> str:
     for key in sorted(SECURITY_KEYS, key=len):
         words = [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z\d]+", key)]
         parts = [part for cut in range(1, len(words)) for part in (words[:cut], words[cut:])]
-        is_switch = SECURITY_KEYS[key] in _SWITCHES
-        if is_switch and text.lower() not in (*_YES, *_NO):
+        is_switch = _ranking_of(key) in _SWITCHES
+        if is_switch and text.lower() not in (*YES, *NO):
             continue
         if requests_security(key, text) and any(
             letters == "".join(part) and (len(part) > 1 or (is_switch and part[0] not in _GENERIC_WORDS))
@@ -415,10 +272,6 @@ def closest_match(name: str, candidates: Collection[str]) -> str:
     by_lower = {candidate.lower(): candidate for candidate in candidates}
     near = get_close_matches(name.lower(), by_lower, n=1, cutoff=_SIMILARITY_MIN)
     return by_lower[near[0]] if near else ""
-
-
-def is_loopback(address: str) -> bool:
-    return strictness_of("clientPortAddress", address) > 1
 
 
 # -- ignored settings ---------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from coord.config.keys import REQUEST_BYTES_MAX
 from coord.config.membership import MEMBER_ID_MAX, READ_REPLICA_ID_STEP, Membership
-from coord.config.security_keys import is_loopback
+from coord.config.strictness import is_loopback
 from coord.config.values import ALL_INTERFACES, Member
 from coord.errors import ConfigError
 from coord.limits import (

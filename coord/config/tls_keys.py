@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from coord.config.deferred_keys import DeferredValue, is_tls_key
-from coord.config.keys import Notes, unknown_key
+from coord.config.key_parser import Notes, unknown_key
 from coord.config.security_keys import Ignored, ignore, requests_security
 from coord.config.values import InvalidValue, java_switch, non_empty
 from coord.errors import ConfigError

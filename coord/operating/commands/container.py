@@ -22,11 +22,11 @@ from coord.config import keys as config_keys
 from coord.config.deferred_keys import is_deferred
 from coord.config.files import read_text
 from coord.config.ignored_settings import GENERATED_HEADER, check_ignored, where_to_add_lines
-from coord.config.keys import Notes, read_setting, read_settings
+from coord.config.key_parser import Notes, read_setting, read_settings
+from coord.config.keys import SECURITY_KEYS
 from coord.config.properties import Property
 from coord.config.security_keys import (
     CONTAINER_VARIABLES,
-    SECURITY_KEYS,
     Ignored,
     closest_match,
     is_client_key,

@@ -9,7 +9,8 @@ from ipaddress import ip_address
 
 from coord.config import Config, Member
 from coord.config.membership import MEMBER_ID_MAX, READ_REPLICA_ID_STEP, Membership
-from coord.config.security_keys import is_loopback, is_stricter
+from coord.config.security_keys import is_stricter
+from coord.config.strictness import is_loopback
 from coord.errors import ConfigError, ErrorCode, ProtocolError
 from coord.limits import HUNG_DISK_SECONDS
 from coord.state.machine import Machine, Refused, members_in

@@ -54,7 +54,7 @@ import coord
 from coord.__main__ import main as run_coord
 from coord.config import Config
 from coord.config.deferred_keys import DeferredValue
-from coord.config.keys import read_settings
+from coord.config.key_parser import read_settings
 from coord.local_directory import AUTOSTART_MARKER
 from tests.support.servers import free_ports
 from tests.support.terminals import Terminal, UnexpectedOutput

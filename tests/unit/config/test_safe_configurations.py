@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from coord.config.security_keys import WHITELIST
+from coord.config.keys import WHITELIST
 from coord.errors import ConfigError
 from coord.operating.commands.serve import read_config
 from tests.unit.config import test_security_keys

@@ -9,6 +9,7 @@ import re
 from base64 import b64encode
 from collections.abc import Callable, Mapping
 from hashlib import sha1, sha256
+from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,10 +19,14 @@ import trustme
 
 import coord
 from coord.config import Config
+from coord.config.effective_values import EffectiveValues
 from coord.config.java_options import advice_for_missing_option, java_options
-from coord.config.keys import read_settings
+from coord.config.key_parser import read_settings
+from coord.config.keys import SECURITY_KEYS, WHITELIST
 from coord.config.loading import load_config
-from coord.config.security_keys import CONTAINER_VARIABLES, SECURITY_KEYS, WHITELIST
+from coord.config.security_keys import CONTAINER_VARIABLES
+from coord.config.settings import MetricsSettings
+from coord.config.strictness import lax_if_off
 from coord.config.zookeeper_keys import UNNEEDED, UNNEEDED_PREFIXES
 from coord.errors import ConfigError, SessionClosedRequireSaslAuth
 from coord.operating.commands.container import write_configuration
@@ -240,6 +245,15 @@ def test_the_table_has_all_that_protects() -> None:
     assert {*CASES, "requireClientAuthScheme"} == SECURITY_KEYS.keys()  # that key never stops the start
 
 
+def test_every_security_key_names_effective_values_that_exist() -> None:
+    values = EffectiveValues(Config(admin_enable_server=True, metrics=MetricsSettings()), joins=True)
+    described = {key for key, security in SECURITY_KEYS.items() if security.effective is not None}
+    for key in described:
+        assert isinstance(attrgetter(SECURITY_KEYS[key].effective)(values), bool | int | str), key
+    inapplicable = {"clientPort", "fips-mode", "allowSaslFailedClients"}  # they need a TLS port or SASL
+    assert {key for key in described if values.of(key) is None} == inapplicable
+
+
 def test_nothing_that_protects_is_ignored_by_a_rule_for_others() -> None:
     ignored = [key for key in SECURITY_KEYS if key in UNNEEDED or key.startswith(UNNEEDED_PREFIXES)]
     assert ignored == []
@@ -323,11 +337,7 @@ def test_port_0_closes_nothing_where_no_port_has_tls(home: Home) -> None:
 
 @pytest.mark.parametrize(
     "key",
-    [
-        key
-        for key in CASES
-        if key.startswith("ssl.") and SECURITY_KEYS[key] is not SECURITY_KEYS["ssl.hostnameVerification"]
-    ],
+    [key for key in CASES if key.startswith("ssl.") and SECURITY_KEYS[key].strictness is not lax_if_off],
 )
 def test_certificates_protect_no_port_without_tls(home: Home, key: str) -> None:
     alone = f"{TWO} {key}={CASES[key].strict}"

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from coord.config import Config, Member
-from coord.config.keys import KEYS, read_settings
+from coord.config.key_parser import read_settings
+from coord.config.keys import KEYS
 from coord.config.loading import load_config
 from coord.config.zookeeper_keys import FULFILLED, UNENFORCED, UNNEEDED, WITHOUT_EFFECT
 from coord.errors import ConfigError

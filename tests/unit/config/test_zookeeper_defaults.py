@@ -15,7 +15,8 @@ import pytest
 
 from coord.config import Config
 from coord.config.deferred_keys import DeferredValue
-from coord.config.keys import KEYS, read_settings
+from coord.config.key_parser import read_settings
+from coord.config.keys import KEYS
 from coord.config.loading import FILE_DEFAULTS, load_config
 from coord.errors import ConfigError
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from coord.config import Config, Member
-from coord.config.keys import without_secrets
+from coord.config.key_parser import without_secrets
 from coord.config.membership import Membership
 from coord.operating.admin.commands import COMMANDS, NOT_SERVING, IncrementalValue, run_command
 from coord.operating.admin.readiness import why_not_ready

@@ -94,12 +94,12 @@ async def _serve(
             raise ExitWith(FAILED, f"cannot listen on port {port} of {address}: {reason}") from None
         async with trio.open_nursery() as nursery:
             await nursery.start(serve_http, app, listening)
-            host = (
-                "localhost"
-                if address in WILDCARD_ADDRESSES
-                else f"[{address}]"
-                if ":" in address
-                else address
-            )
+            host = _host_in_url(address)
             out(Message(f"http://{host}:{listening.getsockname()[1]}/", "address"))
             out.flush()
+
+
+def _host_in_url(address: str) -> str:
+    if address in WILDCARD_ADDRESSES:
+        return "localhost"
+    return f"[{address}]" if ":" in address else address

@@ -72,7 +72,11 @@ def split(text: str, *, semicolons: bool = False) -> list[Command]:
     optional because data often contains semicolons.
     """
     commands: list[Command] = []
-    begin, end, line, counted, words = 0, 0, 1, 0, list[str]()
+    begin = 0
+    end = 0
+    line = 1
+    counted = 0
+    words: list[str] = []
     for token in _tokens(text, _WITH_SEMICOLONS if semicolons else _PLAIN):
         if token.lastgroup == "open":
             raise UnclosedQuote(

@@ -213,7 +213,12 @@ class TreeResult:
         from rich.tree import Tree as RichTree
 
         def label(node: TreeNode) -> Text:
-            style = "yellow" if node.owner else "bold" if node.children else ""
+            if node.owner:
+                style = "yellow"
+            elif node.children:
+                style = "bold"
+            else:
+                style = ""
             return Text.assemble((node.name, style), ("  " + node.details(), "dim"))
 
         rich_tree = RichTree(label(self.root), guide_style="dim")

@@ -124,9 +124,13 @@ class EffectiveSecurity:
         if key.startswith("ssl.quorum."):
             if not self._effective.has_member_ports:
                 return False
-            tls, switch, name = config.quorum_tls, "sslQuorum", key.removeprefix("ssl.quorum.")
+            tls = config.quorum_tls
+            switch = "sslQuorum"
+            name = key.removeprefix("ssl.quorum.")
         else:
-            tls, switch, name = config.tls, "secureClientPort", key.removeprefix("ssl.")
+            tls = config.tls
+            switch = "secureClientPort"
+            name = key.removeprefix("ssl.")
         if tls is None:
             # `clientAuth=need` implies TLS although it is the default. `hostnameVerification=true` does not.
             needs_tls = (

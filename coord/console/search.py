@@ -18,8 +18,11 @@ from coord.tools.subtrees.walk import read_data
 MATCHES_MAX: Final = 500
 SEEN_MAX: Final = 5_000_000
 """A search stops after this many znodes, which limits its memory use."""
-DATA_BATCH_MIN, DATA_BATCH_MAX, DATA_BATCH_BYTES = 15, 480, 4 << 20
-"""The number of znodes per read doubles from the minimum to the maximum, and resets after a large reply."""
+DATA_BATCH_MIN = 15
+DATA_BATCH_MAX = 480
+"""The number of znodes per read doubles from the minimum to the maximum."""
+DATA_BATCH_BYTES = 4 << 20
+"""After a larger reply, the number of znodes per read is reset to the minimum."""
 CONTEXT_BEFORE, CONTEXT_AFTER = 20, 60
 """The number of characters that an excerpt includes around a match in the data."""
 

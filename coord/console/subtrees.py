@@ -72,7 +72,9 @@ async def _check_descendant_count(zk: Client, paths: Sequence[str], descendants:
 async def copy(zk: Client, fields: Fields, progress: Progress) -> None:
     """Copy the subtree at `path` to the path `to`, which must not exist. Missing parents are created. If
     `move` is true, the original is deleted afterwards."""
-    path, target, is_move = get_str(fields, "path"), get_str(fields, "to"), get_bool(fields, "move")
+    path = get_str(fields, "path")
+    target = get_str(fields, "to")
+    is_move = get_bool(fields, "move")
     if f"{target}/".startswith(f"{path.rstrip('/')}/"):
         raise invalid_argument("to", f"a path outside {path}")
     if await zk.exists(target) is not None:

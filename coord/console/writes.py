@@ -6,7 +6,7 @@ since.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from ipaddress import ip_address, ip_network
 from typing import Any, Final
 
@@ -40,12 +40,18 @@ async def create(zk: Client, fields: Fields) -> dict[str, Any]:
     path = await zk.create(
         get_str(fields, "path"),
         get_bytes(fields),
-        acl=CREATOR_ACL if get_bool(fields, "own") else get_acl(fields) if "acl" in fields else None,
+        acl=_requested_acl(fields),
         sequential=get_bool(fields, "sequential"),
         container=kind == CONTAINER,
         make_parents=True,
     )
     return {"path": path}
+
+
+def _requested_acl(fields: Fields) -> Sequence[ACL] | None:
+    if get_bool(fields, "own"):
+        return CREATOR_ACL
+    return get_acl(fields) if "acl" in fields else None
 
 
 async def set_data(zk: Client, fields: Fields) -> dict[str, Any]:
@@ -74,7 +80,9 @@ def set_acl_endpoint(console: Console) -> Endpoint:
     async def respond(request: Request) -> Response:
         try:
             fields = await console.parse_write_request(request)
-            path, acl, version = get_str(fields, "path"), get_acl(fields), get_int(fields, "version")
+            path = get_str(fields, "path")
+            acl = get_acl(fields)
+            version = get_int(fields, "version")
             is_confirmed, recursive = get_bool(fields, "even_without_me"), get_bool(fields, "below")
         except ApiError as api_error:
             return api_error.response()

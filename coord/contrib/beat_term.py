@@ -138,7 +138,9 @@ class BeatTerm:
         before = self.records.get(record.name)
         if before is not None:
             record = record._replace(others=before.others)
-        path, data, exists = self._entry_path(record.name), record.encode(), before is not None
+        path = self._entry_path(record.name)
+        data = record.encode()
+        exists = before is not None
         with fail_after(REQUEST_SECONDS):
             while True:
                 try:

@@ -67,12 +67,16 @@ class JobTimes:
     def note_modified(self, job: Any, now: datetime) -> None:
         """Note that the job was modified, and may have a new trigger."""
         if repr(job.trigger) != self._trigger:
-            self._trigger, self._previous, self._rescheduled_at = repr(job.trigger), None, now
+            self._trigger = repr(job.trigger)
+            self._previous = None
+            self._rescheduled_at = now
             self._first = job.next_run_time
 
     def due_time(self, job: Any, run_time: datetime) -> DueTime:
         """The turn for the job's next run."""
-        trigger, time, znode = job.trigger, run_time.astimezone(UTC), znode_name(self.name)
+        trigger = job.trigger
+        time = run_time.astimezone(UTC)
+        znode = znode_name(self.name)
         previous, self._previous = self._previous, time
         if isinstance(trigger, DateTrigger):
             return DueTime(DATES, f"{self.name} {_format_time(time)}", None, time, trigger)

@@ -62,7 +62,10 @@ class Record:
         return self.due_ms - tolerance_ms <= due_ms <= max(self.due_ms, self.last_due_ms) + tolerance_ms
 
     def end(self, outcome: str, ended_ms: int = 0, error: str = "") -> None:
-        self.outcome, self.ended_ms, self.error, self.lock = outcome, ended_ms, error[:ERROR_MAX], ""
+        self.outcome = outcome
+        self.ended_ms = ended_ms
+        self.error = error[:ERROR_MAX]
+        self.lock = ""
 
     def fields(self) -> dict[str, Any]:
         """Convert to a JSON object, adding the times in seconds that `Timetable` records have."""

@@ -91,7 +91,9 @@ class LeaderChange:
     # -- 4. serving resumes ----------------------------------------------------------------------------
 
     def join(self) -> None:
-        context, peer, sessions = self.context, self.context.peer, self.context.sessions
+        context = self.context
+        peer = self.context.peer
+        sessions = self.context.sessions
         role = peer.role
         self.joined_ms = context.now_ms
         if context.config.is_ensemble:

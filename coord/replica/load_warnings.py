@@ -64,14 +64,18 @@ class SlowRequests:
         slowest = self._slowest
         if slowest is not None and batch.first_zxid <= slowest.zxid <= batch.last_zxid:
             _, _, op, _, body = batch.requests[slowest.zxid - batch.first_zxid]
-            slowest.path, slowest.agreed_ms, slowest.disk_ms = _first_path(op, body), agreed_ms, disk_ms
+            slowest.path = _first_path(op, body)
+            slowest.agreed_ms = agreed_ms
+            slowest.disk_ms = disk_ms
             self.lacks_path = False
 
     def log(self, now_ms: int) -> None:
         slowest = self._slowest
         if slowest is None or now_ms < self._next_ms:
             return
-        self._next_ms, self._slowest, self.lacks_path = now_ms + SLOW_LOG_INTERVAL_MS, None, False
+        self._next_ms = now_ms + SLOW_LOG_INTERVAL_MS
+        self._slowest = None
+        self.lacks_path = False
         times = {"waited_ms": max(slowest.ms - slowest.agreed_ms, 0)}
         if slowest.disk_ms is not None:
             times |= {"quorum_ms": slowest.agreed_ms, "disk_ms": slowest.disk_ms}

@@ -98,7 +98,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("coord.server")
 
-_NOOP, _ERROR, _SET_DATA = int(Op.NOOP), int(Op.ERROR), int(Op.SET_DATA)
+_NOOP = int(Op.NOOP)
+_ERROR = int(Op.ERROR)
+_SET_DATA = int(Op.SET_DATA)
 _CREATE_SESSION, _CLOSE_SESSION = int(Op.CREATE_SESSION), int(Op.CLOSE_SESSION)
 
 QUANTILE_WINDOW_MS = 5 * 60_000
@@ -135,12 +137,15 @@ class Replica:
         is a random id of this run of the member, which fills 23 bits of each request number. `stats` may
         already contain the startup times. `begin_sasl` starts a client's SASL exchange."""
         assert len(secret) == 32
-        self.config, self.peer, self.machine = config, peer, machine
+        self.config = config
+        self.peer = peer
+        self.machine = machine
         self.totals = stats or ServerStats()  # the property `stats` adds the buffered counts to this
-        self.context = context = ConnectionContext[Connection](
-            self, config, peer, machine, self.totals, begin_sasl
-        )
-        self.sessions, self.watches, self.scheduler = context.sessions, context.watches, context.scheduler
+        context = ConnectionContext[Connection](self, config, peer, machine, self.totals, begin_sasl)
+        self.context = context
+        self.sessions = context.sessions
+        self.watches = context.watches
+        self.scheduler = context.scheduler
         self._slow_requests = context.slow_requests
         self._names = context.names
         self._proposed: dict[int, Batch] = {}  # by first zxid, until it is passed to the disk
@@ -159,7 +164,6 @@ class Replica:
         self.handshakes = Handshakes(context, self.requests, self.local, self.read_only)
         self.clients = ConnectedClients(context, self.handshakes, self.local)
         self._moved = MovedSessions(context.by_session, self.local, peer.my_id)
-
         self.members = Members(config, peer, machine)
         self.members.reload(self._unapplied)
         self.digest_check = DigestCheck(config, peer, machine, self.members)
@@ -434,9 +438,13 @@ class Replica:
 
     def _apply(self, batch: Batch) -> Applying:
         """Apply all entries of the batch. For each, queue the watch events first and then the reply."""
-        zxid, time_ms, machine = batch.first_zxid, batch.time_ms, self.machine
+        zxid = batch.first_zxid
+        time_ms = batch.time_ms
+        machine = self.machine
         self.digest_check.before_entry(time_ms)
-        apply_to, watches, applied = machine.apply, self.watches, self.requests.pending.applied
+        apply_to = machine.apply
+        watches = self.watches
+        applied = self.requests.pending.applied
         audit = self._audit
         for request in batch.requests:
             session_id, number, op, identities, body = request  # `number` includes the receiving member's id
@@ -520,7 +528,9 @@ class Replica:
             self._count(batch)
 
     def _count(self, batch: Batch) -> None:
-        entries, role, totals = len(batch.requests), self.peer.role, self.totals
+        entries = len(batch.requests)
+        role = self.peer.role
+        totals = self.totals
         if isinstance(role, Leading) and batch.first_zxid > role.joined_zxid:  # proposed by this leader
             totals.commit_count += entries
         elif isinstance(role, Following):

@@ -188,7 +188,10 @@ class ConnectionStats:
 
     def reset(self) -> None:
         self.received = self.sent = 0
-        self.last_op, self.last_xid, self.last_zxid, self.last_reply_ms = None, -1, -1, 0
+        self.last_op = None
+        self.last_xid = -1
+        self.last_zxid = -1
+        self.last_reply_ms = 0
         self.latency = Summary()
 
 

@@ -57,7 +57,9 @@ class DigestServer:
     def _verify(self, directives: Mapping[str, bytes]) -> bytes:
         self._check(directives)
         user = _text(directives, "username")
-        uri, cnonce, authzid = directives["digest-uri"], directives["cnonce"], directives.get("authzid")
+        uri = directives["digest-uri"]
+        cnonce = directives["cnonce"]
+        authzid = directives.get("authzid")
         if authzid and authzid != directives["username"]:
             raise SaslFailed(f"user {_for_log(user)} asks to act as another user")
         password = self._users.get(user)

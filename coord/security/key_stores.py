@@ -375,7 +375,9 @@ def read_jks(data: bytes, password: str) -> JksStore:
     if not hmac.compare_digest(hashlib.sha1(secret + _WHITENER + body).digest(), checksum):
         raise WrongPassword("the password is wrong, or the file is damaged")
     fields = _Fields(body)
-    magic, version, count = fields.take(4), fields.number(4), fields.number(4)
+    magic = fields.take(4)
+    version = fields.number(4)
+    count = fields.number(4)
     if magic != JKS or version not in (1, 2):
         raise ValueError("not a JKS file")
     store = JksStore([], [])

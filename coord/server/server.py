@@ -227,7 +227,9 @@ class Server:
 
     def _start_maintenance(self, nursery: trio.Nursery, directory: Path) -> None:
         """Start the tasks that build snapshots in `directory`, purge files and save the committed zxid."""
-        config, replica, disk = self.config, self.replica, self._disk
+        config = self.config
+        replica = self.replica
+        disk = self._disk
         keep = config.autopurge_snap_retain_count
         purge_limit = self.hooks.on_storage_opened(disk, directory)
         self.scrubber = Scrubber(replica, disk, directory, keep, self._iteration_done, purge_limit)

@@ -29,7 +29,9 @@ class StableWallClock:
             self._offset_ms, self._jump_ms = wall_ms - now_ms, 0
             return wall_ms
         if abs(jump - self._jump_ms) >= JUMP_MS:
-            self._jump_ms, self._jumped_at, self._reported = jump, now_ms, False
+            self._jump_ms = jump
+            self._jumped_at = now_ms
+            self._reported = False
         elif now_ms - self._jumped_at >= ACCEPT_JUMP_AFTER_MS:
             self._offset_ms, self._jump_ms = wall_ms - now_ms, 0
         return now_ms + self._offset_ms

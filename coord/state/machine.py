@@ -133,7 +133,9 @@ class Machine:
         """
         txn = self._txn
         self.zxid = txn.zxid = zxid
-        txn.time_ms, txn.session_id, txn.identities = time_ms, session_id, identities
+        txn.time_ms = time_ms
+        txn.session_id = session_id
+        txn.identities = identities
         txn.want_reply, txn.changes = want_reply, []
         try:
             operation = _CLIENT_OPERATIONS.get(op)
@@ -175,7 +177,10 @@ class Machine:
         `self.zxid` after it has notified the watchers.
         """
         txn = self._txn
-        txn.zxid, txn.time_ms, txn.session_id, txn.identities = zxid, time_ms, session_id, identities
+        txn.zxid = zxid
+        txn.time_ms = time_ms
+        txn.session_id = session_id
+        txn.identities = identities
         txn.want_reply, txn.changes = want_reply, []
         err, reply = 0, b""
         try:

@@ -75,7 +75,10 @@ class Node:
         return Stat.read(Reader(self.pack_stat()))
 
     def _set_data(self, data: bytes | None, version: int, mzxid: int, mtime: int) -> None:
-        self.data, self.version, self.mzxid, self.mtime = data, version, mzxid, mtime
+        self.data = data
+        self.version = version
+        self.mzxid = mzxid
+        self.mtime = mtime
 
     def _set_acl(self, acl: AccessList, aversion: int) -> None:
         self.acl, self.aversion = acl, aversion
@@ -83,7 +86,11 @@ class Node:
 
 def new_siblings(node: Node, contents: Iterable[bytes | None]) -> Iterator[Node]:
     """Yield a copy of the newly created `node` for each item of `contents`, faster than the constructor."""
-    new, acl, zxid, time_ms, owner = Node.__new__, node.acl, node.czxid, node.ctime, node.owner
+    new = Node.__new__
+    acl = node.acl
+    zxid = node.czxid
+    time_ms = node.ctime
+    owner = node.owner
     for data in contents:
         sibling = new(Node)
         sibling.data = data

@@ -61,7 +61,9 @@ class Paginator:
         """
         until, after = _decode_position(position) if position else (zxid, -1)
         listing = self._listing(path, zxid, until)
-        nodes, paths, page = self._nodes, listing.paths, list[str]()
+        nodes = self._nodes
+        paths = listing.paths
+        page: list[str] = []
         for index in range(self._index_after(after, listing), len(paths)):
             node = nodes.get(child := paths[index])
             if node is None or node.czxid > listing.zxid:  # deleted since, and perhaps created again

@@ -251,7 +251,12 @@ def _asks_for_selection(body: bytes) -> bool:
 
 def _all_or_some(all_children: Read, page: Read, selection: Read) -> Read:
     def read(machine: Machine, watches: Watches[Any], caller: Caller, body: bytes) -> bytes:
-        answer = all_children if _asks_for_all(body) else selection if _asks_for_selection(body) else page
+        if _asks_for_all(body):
+            answer = all_children
+        elif _asks_for_selection(body):
+            answer = selection
+        else:
+            answer = page
         return answer(machine, watches, caller, body)
 
     return read

@@ -200,7 +200,10 @@ class TreeLoader:
 
     def add(self, rows: Sequence[Sequence[Any]]) -> None:
         """Add znodes, parents first. Raises `ProtocolError`, or one of `DECODE_ERRORS` for a wrong type."""
-        nodes, acls, share, new = self._tree.nodes, self._acls, self._shared.setdefault, Node.__new__
+        nodes = self._tree.nodes
+        acls = self._acls
+        share = self._shared.setdefault
+        new = Node.__new__
         size = lows = middles = highs = first_crc = second_crc = 0
         columns, start = None, b""
         for row in rows:
@@ -247,7 +250,10 @@ class TreeLoader:
 
     def _link(self, rows: Sequence[Sequence[Any]]) -> None:
         """Add the new znodes to their parents' children and to the tree's indexes."""
-        tree, parent_path, siblings, latest = self._tree, "", dict[str, None](), 0
+        tree = self._tree
+        parent_path = ""
+        siblings: dict[str, None] = {}
+        latest = 0
         for path, _, _, czxid, _, _, _, _, _, owner, _, _, lifetime in rows:
             parent = path[: path.rfind("/")] or ROOT
             if parent != parent_path:  # siblings are usually adjacent
@@ -311,11 +317,9 @@ class SnapshotScanner:
     def _read(self, rows: list[Any]) -> list[Znode]:
         if self._acls is None:
             header = read_header(rows)
-            self.zxid, self.feature_level, self.sessions = (
-                header.zxid,
-                header.feature_level,
-                dict(header.sessions),
-            )
+            self.zxid = header.zxid
+            self.feature_level = header.feature_level
+            self.sessions = dict(header.sessions)
             self._acls = list(map(AccessList, header.acls))
             return []
         if self._end is not None:
@@ -338,8 +342,12 @@ class SnapshotScanner:
 def decode_znode(row: list[Any], acls: list[AccessList]) -> Znode:
     path, data, acl, czxid, mzxid, ctime, mtime, version, aversion, owner, creates, pzxid, lifetime = row
     node = Node(data, acls[acl], czxid, ctime, owner)
-    node.mzxid, node.pzxid, node.mtime = mzxid, pzxid, mtime
-    node.version, node.aversion, node.creates = version, aversion, creates
+    node.mzxid = mzxid
+    node.pzxid = pzxid
+    node.mtime = mtime
+    node.version = version
+    node.aversion = aversion
+    node.creates = creates
     return path, node, lifetime
 
 

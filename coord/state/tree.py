@@ -163,7 +163,9 @@ class Tree:
         created or deleted between the steps may or may not count."""
         if path == ROOT:
             return len(self.nodes) - 1
-        count, since_step, stack = 0, 0, [path]
+        count = 0
+        since_step = 0
+        stack = [path]
         while stack:
             parent = self.nodes.get(stack.pop())
             children = tuple(parent.children) if parent is not None and parent.children else ()
@@ -256,7 +258,9 @@ class Tree:
 
     def _remove_leaves(self, paths: Sequence[str], zxid: int) -> list[tuple[str, Node, str, Node]]:
         """A bulk version of `remove`, for paths that the caller has already removed from `ephemerals`."""
-        nodes, unhashed, cached = self.nodes, self._unhashed, self.response_cache.requests
+        nodes = self.nodes
+        unhashed = self._unhashed
+        cached = self.response_cache.requests
         self._fingerprint -= sum_of_hashes(
             [path for path in paths if path not in unhashed], nodes, self.lifetimes
         )

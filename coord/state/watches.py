@@ -38,7 +38,10 @@ class Watcher(Hashable, Protocol):
 
 W = TypeVar("W", bound=Watcher)
 
-_DATA, _CHILD, _PERSISTENT, _RECURSIVE = 1, 2, 4, 8
+_DATA = 1
+_CHILD = 2
+_PERSISTENT = 4
+_RECURSIVE = 8
 _KINDS = (_DATA, _CHILD, _PERSISTENT, _RECURSIVE)
 _KINDS_IN: Final = [tuple(kind for kind in _KINDS if bits & kind) for bits in range(16)]
 

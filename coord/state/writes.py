@@ -63,9 +63,14 @@ from coord.wire.records import (
 _CREATE_PERMISSION = int(Perms.CREATE)
 _CREATED, _CHILDREN_CHANGED = EventType.CREATED, EventType.CHILDREN_CHANGED
 ANY_VERSION = -1
-_READ, _WRITE, _DELETE, _ADMIN = int(Perms.READ), int(Perms.WRITE), int(Perms.DELETE), int(Perms.ADMIN)
+_READ = int(Perms.READ)
+_WRITE = int(Perms.WRITE)
+_DELETE = int(Perms.DELETE)
+_ADMIN = int(Perms.ADMIN)
 _DELETED, _DATA_CHANGED = EventType.DELETED, EventType.DATA_CHANGED
-_CREATE, _CREATE2, _CONTAINER = int(Op.CREATE), int(Op.CREATE2), int(CreateMode.CONTAINER)
+_CREATE = int(Op.CREATE)
+_CREATE2 = int(Op.CREATE2)
+_CONTAINER = int(CreateMode.CONTAINER)
 _QUOTA_PREFIX: Final = f"{QUOTA}/"
 
 Change = tuple[EventType, str, AccessList]
@@ -247,7 +252,9 @@ def _create_siblings(
     if flags or tree.quotas_enforced or tree.has_quotas:  # only flags 0 mean a plain persistent znode
         return ()
     nodes, slash = tree.nodes, path.rfind("/") + 1
-    first, prefix, contents = nodes[path], path[:slash], dict[str, bytes | None]()
+    first = nodes[path]
+    prefix = path[:slash]
+    contents: dict[str, bytes | None] = {}
     for next_op, request in operations[done : done - done % tree.step + tree.step]:
         if next_op != op:
             break

@@ -368,7 +368,9 @@ class MemoryLog:
         self._durable = len(self._records)
 
     def clear(self, after_zxid: int) -> None:
-        self._records, self._rolled, self._durable = [], [], 0
+        self._records = []
+        self._rolled = []
+        self._durable = 0
         self.last_zxid = self._after_zxid = after_zxid
 
     def closed_segments(self) -> list[Segment]:

@@ -392,7 +392,12 @@ def _version_key(version: str) -> tuple[tuple[int, ...], float, float]:
     match = _VERSION_NUMBERS.match(version)
     if match is None:
         return (), 0, 0
-    candidate = float(match[2]) if match[2] else -1 if match[3] else math.inf
+    if match[2]:
+        candidate = float(match[2])
+    elif match[3]:  # a development version, which precedes all release candidates
+        candidate = -1
+    else:
+        candidate = math.inf
     return tuple(map(int, match[1].split("."))), candidate, float(match[3] or math.inf)
 
 

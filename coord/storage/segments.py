@@ -221,12 +221,17 @@ def scan_segment(path: Path, sealed: bool) -> SegmentScan:
     """
     first_zxid = last_zxid = first_zxid_of(path)
     with wrap_read_errors(path), path.open("rb") as file:
-        size, end, any_record, durable_end = _size(file), 0, False, 0
+        size = _size(file)
+        end = 0
+        any_record = False
+        durable_end = 0
         after_zxid = _parse_header(file, path)
         if after_zxid is not None:
             end, last_zxid = HEADER_BYTES, after_zxid
             for record in _walk(file, size, path, after_zxid):
-                end, last_zxid, any_record = record.end, record.last_zxid, True
+                end = record.end
+                last_zxid = record.last_zxid
+                any_record = True
                 durable_end = record.synced if record.payload else record.end  # a trailer holds no data
         dropped = None
         if after_zxid is None or not _all_zero(file, end, size):
@@ -266,7 +271,9 @@ def _raise_if_durable(file: BinaryIO, size: int, path: Path, offset: int, sealed
 
 def _walk(file: BinaryIO, size: int, path: Path, after_zxid: int) -> Generator[Record, None, None]:
     """Yield the records and trailers before the first one that fails its checksum."""
-    offset, previous, segment_first = HEADER_BYTES, after_zxid, first_zxid_of(path)
+    offset = HEADER_BYTES
+    previous = after_zxid
+    segment_first = first_zxid_of(path)
     while (record := _read_record(file, size, segment_first, offset)) is not None:
         if record.payload and not follows(previous, record.first_zxid):
             reason = f"zxid {record.first_zxid:#x} does not follow {previous:#x}"

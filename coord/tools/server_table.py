@@ -54,7 +54,9 @@ def _or_unknown(value: object) -> str:
 
 
 def _per_second(value: float | None) -> str:
-    return UNKNOWN if value is None else f"{value:.0f}" if value >= 10 else f"{value:.1f}"
+    if value is None:
+        return UNKNOWN
+    return f"{value:.0f}" if value >= 10 else f"{value:.1f}"
 
 
 def _milliseconds(latency: tuple[float, float, float] | None) -> str:

@@ -101,7 +101,10 @@ class FrameBuffer:
 
     def clear(self) -> None:
         """Drop everything that was not consumed."""
-        self.received, self._position, self._pieces, self._missing = b"", 0, [], 0
+        self.received = b""
+        self._position = 0
+        self._pieces = []
+        self._missing = 0
 
     def frames(self) -> Iterator[bytes]:
         """Consume and yield every complete frame. Raises `FrameTooLarge` on reaching an invalid length."""

@@ -117,7 +117,9 @@ class Reader:
 
     def read_strings(self) -> list[str]:
         """A faster `read_vector(read_string)`: setWatches may carry a hundred thousand paths."""
-        data, count, strings = self.data, self.read_int(), []
+        data = self.data
+        count = self.read_int()
+        strings = []
         if count < -1 or count > len(data) - self.position:
             raise self._short(f"a vector of {count} items")
         position, size = self.position, len(data)

@@ -647,7 +647,11 @@ class Op(IntEnum):
     ) -> Self:
         op = int.__new__(cls, code)
         op._value_ = code
-        op.request, op.reply, op.cons_name, op.logged_as, op.use = request, reply, cons_name, logged_as, use
+        op.request = request
+        op.reply = reply
+        op.cons_name = cons_name
+        op.logged_as = logged_as
+        op.use = use
         return op
 
     @property

@@ -12,7 +12,9 @@ from typing import Final
 
 TEXT_CHARACTERS_MAX: Final = 100
 REASON_CHARACTERS_MAX: Final = 400
-UNREACHABLE, WAITING, READ_ONLY = "silent", "waiting", "read-only"
+UNREACHABLE = "silent"
+WAITING = "waiting"
+READ_ONLY = "read-only"
 
 
 @dataclass(frozen=True)

@@ -281,7 +281,9 @@ class Engine:
     def _process_frames(self, connection: Connection, data: bytes, now: int) -> int:
         """Process the complete frames in `data`, and return how many requests they answer. Consecutive
         successful replies, which start at the xid `good_from`, are recorded in one step."""
-        unpack, position, end = _REPLY.unpack_from, 0, len(data)
+        unpack = _REPLY.unpack_from
+        position = 0
+        end = len(data)
         first = good_from = expected = connection.expected_xid
         next_xid = connection.next_xid
         while end - position >= _REPLY.size:

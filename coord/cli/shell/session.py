@@ -68,8 +68,13 @@ class ShellSession:
         """
         client = coord.connect(servers, auth=auth, tls=current_tls(), end_with_process=False)
         await self.close()
-        self.servers, self._client, self._refused, self._auth = servers, client, False, list(auth)
-        self._ready, self._scope, self._ended = trio.Event(), trio.CancelScope(), trio.Event()
+        self.servers = servers
+        self._client = client
+        self._refused = False
+        self._auth = list(auth)
+        self._ready = trio.Event()
+        self._scope = trio.CancelScope()
+        self._ended = trio.Event()
         self._nursery.start_soon(self._run_client, client, self._scope, self._ready, self._ended)
 
     async def close(self) -> bool:
@@ -149,7 +154,9 @@ class ShellSession:
     async def _report_changes(self, client: Client) -> None:
         """Report changes of the session's state, and return if the server rejects the credentials."""
         session = client.session
-        generation, name, lost = session.generation, in_hex(session.id), False
+        generation = session.generation
+        name = in_hex(session.id)
+        lost = False
         state = session.state.value
         while state is not SessionState.AUTH_FAILED:
             self.on_change()
@@ -161,7 +168,9 @@ class ShellSession:
                 self._notify(
                     f"session {name} has expired: {gone}; {_connected_message(client)}", Severity.WARNING
                 )
-                generation, name, lost = session.generation, in_hex(session.id), False
+                generation = session.generation
+                name = in_hex(session.id)
+                lost = False
             elif state in CONNECTED and lost:
                 self._notify(_connected_message(client), Severity.INFO)
                 lost = False

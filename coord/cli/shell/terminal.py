@@ -173,7 +173,12 @@ class TerminalReader:
     def _message(self) -> StyleAndTextTuples:
         prompt = self._prompt()
         before, state, after = prompt.text.partition(prompt.state)
-        kind = "connected" if state.startswith("CONNECTED") else "over" if state in FINAL_STATES else "other"
+        if state.startswith("CONNECTED"):
+            kind = "connected"
+        elif state in FINAL_STATES:
+            kind = "over"
+        else:
+            kind = "other"
         return [("", before), (f"class:state.{kind}", state), ("", after)]
 
 

@@ -30,7 +30,9 @@ from coord.errors import ConfigError
 from coord.limits import TICK_TIME_MS
 from coord.wire.server_status import UNREACHABLE, mode_label, parse_status
 
-EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
+EXIT_OK = 0
+EXIT_FAILED = 1
+EXIT_USAGE = 2
 
 HOST = "127.0.0.1"
 NON_EPHEMERAL_PORTS = range(10_000, 32_000)

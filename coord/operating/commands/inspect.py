@@ -259,11 +259,9 @@ class Inspector:
 
 
 def _format_request(request: LoggedRequest) -> tuple[str, dict[str, Any]]:
-    time, zxid, session = (
-        utc_time(request.time_ms),
-        in_hex(request.zxid),
-        in_hex(request.session) if request.session else "",
-    )
+    time = utc_time(request.time_ms)
+    zxid = in_hex(request.zxid)
+    session = in_hex(request.session) if request.session else ""
     who = ",".join(map(one_line, request.who))
     size = f"{request.size} B" if request.size else ""
     words = [time, zxid, session or "-", who or "-", request.operation, one_line(request.path), size]

@@ -187,7 +187,9 @@ async def _until_idle_or_replaced(supervisor: Supervisor, directory: Path, idle_
         mark_local(directory)  # Set the sticky bit while the starting program locks `coord serve` out.
     _report_ready()
     start_in_thread(_preload_modules)
-    last_used, installed_at, refreshed = trio.current_time(), _code_installed_at(), 0.0
+    last_used = trio.current_time()
+    installed_at = _code_installed_at()
+    refreshed = 0.0
     while True:
         if abs(time() - refreshed) > REFRESH_SECONDS:
             refreshed = time()

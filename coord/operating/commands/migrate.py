@@ -73,8 +73,10 @@ def main(argv: Sequence[str]) -> int:
     if config is None and options.config is not None:
         return 2
     try:
-        if config is not None:
-            coord_files.require_seedable(config) if options.until else require_empty(config)
+        if config is not None and options.until:
+            coord_files.require_seedable(config)
+        elif config is not None:
+            require_empty(config)
         with tuned_collector():
             state = read_state(
                 options.source, options.log_dir or _log_dir(options.source, config), options.until

@@ -45,7 +45,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("coord.server")
 
-EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
+EXIT_OK = 0
+EXIT_FAILED = 1
+EXIT_USAGE = 2
 
 SWITCH_SECONDS = 0.0005
 """The GIL switch interval: how long the event loop may have to wait for a busy thread, such as one that

@@ -115,7 +115,12 @@ class WaitingServer:
         """Why `bootstrap` has not returned yet."""
 
     def peer_info(self) -> PeerInfo:
-        state = BOOTSTRAPPING if self._is_bootstrapping else HAS_DATA if self._has_data else ""
+        if self._is_bootstrapping:
+            state = BOOTSTRAPPING
+        elif self._has_data:
+            state = HAS_DATA
+        else:
+            state = ""
         return replace(non_member_info(self._disk, state), start=self._run_id)
 
     @asynccontextmanager

@@ -118,7 +118,9 @@ def _without_unused_trust(settings: TlsSettings) -> TlsSettings:
 
 def _warning_for(validity: Validity, now: datetime) -> str:
     """Return the warning for a certificate or revocation list, or "" if it needs none."""
-    kind, file, end = validity.kind, validity.file, in_utc(validity.not_after)
+    kind = validity.kind
+    file = validity.file
+    end = in_utc(validity.not_after)
     if validity.not_after <= now:
         return f"{kind} expired: {file}, on {end}"
     if validity.not_before > now:

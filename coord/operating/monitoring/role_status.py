@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from coord.operating.monitoring.metric_formats import Metric, gauge
 from coord.replica.members.membership_changes import spare_voters, stalled_members
 from coord.replica.replica import Replica
+from coord.zab.election import Looking
 from coord.zab.following import Following
 from coord.zab.leading import Leading
 from coord.zab.learner import LearnerPhase
@@ -18,7 +19,12 @@ def peer_state_of(peer: Peer) -> str:
     role = peer.role
     if not isinstance(role, Leading | Following):
         return "looking"
-    activity = "leading" if peer.elected else "following" if peer.is_voter else "observing"
+    if peer.elected:
+        activity = "leading"
+    elif peer.is_voter:
+        activity = "following"
+    else:
+        activity = "observing"
     if role.established:
         return f"{activity} - broadcast"
     return f"{activity} - {'synchronization' if role.epoch else 'discovery'}"
@@ -27,12 +33,12 @@ def peer_state_of(peer: Peer) -> str:
 def observers_of(peer: Peer) -> dict[int, int]:
     """Return the last acknowledged zxid of each non-voting member that replicates from this member, by id."""
     role = peer.role
-    links = (
-        role.observer_master if isinstance(role, Following) else role if isinstance(role, Leading) else None
-    )
+    source = role.observer_master if isinstance(role, Following) else role
+    if source is None or isinstance(source, Looking):
+        return {}
     return {
         learner.member: learner.acknowledged_zxid
-        for learner in (links.learners.values() if links is not None else ())
+        for learner in source.learners.values()
         if learner.phase is LearnerPhase.ACTIVE and learner.member not in peer.quorum.voters
     }
 

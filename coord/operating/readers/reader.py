@@ -78,7 +78,9 @@ async def serve_read_replica(config: Config) -> None:
 
 async def _follow(supervisor: Supervisor, scope: trio.CancelScope) -> None:
     """Follow each leader that the parent server announces. Cancel `scope` when this process must exit."""
-    leader, has_served, healthy_at = 0, False, trio.current_time()
+    leader = 0
+    has_served = False
+    healthy_at = trio.current_time()
     async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
         while True:
             is_announced = False

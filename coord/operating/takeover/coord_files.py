@@ -123,7 +123,10 @@ def write_directories(machine: Machine, token: str, config: Config, *, votes: bo
     convert_migrated_state(machine, token, config)
     coord_dir, coord_log_dir = coord_directories_of(config)
     with lock_directories(coord_dir, coord_log_dir):
-        require_empty(config) if votes else require_seedable(config)
+        if votes:
+            require_empty(config)
+        else:
+            require_seedable(config)
         clear_directories(config)
         try:
             write_disk(config, machine)

@@ -333,7 +333,9 @@ class RemoteStandby:
 
     def _voters_changed(self) -> None:
         if not self._voters.has_lost_quorum:
-            self._connected_too_late, self._has_all_writes, self._barrier_sent_by = False, False, None
+            self._connected_too_late = False
+            self._has_all_writes = False
+            self._barrier_sent_by = None
         self._send_barrier_if_due()
 
     def _send_barrier_if_due(self) -> None:

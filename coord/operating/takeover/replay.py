@@ -43,8 +43,16 @@ from coord.wire.paths import ROOT, parent_of
 from coord.wire.records import ACL
 from coord.zab.history import epoch_of
 
-_DATA, _ACL, _MZXID, _MTIME, _VERSION, _AVERSION, _OWNER, _CREATES, _PZXID = 1, 2, 4, 6, 7, 8, 9, 10, 11
-"""Column indexes of a row. The first is the path, the last the *lifetime*: a TTL, 0 (container) or None."""
+# Column indexes of a row. The first is the path, the last the *lifetime*: a TTL, 0 (container) or None.
+_DATA = 1
+_ACL = 2
+_MZXID = 4
+_MTIME = 6
+_VERSION = 7
+_AVERSION = 8
+_OWNER = 9
+_CREATES = 10
+_PZXID = 11
 
 CHANGES_BYTES: Final = 8 * 1024 * 1024
 """The approximate size of an `Op.LAST_CHANGES` entry, which holds the changes since the migrated snapshot."""
@@ -230,7 +238,9 @@ class Replay:
             size += len(row[0]) + len(row[_DATA] or b"")
             if size > CHANGES_BYTES:
                 yield self._encoded(deleted, rows)
-                deleted, rows, size = [], [], 0
+                deleted = []
+                rows = []
+                size = 0
         yield self._encoded(deleted, rows)
 
     def _encoded(self, deleted: list[str], rows: list[list[Any]]) -> bytes:

@@ -38,7 +38,9 @@ class ConnectedClients:
     def __init__(
         self, context: ConnectionContext[Connection], handshakes: Handshakes, local: LocalSessions
     ) -> None:
-        self._context, self._handshakes, self._local = context, handshakes, local
+        self._context = context
+        self._handshakes = handshakes
+        self._local = local
         self._config = context.config
         self.connections = context.connections
         self._connections_of: Counter[str] = Counter()

@@ -104,10 +104,19 @@ from coord.wire.records import (
 log = logging.getLogger("coord.server")
 
 # Looking up a member of an enumeration takes as long as packing a header, so the hot path has constants.
-_NEW, _OPENING, _OPEN = ConnectionPhase.NEW, ConnectionPhase.OPENING, ConnectionPhase.OPEN
-_SYNC, _AUTH, _CLOSE_SESSION, _MULTI = int(Op.SYNC), int(Op.AUTH), int(Op.CLOSE_SESSION), int(Op.MULTI)
-_PING, _GET_DATA, _MULTI_READ = int(Op.PING), int(Op.GET_DATA), int(Op.MULTI_READ)
-_SET_DATA, _SASL, _SESSION_MOVED = int(Op.SET_DATA), int(Op.SASL), int(ErrorCode.SESSION_MOVED)
+_NEW = ConnectionPhase.NEW
+_OPENING = ConnectionPhase.OPENING
+_OPEN = ConnectionPhase.OPEN
+_SYNC = int(Op.SYNC)
+_AUTH = int(Op.AUTH)
+_CLOSE_SESSION = int(Op.CLOSE_SESSION)
+_MULTI = int(Op.MULTI)
+_PING = int(Op.PING)
+_GET_DATA = int(Op.GET_DATA)
+_MULTI_READ = int(Op.MULTI_READ)
+_SET_DATA = int(Op.SET_DATA)
+_SASL = int(Op.SASL)
+_SESSION_MOVED = int(ErrorCode.SESSION_MOVED)
 _EXISTS = int(Op.EXISTS)
 _BEFORE_ANNOUNCEMENT = frozenset({_AUTH, _SASL, *SETS_WATCHES})  # a client sends these before its name
 _HEADER_BYTES = 8
@@ -384,7 +393,9 @@ class Connection:
 
     def _handle_request(self, xid: int, op: int, frame: bytes) -> int:
         """Answer the request or put it into the pipeline. Return its cost."""
-        context, now, pipeline = self.context, self.context.now_ms, self._pipeline
+        context = self.context
+        now = self.context.now_ms
+        pipeline = self._pipeline
         if op in self.logged_ops:
             # This write is behind a barrier, so it is submitted only after the barrier is answered.
             frame, _, cost = self._inspect_write(op, frame)
@@ -464,7 +475,9 @@ class Connection:
 
     def answer_pending(self) -> None:
         """Answer requests from the head of the pipeline until one has to wait."""
-        context, pipeline, self._waits_for_outbox = self.context, self._pipeline, False
+        context = self.context
+        pipeline = self._pipeline
+        self._waits_for_outbox = False
         while pipeline and self.phase is _OPEN and not self._sync_in_flight and self._long_read is None:
             _, op, request, _, _, _, is_barrier = pipeline[0]
             if request is None or not (
@@ -574,7 +587,9 @@ class Connection:
         if op == _AUTH:
             self.auth.answer_packet(self, xid, body, received_at)
             return
-        err, reply, context = 0, b"", self.context
+        err = 0
+        reply = b""
+        context = self.context
         try:
             reply = self._execute_special(op, body)
         except Refused as refused:

@@ -94,7 +94,10 @@ class ConnectionContext(Generic[Client]):
     ) -> None:
         """`begin_sasl` starts a client's SASL exchange. It is None if SASL is disabled."""
         self.listener = listener
-        self.config, self.peer, self.machine, self.totals = config, peer, machine, totals
+        self.config = config
+        self.peer = peer
+        self.machine = machine
+        self.totals = totals
         self.expiry_tick_ms, self._peer_timeout_ticks = config.expiry_tick_ms, config.peer_timeout_ticks
         self.begin_sasl = begin_sasl
         self.sessions = SessionTracker(config, peer.my_id)

@@ -55,9 +55,13 @@ class Handshakes:
         local: LocalSessions,
         read_only: ReadOnlyMode,
     ) -> None:
-        self._context, self._config, self._machine = context, context.config, context.machine
+        self._context = context
+        self._config = context.config
+        self._machine = context.machine
         self._sessions, self._peer = context.sessions, context.peer
-        self._requests, self._local, self._read_only = requests, local, read_only
+        self._requests = requests
+        self._local = local
+        self._read_only = read_only
         self._replicated = SessionKind(self._touch, WRITES, requests.submit)
         self.throttle = ConnectThrottle(context.config.connect_throttle)
         self._requested_at: dict[Connection, int] = {}  # when the ConnectRequest arrived, in ms
@@ -390,8 +394,14 @@ class ConnectThrottle:
         self._fill(now_ms)
         if settings.freeze_ms >= 0 and self._should_drop(now_ms):
             return False
-        weight = settings.local_session if opens_local else settings.new_session
-        weight = (settings.renewed_session if resumes else weight) if settings.weights else 1
+        if not settings.weights:
+            weight = 1
+        elif resumes:
+            weight = settings.renewed_session
+        elif opens_local:
+            weight = settings.local_session
+        else:
+            weight = settings.new_session
         if self._tokens < weight:
             return False
         self._tokens -= weight

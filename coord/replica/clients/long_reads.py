@@ -92,5 +92,7 @@ class LongRead:
             return cost
         self.is_finished, size = True, len(self.reply)
         if size > REPLY_BYTES_MAX:
-            self.err, self.reply, self.exceeded_limit = ErrorCode.BAD_ARGUMENTS, b"", "REPLY_BYTES_MAX"
+            self.err = ErrorCode.BAD_ARGUMENTS
+            self.reply = b""
+            self.exceeded_limit = "REPLY_BYTES_MAX"
         return 1 + self._last_step_cost + size // REPLY_BYTES_PER_COST

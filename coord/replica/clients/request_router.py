@@ -24,7 +24,9 @@ class RequestRouter:
     ) -> None:
         """`submitted` collects a leader's next proposal. `run`, 23 random bits, distinguishes this run of the
         member from its other runs."""
-        self._context, self._peer, self._sessions = context, context.peer, context.sessions
+        self._context = context
+        self._peer = context.peer
+        self._sessions = context.sessions
         self._submitted = submitted
         self.pending = PendingRequests[Connection](self._peer.my_id, run)
         self.unsent: list[Request] = []  # submitted in this iteration, and not yet passed on by `flush`

@@ -157,11 +157,9 @@ class ReportWatermarks:
             if follower is None or follower.link != link:
                 follower = _Follower(link, now, last_ping + 1, now)
             elif number >= follower.next_ping:
-                follower.reached_at, follower.asked_at, follower.next_ping = (
-                    follower.asked_at,
-                    now,
-                    last_ping + 1,
-                )
+                follower.reached_at = follower.asked_at
+                follower.asked_at = now
+                follower.next_ping = last_ping + 1
             self._followers[link.member] = follower
 
     def reported(self, link: Link) -> None:

@@ -91,7 +91,9 @@ class LocalSessions:
     """
 
     def __init__(self, context: ConnectionContext[Connection], requests: RequestRouter) -> None:
-        self._context, self._config, self._machine = context, context.config, context.machine
+        self._context = context
+        self._config = context.config
+        self._machine = context.machine
         self._sessions, self._peer = context.sessions, context.peer
         self._requests = requests
         self._local = SessionKind(self._touch, _LOGGED, self._submit, self._end)

@@ -32,7 +32,9 @@ class StateDiverged(CoordError):
 
 class DigestCheck:
     def __init__(self, config: Config, peer: Peer, machine: Machine, members: Members) -> None:
-        self._config, self._peer, self._machine = config, peer, machine
+        self._config = config
+        self._peer = peer
+        self._machine = machine
         self._members = members
         self._second: int | None = None
         self._fingerprints: dict[int, dict[int, int]] = {}  # by zxid, then by member

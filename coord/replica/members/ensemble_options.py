@@ -63,7 +63,9 @@ class InitialEntries:
         new_secret: bytes,
     ) -> None:
         """`new_secret` becomes the key of session passwords if the ensemble has none yet."""
-        self._config, self._peer, self._machine = config, peer, machine
+        self._config = config
+        self._peer = peer
+        self._machine = machine
         self._members = members
         self._submitted = submitted
         self._new_secret = new_secret

@@ -58,7 +58,9 @@ _CLIENT_NAMES_VERSION: Final = 6
 
 class Members:
     def __init__(self, config: Config, peer: Peer, machine: Machine) -> None:
-        self._config, self._peer, self._machine = config, peer, machine
+        self._config = config
+        self._peer = peer
+        self._machine = machine
         self._security = security_summary(config)
         self.current = config.membership
         """The members according to the last reconfiguration in the log, which may not be committed yet."""
@@ -114,7 +116,9 @@ class Members:
         return self.current.version > 0
 
     def peer_info(self) -> PeerInfo:
-        config, machine, status = self._config, self._machine, self._peer.status()
+        config = self._config
+        machine = self._machine
+        status = self._peer.status()
         # An empty member's list may be outdated, so it reports level 2 and accepts any authenticated peer.
         listed = self.are_in_log or (status.is_new and config.rules_max > FIRST)
         level = max(machine.feature_level, MEMBERS_LISTED if listed else FIRST)

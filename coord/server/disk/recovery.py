@@ -312,9 +312,12 @@ def _create_peer(
 def _timing(config: Config, *, waits_for_peers: bool) -> Timing:
     """Return Zab's timeouts. `initLimit` counts ticks of `tickTime`, which are longer than Zab's ticks."""
     join = ceil(max(config.init_limit, 1) * config.tick_time_ms / config.zab_tick_ms)
-    listen_ms = (
-        0 if not waits_for_peers else PEER_WAIT_MS if config.has_other_voters else SOLE_VOTER_PEER_WAIT_MS
-    )
+    if not waits_for_peers:
+        listen_ms = 0
+    elif config.has_other_voters:
+        listen_ms = PEER_WAIT_MS
+    else:
+        listen_ms = SOLE_VOTER_PEER_WAIT_MS
     return Timing(
         join_timeout=max(join, PEER_TIMEOUT_ZAB_TICKS), bootstrap_delay=ceil(listen_ms / config.zab_tick_ms)
     )

@@ -52,7 +52,9 @@ _OUT_OF_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 ACCEPT_RETRY_SECONDS = 0.5
 
 # Enum lookups are slow, so the hot path uses constants.
-_NEW, _OPEN, _CLOSED = ConnectionPhase.NEW, ConnectionPhase.OPEN, ConnectionPhase.CLOSED
+_NEW = ConnectionPhase.NEW
+_OPEN = ConnectionPhase.OPEN
+_CLOSED = ConnectionPhase.CLOSED
 
 
 def admit(

@@ -109,7 +109,9 @@ class MemberLink:
                 while self._queue:
                     await self._dequeued.park()
                 on_progress()
-        self._sending_history, deferred, self._deferred = None, self._deferred, []
+        self._sending_history = None
+        deferred = self._deferred
+        self._deferred = []
         for message in deferred:
             self.send(message)
         self.flush()

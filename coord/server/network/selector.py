@@ -52,7 +52,9 @@ class EpollPoller:
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
-        self.fileno, self.close, self.ready = self._epoll.fileno, self._epoll.close, self._epoll.poll
+        self.fileno = self._epoll.fileno
+        self.close = self._epoll.close
+        self.ready = self._epoll.poll
 
     def watch(self, fileno: int, interest: int, before: int) -> None:
         if not interest:
@@ -233,7 +235,9 @@ class SocketSelector:
 
     async def run(self) -> None:
         """Run iterations until cancelled."""
-        fileno, io_layer, clock = self._poller.fileno(), self._io_layer, self._clock
+        fileno = self._poller.fileno()
+        io_layer = self._io_layer
+        clock = self._clock
         while True:
             await trio.lowlevel.wait_readable(fileno)
             yield_at = clock() + YIELD_INTERVAL_SECONDS

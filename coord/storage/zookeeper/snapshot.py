@@ -85,7 +85,9 @@ class Snapshot:
 
     def znodes(self) -> Iterator[Znode]:
         """Yield all znodes, parents first. Raises `StorageDamaged`, possibly after the last znode."""
-        stream, read_bytes, unpack = self._stream, self._stream.read_bytes, _FIELDS.unpack
+        stream = self._stream
+        read_bytes = self._stream.read_bytes
+        unpack = _FIELDS.unpack
         while (path := stream.read_string()) != "/":  # the end marker; the root's path is ""
             data = stream.read_buffer()
             yield path, data, *unpack(read_bytes(_FIELDS.size))
@@ -103,7 +105,9 @@ class Snapshot:
                 stream.path, start, "the data after the znodes is truncated or from a later version"
             )
         if remaining in (_DIGEST_BYTES, _DIGEST_BYTES + _LAST_ZXID_BYTES):
-            zxid, version, value = stream.read_long(), stream.read_int(), stream.read_long()
+            zxid = stream.read_long()
+            version = stream.read_int()
+            value = stream.read_long()
             if zxid and version == _DIGEST_VERSION:
                 self.digest = Digest(zxid, value & _MASK)
             stream.verify_checksum()

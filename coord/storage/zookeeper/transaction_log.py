@@ -182,7 +182,9 @@ def _acl(reader: Reader) -> tuple[ACL, ...]:
 
 
 def _create(reader: Reader, session_id: int) -> Iterator[Change]:
-    path, data, acl = _string(reader), reader.read_buffer(), _acl(reader)
+    path = _string(reader)
+    data = reader.read_buffer()
+    acl = _acl(reader)
     owner = session_id if reader.read_bool() else 0
     # Versions up to 3.3 did not write the parent's cversion.
     yield Create(path, data, acl, owner, None, -1 if reader.at_end() else reader.read_int())
@@ -193,7 +195,10 @@ def _create_container(reader: Reader, _: int) -> Iterator[Change]:
 
 
 def _create_ttl(reader: Reader, _: int) -> Iterator[Change]:
-    path, data, acl, cversion = _string(reader), reader.read_buffer(), _acl(reader), reader.read_int()
+    path = _string(reader)
+    data = reader.read_buffer()
+    acl = _acl(reader)
+    cversion = reader.read_int()
     yield Create(path, data, acl, 0, reader.read_long(), cversion)
 
 

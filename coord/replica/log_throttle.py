@@ -1,39 +1,61 @@
 """Rate limits for repeated log messages.
 
 A rejected client or peer retries at once, so its log lines could fill the disk. But as long as a problem
-lasts, the latest output must show it. A message is therefore logged the first time, and then once a minute
-with the number of attempts in between.
+lasts, the latest output must show it. A message is therefore logged the first time, and then at an interval,
+by default once a minute.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import re
-from collections.abc import Hashable
+from collections.abc import Container, Hashable
+from dataclasses import dataclass
 from typing import Final
 
 from coord.logs import fields
 
 REPEAT_INTERVAL_MS: Final = 60_000
 """The interval at which a message that still applies is logged again."""
+NEVER: Final = math.inf
+"""The interval for a message that is logged again only when its text changes."""
 KINDS_MAX: Final = 1000
 
 
-class LogThrottle:
-    def __init__(self) -> None:
-        self._last_logged: dict[Hashable, tuple[int, int]] = {}
-        """For each kind of message, when it was last logged and how often it has been suppressed since."""
+@dataclass(slots=True)
+class _Logged:
+    text: str
+    at_ms: float
+    suppressed: int = 0
 
-    def admit(self, kind: Hashable, now_ms: int) -> dict[str, int] | None:
+
+class LogThrottle:
+    """Suppresses a message that has the same text as the last one of its kind, until `interval_ms` have
+    passed. Each *kind*, such as a host or a file, is throttled separately."""
+
+    def __init__(self, interval_ms: float = REPEAT_INTERVAL_MS) -> None:
+        self._interval_ms = interval_ms
+        self._last_logged: dict[Hashable, _Logged] = {}
+
+    def admit(self, kind: Hashable, now_ms: float, text: str = "") -> dict[str, int] | None:
         """Return None if the message must be suppressed, or else log fields that count suppressed ones."""
-        logged_ms, attempts = self._last_logged.get(kind, (now_ms - REPEAT_INTERVAL_MS, 0))
-        if now_ms - logged_ms < REPEAT_INTERVAL_MS:
-            self._last_logged[kind] = logged_ms, attempts + 1
+        last = self._last_logged.get(kind)
+        if last is not None and last.text == text and now_ms - last.at_ms < self._interval_ms:
+            last.suppressed += 1
             return None
         if len(self._last_logged) >= KINDS_MAX:
             self._last_logged.clear()
-        self._last_logged[kind] = now_ms, 0
-        return {"more_attempts": attempts} if attempts else {}
+        self._last_logged[kind] = _Logged(text, now_ms)
+        return {"more_attempts": last.suppressed} if last is not None and last.suppressed else {}
+
+    def is_due(self, text: str = "", *, kind: Hashable = None, now_ms: float = 0) -> bool:
+        """Like `admit`, for a message without that count. The interval `NEVER` needs no `now_ms`."""
+        return self.admit(kind, now_ms, text) is not None
+
+    def retain(self, kinds: Container[Hashable]) -> None:
+        """Forget all other kinds, so that a problem which has ended is logged at once if it returns."""
+        self._last_logged = {kind: last for kind, last in self._last_logged.items() if kind in kinds}
 
 
 log = logging.getLogger("coord.server")

@@ -27,6 +27,7 @@ import trio
 
 from coord.config import Config
 from coord.logs import fields
+from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.server.backoff import Backoff
 from coord.server.disk.free_space import free_bytes, reclaim_space
 from coord.server.disk.saved_membership import NewerMembership
@@ -147,16 +148,15 @@ class Supervisor:
         return isinstance(reason, RestartRequired) or (started and self._has_other_voters)
 
     async def _wait_for_disk(self) -> None:
-        logged = ""
+        throttle = LogThrottle(NEVER)
         while True:
             await self._backoff.pause()
             # Abandon the thread on cancellation, so that SIGTERM ends the process even if the disk hangs.
             failure = await in_thread(self._try_disk, abandon_on_cancel=True)
             if failure is None:
                 break
-            if str(failure) != logged:
-                logged = str(failure)
-                log.info("the disk is still failing", extra=fields(reason=logged))
+            if throttle.is_due(str(failure)):
+                log.info("the disk is still failing", extra=fields(reason=str(failure)))
         log.info("the disk works again: this member is rejoining")
 
     def _try_disk(self) -> StorageFailed | None:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.logs import fields
+from coord.replica.log_throttle import LogThrottle
 from coord.replica.replica import Replica
 from coord.server.log_ages import LogAges
 from coord.wire.records import Op, PathRequest
@@ -52,7 +53,7 @@ class ZnodeExpiry:
         self._scan: _Scan | None = None
         self._allowance = 0.0  # how many more deletions `znode.container.maxPerMinute` permits
         self._previous_backlog = 0
-        self._next_warning_ms = 0
+        self._log_throttle = LogThrottle()
 
     @property
     def is_scanning(self) -> bool:
@@ -113,8 +114,7 @@ class ZnodeExpiry:
     def _report_backlog(self, backlog: int) -> None:
         """Warn, at most once a minute, if two consecutive scans have left a backlog and it has grown."""
         replica = self._replica
-        if 0 < self._previous_backlog < backlog and replica.now_ms >= self._next_warning_ms:
-            self._next_warning_ms = replica.now_ms + MINUTE_MS
+        if 0 < self._previous_backlog < backlog and self._log_throttle.is_due(now_ms=replica.now_ms):
             log.warning(
                 "the backlog of empty containers and expired TTL znodes is growing",
                 extra=fields(znodes=backlog, max_per_minute=replica.config.container_max_per_minute),

@@ -22,6 +22,7 @@ from coord.errors import ConfigError, how_to_install
 from coord.listening import listen
 from coord.logs import fields
 from coord.operating.monitoring.server_view import ServerView
+from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.server.backoff import Backoff
 
 if TYPE_CHECKING:
@@ -137,7 +138,7 @@ async def _keep_open(port: _Port) -> None:
     from coord.web.http_server import serve_http
 
     backoff = Backoff(BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX)
-    logged = ""
+    throttle = LogThrottle(NEVER)
     while True:
         try:
             # This needs a thread, because the address may be a host name and DNS may be slow.
@@ -148,8 +149,7 @@ async def _keep_open(port: _Port) -> None:
             async with trio.open_nursery() as nursery:
                 await serve_http(port.create_app(only_local, nursery), listening, **port.options)
         except OSError as error:
-            if str(error) != logged:
-                logged = str(error)
+            if throttle.is_due(str(error)):
                 endpoint = f"{port.address}:{port.number}"
                 log.error("the HTTP port cannot be opened yet: %s", error, extra=fields(address=endpoint))
         except Exception:

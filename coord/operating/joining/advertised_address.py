@@ -33,6 +33,7 @@ from coord.operating.joining.discovery import (
     ProbeResults,
     non_member_info,
 )
+from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.replica.members.deployment import Deployment, MemberAddress
 from coord.replica.members.peer_info import OwnPeerInfo
 from coord.server.network.member_sockets import local_addresses_of, own_addresses_of
@@ -222,14 +223,13 @@ class AdvertisedAddress:
         return self.current
 
     async def _wait_for(self, choose: Callable[[], Awaitable[Member]]) -> None:
-        logged = ""
+        throttle = LogThrottle(NEVER)
         while True:
             try:
                 return self._adopt(await choose())
             except AddressUnknown as error:
-                if str(error) != logged:
-                    logged = str(error)
-                    log.warning("this server's address is not known", extra=fields(reason=logged))
+                if throttle.is_due(str(error)):
+                    log.warning("this server's address is not known", extra=fields(reason=str(error)))
             await trio.sleep(self._timings.retry_interval)
 
     async def _guess(self, probed: ProbeResults) -> Member:

@@ -32,6 +32,7 @@ from coord.operating.joining.discovery import (
     ProbeResults,
     non_member_info,
 )
+from coord.replica.log_throttle import LogThrottle
 from coord.replica.members.divergence import how_to_compare
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected
 from coord.server.network.handshake import UNKNOWN_ID, Identity, Purpose, accept_handshake
@@ -142,7 +143,7 @@ class WaitingServer:
     async def wait_for_ensemble(self) -> list[ProbeResponse] | None:
         """Return the members of the ensemble at the --join name as soon as there is exactly one ensemble.
         Return None if this server bootstraps one instead."""
-        logged, remind_at = "", -inf
+        throttle = LogThrottle(REMINDER_SECONDS * 1000)
         while not self._bootstrapped.is_set():
             probed = self._discovery.without_outsiders(await self._probe())
             ensembles = probed.ensembles
@@ -156,9 +157,7 @@ class WaitingServer:
                 )
             else:
                 why = f"found several ensembles: {why}" if ensembles else _why_no_ensemble(probed)
-            now = trio.current_time()
-            if why != logged or now >= remind_at:
-                logged, remind_at = why, now + REMINDER_SECONDS
+            if throttle.is_due(why, now_ms=trio.current_time() * 1000):
                 can_bootstrap = not (ensembles or probed.rejected or self._why_no_vote) and probed.responses
                 advice = {"to_found_one": "run coord init once"} if can_bootstrap else {}
                 hint = "; run `coord init` once to bootstrap one" if can_bootstrap else ""

@@ -24,6 +24,7 @@ from coord.operating.joining.advertised_address import AdvertisedAddress
 from coord.operating.joining.discovery import RETRYABLE_ERRORS, Discovery, JoinTimings, ProbeResults
 from coord.operating.joining.member_disk import DiskRecords, MemberDisk
 from coord.operating.joining.startup import read_membership
+from coord.replica.log_throttle import NEVER, LogThrottle
 
 if TYPE_CHECKING:
     from coord.client.client import Client
@@ -129,7 +130,7 @@ class Reconciler:
         self._was_listed = False
         self._is_recorded = False  # Whether the disk records contain this disk.
         self._missing_since: dict[int, float] = {}
-        self._last_warning = ""
+        self._log_throttle = LogThrottle(NEVER)
 
     def expect_removal(self) -> None:
         """Treat absence from the configuration as a removal, even if no poll saw this member in it."""
@@ -239,8 +240,7 @@ class Reconciler:
         )
 
     def _warn(self, reason: str) -> None:
-        if reason != self._last_warning:
-            self._last_warning = reason
+        if self._log_throttle.is_due(reason):
             log.warning("this member has no vote yet", extra=fields(reason=reason))
 
 

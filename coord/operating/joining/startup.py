@@ -33,6 +33,7 @@ from coord.operating.joining.discovery import (
 )
 from coord.operating.joining.member_disk import MEMBERS_FILE, DiskRecords, MemberDisk
 from coord.operating.joining.probe import Conflict, running_clone
+from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.replica.members.deployment import (
     addresses_in,
     format_addresses,
@@ -197,15 +198,14 @@ class MemberStartup:
         """Probe until no other server has this member's id, or set `conflict`. The other server may be this
         member's previous process, which is about to end."""
         deadline = trio.current_time() + self._timings.replace_after
-        is_logged = False
+        throttle = LogThrottle(NEVER)
         while True:
             probed = await self._probe_deployment(config, saved)
             conflict = running_clone(self._disk.owner, probed)
             if conflict is None or trio.current_time() >= deadline:
                 self.conflict = conflict
                 return probed
-            if not is_logged:
-                is_logged = True
+            if throttle.is_due():
                 log.warning(
                     "waiting for the other server with this id to stop", extra=fields(reason=conflict)
                 )

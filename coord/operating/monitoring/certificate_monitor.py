@@ -19,6 +19,7 @@ import trio
 from coord.config import Config
 from coord.errors import ConfigError
 from coord.logs import fields
+from coord.replica.log_throttle import LogThrottle
 from coord.security.key_stores import Validity, in_utc, revokes_any, validities_of
 from coord.security.tls_context import StoreFiles, create_server_context
 from coord.security.tls_settings import ClientAuth, TlsSettings
@@ -38,8 +39,7 @@ class CertificateInUse(NamedTuple):
 class CertificateMonitor:
     def __init__(self, config: Config) -> None:
         self._ports = [_PortCertificates(name, settings) for name, settings in _settings_of(config)]
-        self._warned: dict[Path, tuple[str, float]] = {}
-        """By file, the last warning and the time at which it was logged."""
+        self._log_throttle = LogThrottle(REPEAT_SECONDS * 1000)
 
     def in_use(self) -> list[CertificateInUse]:
         """Return the certificates in order of expiry. Files that have changed are read again."""
@@ -64,13 +64,11 @@ class CertificateMonitor:
                 due.setdefault(certificate.validity.file, []).append((warning, certificate))
         for file, warnings in due.items():
             (warning, (validity, used_for)), *others = warnings
-            previous, logged_at = self._warned.get(file, ("", 0.0))
-            if previous == warning and seconds - logged_at < REPEAT_SECONDS:
+            if not self._log_throttle.is_due(warning, kind=file, now_ms=seconds * 1000):
                 continue
-            self._warned[file] = warning, seconds
             more = {"more_in_this_file": len(others)} if others else {}
             log.warning("%s", warning, extra=fields(subject=validity.subject, used_for=used_for, **more))
-        self._warned = {file: previous for file, previous in self._warned.items() if file in due}
+        self._log_throttle.retain(due)
 
 
 class _PortCertificates:

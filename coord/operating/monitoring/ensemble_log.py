@@ -21,7 +21,7 @@ import trio
 from coord.config.membership import Membership
 from coord.limits import BATCH_REQUESTS_MAX
 from coord.logs import fields
-from coord.replica.log_throttle import REPEAT_INTERVAL_MS
+from coord.replica.log_throttle import REPEAT_INTERVAL_MS, LogThrottle
 from coord.replica.members.membership import Members
 from coord.replica.members.membership_changes import (
     is_outdated,
@@ -248,8 +248,8 @@ class SecurityMonitor:
 
     def __init__(self, members: Members) -> None:
         self._members = members
-        self._warned: dict[int, tuple[list[str], float]] = {}
-        """By member id, the settings that it lacked at the last warning, and the time of that warning."""
+        self._log_throttle = LogThrottle(REPEAT_SECONDS * 1000)
+        self._had_weaker_members = False
 
     async def run(self) -> None:
         """Warn until cancelled."""
@@ -262,11 +262,11 @@ class SecurityMonitor:
         day. `seconds` is the current time on a monotonic clock."""
         lacking = self._members.missing_security()
         for member, missing in lacking.items():
-            previous, logged_at = self._warned.get(member, ([], 0.0))
-            if previous != missing or seconds - logged_at >= REPEAT_SECONDS:
-                self._warned[member] = missing, seconds
-                details = fields(member=member, lacks=",".join(missing))
+            lacks = ",".join(missing)
+            if self._log_throttle.is_due(lacks, kind=member, now_ms=seconds * 1000):
+                details = fields(member=member, lacks=lacks)
                 security_log.warning("a member has weaker security settings than others", extra=details)
-        if self._warned and not lacking:
+        if self._had_weaker_members and not lacking:
             security_log.info("all members have the same security settings")
-        self._warned = {member: warning for member, warning in self._warned.items() if member in lacking}
+        self._had_weaker_members = bool(lacking)
+        self._log_throttle.retain(lacking)

@@ -9,7 +9,6 @@ previous one plus the log written since. A small disk also gets smaller log segm
 from __future__ import annotations
 
 import logging
-import math
 import os
 from collections.abc import Callable
 from contextlib import suppress
@@ -22,6 +21,7 @@ from typing import Final
 from coord.config import Config
 from coord.limits import SEGMENT_BYTES_TARGET
 from coord.logs import fields
+from coord.replica.log_throttle import LogThrottle
 from coord.server.disk.disk_owner import lock_directories
 from coord.storage import snapshots as snapshot_files
 from coord.storage.files import StorageFailed, delete_large_files, total_size
@@ -33,7 +33,6 @@ log = logging.getLogger("coord.storage")
 
 POLL_SECONDS: Final = 0.1
 WAIT_SECONDS: Final = 60.0
-WARNING_INTERVAL_SECONDS: Final = 60.0
 
 SEGMENTS_PER_DISK: Final = 8
 """The log's segments are kept small enough for this many to fit on the disk."""
@@ -66,7 +65,7 @@ class FreeSpace:
         self._needed = 0
         """The largest possible size of the next snapshot."""
         self._free_bytes = 0
-        self._warned_at = -math.inf
+        self._log_throttle = LogThrottle()
         self._snapshot_done = Event()
         self._snapshot_done.set()
 
@@ -90,8 +89,7 @@ class FreeSpace:
 
     def wait(self, size: int, is_urgent: Callable[[], bool]) -> None:
         """Block until `size` bytes fit, the snapshot is done, `is_urgent()` is true, or the timeout ends."""
-        if monotonic() - self._warned_at > WARNING_INTERVAL_SECONDS:
-            self._warned_at = monotonic()
+        if self._log_throttle.is_due(now_ms=monotonic() * 1000):
             log.warning(
                 "disk space is low: writes are paused until a snapshot frees space",
                 extra=fields(free=self._free_bytes),

@@ -28,6 +28,7 @@ from coord import (
     SessionExpired,
     Unimplemented,
 )
+from coord.internal.tasks import sole_exception
 
 ERROR_KINDS: Final[tuple[tuple[type[Exception], int, str], ...]] = (
     (NoNode, 404, "no_node"),
@@ -66,10 +67,9 @@ class ApiError(Exception):
         return JSONResponse(self.json(), self.status)
 
 
-def to_api_error(error: Exception) -> ApiError | None:
+def to_api_error(error: BaseException) -> ApiError | None:
     """Return the `ApiError` that reports `error`, or None for an unexpected error, which is a bug."""
-    if isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
-        return to_api_error(error.exceptions[0])
+    error = sole_exception(error)
     if isinstance(error, ApiError):
         return error
     if isinstance(error, trio.TooSlowError):
@@ -80,7 +80,7 @@ def to_api_error(error: Exception) -> ApiError | None:
     return None
 
 
-def _message_of(error: Exception) -> str:
+def _message_of(error: BaseException) -> str:
     """Return the message without the operation and the path, which the browser shows anyway."""
     if isinstance(error, RequestTooLarge):
         return (

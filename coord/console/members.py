@@ -12,6 +12,7 @@ import re
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, Collection, Iterator, Mapping
+from functools import partial
 from heapq import nlargest
 from typing import Any, Final
 
@@ -20,7 +21,8 @@ from trio_util import AsyncValue
 
 from coord import Client, CoordError, TlsSettings
 from coord.client.connection.hosts import Host, parse_connect_string, servers_in
-from coord.tools.server_queries import CONFIG_PATH, Response, count_watches, query
+from coord.internal.tasks import gather
+from coord.tools.server_queries import CONFIG_PATH, Response, count_watches, query, query_text
 from coord.tools.server_table import Row, Sample, rates
 from coord.tools.tls import using_tls
 from coord.wire.server_status import UNREACHABLE, parse_mntr, parse_status
@@ -122,18 +124,11 @@ class MemberMonitor:
         self._discovered = client_hosts(data.decode("utf-8", "replace"))
 
     async def _take_sample(self) -> dict[str, Any]:
-        by_host: dict[Host, dict[str, Any]] = {}
-
-        async def sample(host: Host) -> None:
-            by_host[host] = await self._sample_server(host)
-
         hosts = self._discovered or await servers_in(self._hosts)
-        async with trio.open_nursery() as nursery:
-            for host in hosts:
-                nursery.start_soon(sample, host)
-        if all(server["mode"] == UNREACHABLE for server in by_host.values()):
+        servers = await gather(self._sample_server, hosts)
+        if all(server["mode"] == UNREACHABLE for server in servers):
             self._discovered = []  # the discovered addresses may be on a network that we cannot reach
-        return {"time_ms": _now_ms(), "servers": [by_host[host] for host in hosts]}
+        return {"time_ms": _now_ms(), "servers": servers}
 
     async def _sample_server(self, host: Host) -> dict[str, Any]:
         srvr, mntr = await _send_word(host, "srvr"), (await _send_word(host, "mntr")).text
@@ -199,16 +194,11 @@ async def list_connections(hosts: Collection[Host]) -> dict[str, Any]:
     for example because `cons` is not in their 4lw.commands.whitelist."""
     clients: list[dict[str, Any]] = []
     unlisted: list[str] = []
-
-    async def ask_server(host: Host) -> None:
-        response = (await query(host, "cons")).text
+    responses = await gather(partial(query_text, word="cons"), hosts)
+    for host, response in zip(hosts, responses, strict=True):
         if not response or "not executed" in response or "not currently serving" in response:
             unlisted.append(str(host))
         clients.extend({"server": str(host), **client} for client in parse_cons(response))
-
-    async with trio.open_nursery() as nursery:
-        for host in hosts:
-            nursery.start_soon(ask_server, host)
     busiest = nlargest(CONNECTIONS_SHOWN, clients, key=lambda client: client["requests"])
     return {"clients": busiest, "total": len(clients), "untold": sorted(unlisted)}
 

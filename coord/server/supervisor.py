@@ -26,6 +26,7 @@ from typing import Final
 import trio
 
 from coord.config import Config
+from coord.internal.tasks import leaf_exceptions
 from coord.logs import fields
 from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.server.backoff import Backoff
@@ -199,10 +200,3 @@ def probe_disk(directory: Path, size: int = PROBE_BYTES) -> None:
     piece = os.urandom(SYNC_CHUNK_BYTES)  # a file of zeros might take no space
     replace_durably(probe, repeat(piece, size // SYNC_CHUNK_BYTES))
     delete_files([probe])
-
-
-def leaf_exceptions(group: BaseExceptionGroup[BaseException]) -> list[BaseException]:
-    leaves: list[BaseException] = []
-    for error in group.exceptions:
-        leaves += leaf_exceptions(error) if isinstance(error, BaseExceptionGroup) else [error]
-    return leaves

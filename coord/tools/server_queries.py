@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 import trio
@@ -17,12 +18,13 @@ import coord
 from coord.client.connection.hosts import Host, servers_in
 from coord.client.connection.probes import send_four_letter_word
 from coord.errors import CoordError
+from coord.internal.tasks import gather
 from coord.tools.command_io import Output
 from coord.tools.results import DataResult, Message, Note
 from coord.tools.server_table import ensemble_json, ensemble_summary, split_ensemble_warning
 from coord.tools.tls import needs_tls, open_stream
 from coord.wire.records import in_hex
-from coord.wire.server_status import UNREACHABLE, ServerStatus, mode_label, parse_status
+from coord.wire.server_status import ServerStatus, mode_label, parse_status
 
 CONFIG_PATH = "/zookeeper/config"
 POLL_SECONDS = 0.05
@@ -208,15 +210,9 @@ def _member_lines(response: str) -> list[str]:
 
 async def query_servers(servers: str, *, in_detail: bool = False) -> list[Server]:
     """Query all servers in the connect string concurrently, and return them in the same order."""
-    results = dict.fromkeys(await servers_in(servers), ServerStatus(UNREACHABLE))
-
-    async def query_host(host: Host) -> None:
-        results[host] = await query_status(host, in_detail=in_detail)
-
-    async with trio.open_nursery() as nursery:
-        for host in results:
-            nursery.start_soon(query_host, host)
-    return [Server(host, status) for host, status in results.items()]
+    hosts = list(dict.fromkeys(await servers_in(servers)))
+    statuses = await gather(partial(query_status, in_detail=in_detail), hosts)
+    return [Server(host, status) for host, status in zip(hosts, statuses, strict=True)]
 
 
 async def query_status(host: Host, *, in_detail: bool = True) -> ServerStatus:
@@ -229,15 +225,8 @@ async def query_status(host: Host, *, in_detail: bool = True) -> ServerStatus:
 
 async def _query_all(hosts: list[Host], word: str) -> dict[Host, str]:
     """Send `word` to all hosts concurrently, and return each host's response, in the order of `hosts`."""
-    responses = dict.fromkeys(hosts, "")
-
-    async def query_host(host: Host) -> None:
-        responses[host] = await query_text(host, word)
-
-    async with trio.open_nursery() as nursery:
-        for host in hosts:
-            nursery.start_soon(query_host, host)
-    return responses
+    responses = await gather(partial(query_text, word=word), hosts)
+    return dict(zip(hosts, responses, strict=True))
 
 
 async def query_text(host: Host, word: str) -> str:

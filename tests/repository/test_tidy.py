@@ -68,8 +68,9 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
 }
 """For each package, the other packages that it may import. The longest matching name applies.
 
-"coord" stands for the public names only. Any other module directly in ``coord/``, such as `coord.errors`, is
-a base module: every package may import it, and it may import only base modules."""
+"coord" stands for the public names only. The modules in `coord.internal`, and any other module directly in
+``coord/``, such as `coord.errors`, are base modules: every package may import them, and they may import only
+base modules."""
 PUBLIC_NAMES = ("coord", "coord.public_names")
 BASE = "base"
 
@@ -147,6 +148,8 @@ def package_of(name: str) -> str:
     """Return the module's key in `MAY_IMPORT`, `BASE` for a base module, or "" if no rule covers it."""
     if name in PUBLIC_NAMES:
         return "coord"
+    if f"{name}.".startswith("coord.internal."):
+        return BASE
     matches = [key for key in MAY_IMPORT if key != "coord" and f"{name}.".startswith(f"{key}.")]
     is_base = name.count(".") == 1 and (ROOT / f"{name.replace('.', '/')}.py").exists()
     return max(matches, key=len, default=BASE if is_base else "")
@@ -185,6 +188,8 @@ def test_imports_follow_the_rules() -> None:
         ("coord.zab.new", "coord.errors", True),
         ("coord.zab.new", "coord.state.new", False),
         ("coord.errors", "coord.wire.new", False),
+        ("coord.zab.new", "coord.internal.new", True),
+        ("coord.internal.new", "coord.wire.new", False),
         ("coord.recipes.new", "coord", True),
         ("coord.recipes.new", "coord.client.new", False),
         ("coord.operating.joining.new", "coord.client.new", True),

@@ -27,6 +27,7 @@ from coord import (
     SessionState,
     WatchEvent,
 )
+from coord.internal.tasks import gather
 from coord.recipes.base.background_task import background_task, unwrap_group
 from coord.tools.command_io import Output
 from coord.tools.formats import printable
@@ -144,19 +145,16 @@ async def _read_changes(
     zk: Client, events: list[WatchEvent | Resynced], *, with_data: bool
 ) -> list[Change | None]:
     """Read the znodes of all events concurrently, to keep up. A `Resynced` (missed events) gives None."""
-    changes: list[Change | None] = [None] * len(events)
 
-    async def read(index: int, event: WatchEvent) -> None:
-        changes[index] = await _read_change(zk, event, with_data=with_data)
+    async def read(event: WatchEvent | Resynced) -> Change | None:
+        if isinstance(event, Resynced):
+            return None
+        return await _read_change(zk, event, with_data=with_data)
 
     try:
-        async with trio.open_nursery() as nursery:
-            for index, event in enumerate(events):
-                if not isinstance(event, Resynced):
-                    nursery.start_soon(read, index, event)
+        return await gather(read, events)
     except BaseExceptionGroup as group:
         raise unwrap_group(group) from None
-    return changes
 
 
 async def _read_change(zk: Client, event: WatchEvent, *, with_data: bool) -> Change:

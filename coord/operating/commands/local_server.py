@@ -28,6 +28,7 @@ import trio
 from coord.child_python import archive
 from coord.config import Config
 from coord.errors import CoordError
+from coord.internal.tasks import leaf_exceptions
 from coord.local_directory import AUTOSTART_MARKER, BUSY, SERVING, SOCKET, mark_local
 from coord.logs import TextFormatter, fields
 from coord.operating.admin.readiness import why_not_ready
@@ -37,7 +38,7 @@ from coord.operating.hooks import OperatorHooks, view_of
 from coord.server.disk.background_process import close_descriptors_except
 from coord.server.disk.code_version import installed_version
 from coord.server.disk.free_space import free_bytes
-from coord.server.supervisor import Supervisor, leaf_exceptions
+from coord.server.supervisor import Supervisor
 from coord.server.threads import start_in_thread
 from coord.storage.files import DirectoryInUse
 from coord.storage.metadata_files import find_newer_version

@@ -30,13 +30,14 @@ from coord.config.ignored_settings import check_ignored, where_to_add_lines
 from coord.config.java_options import ignored_without_file
 from coord.config.loading import load_config
 from coord.errors import ConfigError, CoordError
+from coord.internal.tasks import leaf_exceptions
 from coord.local_directory import DEFAULT_DATA_DIR
 from coord.logs import FORMATS, LEVELS, fields, set_up
 from coord.operating.embedded_server import replace_embedded_server
 from coord.operating.hooks import OperatorHooks, view_of
 from coord.operating.readers.processes import ReadReplicas
 from coord.server.environment import Environment
-from coord.server.supervisor import Supervisor, leaf_exceptions
+from coord.server.supervisor import Supervisor
 from coord.state.machine import Machine
 from coord.storage.metadata_files import COORD_DIR
 

@@ -23,12 +23,12 @@ import trio
 from coord.child_python import child_environment, module_command
 from coord.config import Config
 from coord.config.membership import READ_REPLICA_ID_STEP
+from coord.internal.tasks import leaf_exceptions
 from coord.logs import fields
 from coord.operating.hooks import view_of
 from coord.server.backoff import Backoff
 from coord.server.disk.background_process import ProcessFailed, require_spare_descriptors
 from coord.server.disk.code_version import code_hash
-from coord.server.supervisor import leaf_exceptions
 
 if TYPE_CHECKING:
     from coord.server.server import Server

@@ -27,6 +27,7 @@ import trio
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import ProtocolError
+from coord.internal.tasks import leaf_exceptions
 from coord.limits import PEER_HANDSHAKE_SECONDS
 from coord.logs import fields
 from coord.operating.takeover.coord_files import CannotTakeOver, StagedDirectories, is_already_taken_over
@@ -43,7 +44,6 @@ from coord.replica.members.peer_info import PeerRejected
 from coord.server.garbage_collector import tuned_collector
 from coord.server.network.member_sockets import set_socket_options
 from coord.server.network.member_tls import MemberTls
-from coord.server.supervisor import leaf_exceptions
 from coord.state.machine import Machine
 from coord.storage.zookeeper.transaction_log import LogEntry
 

@@ -13,6 +13,7 @@ from typing import Any, Final, Self, TypeVar
 import trio
 
 from coord import Client, CoordError, GetChildren, GetData, NoNode, read_many
+from coord.internal.tasks import gather
 from coord.tools.subtrees.walk_order import WalkOrder
 
 LISTS_PER_REQUEST: Final = 500
@@ -83,18 +84,14 @@ async def read_data(zk: Client, paths: Sequence[str]) -> list[Any]:
 async def for_each(items: Sequence[T], action: Callable[[T], Awaitable[R]]) -> list[R | CoordError]:
     """Run `action` for all items concurrently. Return the results in order, with the `CoordError` in place of
     each failure."""
-    results: list[Any] = [None] * len(items)
 
-    async def run(index: int, item: T) -> None:
+    async def result_or_error(item: T) -> R | CoordError:
         try:
-            results[index] = await action(item)
+            return await action(item)
         except CoordError as error:
-            results[index] = error
+            return error
 
-    async with trio.open_nursery() as nursery:
-        for index, item in enumerate(items):
-            nursery.start_soon(run, index, item)
-    return results
+    return await gather(result_or_error, items)
 
 
 class Pipeline:

@@ -35,7 +35,7 @@ from pathlib import Path
 import trio
 
 import coord
-from coord.server.supervisor import leaf_exceptions
+from coord.internal.tasks import leaf_exceptions
 from tests.robustness.histories.edn import write
 from tests.robustness.nemesis.changes import Reconfigurations
 from tests.robustness.nemesis.faults import KINDS, NETWORK_FAULTS, Faults

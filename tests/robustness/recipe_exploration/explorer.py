@@ -16,8 +16,8 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from coord import Client, SessionExpired
+from coord.internal.tasks import leaf_exceptions
 from coord.recipes.errors import GrantLost
-from coord.server.supervisor import leaf_exceptions
 from coord.wire.records import WRITES, Op
 from tests.robustness.recipe_exploration.contenders import CONTENDERS, Contend, CriticalSection
 from tests.robustness.recipe_exploration.schedules import Schedule, all_schedules

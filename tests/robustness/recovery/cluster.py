@@ -33,12 +33,13 @@ from trio.testing import MockClock
 import coord
 from coord.config.membership import Membership
 from coord.errors import CoordError
+from coord.internal.tasks import leaf_exceptions
 from coord.logs import TextFormatter
 from coord.operating.commands.serve import read_config
 from coord.operating.hooks import OperatorHooks
 from coord.operating.joining.joined_member import create_joined_member
 from coord.server.environment import Environment
-from coord.server.supervisor import Supervisor, leaf_exceptions
+from coord.server.supervisor import Supervisor
 from tests.support.network import (
     CLIENT_PORT,
     ELECTION_PORT,

@@ -26,8 +26,8 @@ from trio.testing import MockClock
 from trio_util import AsyncBool
 
 import coord
+from coord.internal.tasks import leaf_exceptions
 from coord.recipes.kafka.records import CONTROLLER, broker_path, decode_state, state_path
-from coord.server.supervisor import leaf_exceptions
 from coord.testing import EmbeddedServer, embedded_server
 from demos._cluster_client import ClusterClient, Json, RequestFailed
 from demos._log import LogBroker

@@ -17,9 +17,10 @@ import trio
 
 import coord
 from coord.config import Config, Member
+from coord.internal.tasks import leaf_exceptions
 from coord.operating.commands.serve import serve
 from coord.server.backoff import Backoff
-from coord.server.supervisor import Supervisor, leaf_exceptions
+from coord.server.supervisor import Supervisor
 from coord.storage.files import RestartRequired, StorageDamaged, StorageFailed
 from coord.storage.segments import PREALLOCATE_BYTES
 from tests.support.servers import HOST, free_port, free_ports

@@ -18,8 +18,8 @@ from unittest.mock import patch
 import trio
 from trio.testing import MockClock
 
+from coord.internal.tasks import leaf_exceptions
 from coord.server import environment
-from coord.server.supervisor import leaf_exceptions
 from coord.testing import EmbeddedEnsemble, embedded_ensemble
 from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS, Faults
 from tests.robustness.simulation.recipes.network import SESSION_SECONDS, Network

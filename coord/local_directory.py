@@ -5,6 +5,14 @@ program that connects to ``local:`` (a *local server*). This module has the sock
 which kind of server uses the directory, the names of the files that tie sessions to processes, and the status
 lines that a local server sends to the program that started it. docs/design/local_server.md gives the reasons.
 
+The layers spread the rest of the feature over several packages:
+
+- `client/local/` connects to the server, and starts it if necessary.
+- `operating/commands/local_server.py` is the daemon.
+- `operating/local_directory_control.py` looks after its directory, and lets `coord serve` replace it.
+- `server/client_processes.py` ties sessions to the processes that own them.
+- `replica/ephemeral_writes.py` finds the writes that change only ephemeral state.
+
 On macOS, a socket path has at most 103 bytes. Both sides reach a longer path through a short alias.
 """
 

@@ -71,7 +71,8 @@ class OperatorHooks(ServerHooks):
 
     def on_network_created(self, network: MemberNetwork) -> None:
         # A standalone server does not need these imports.
-        from coord.operating.monitoring.ensemble_log import RoleLog, SecurityMonitor
+        from coord.operating.monitoring.ensemble_log import RoleLog
+        from coord.operating.monitoring.security_monitor import SecurityMonitor
 
         assert self.view is not None
         self.view.unreachable = lambda: network.log.reasons

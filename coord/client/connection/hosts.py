@@ -162,7 +162,7 @@ def _parse_host(part: str, text: str) -> Host:
     if match is None or not 0 < port < 65536:
         why = "must be host:port or [IPv6 address]:port"
         if part.startswith(local_server.PREFIX):
-            why += "; for an embedded server, use local:/directory or local:./directory"
+            why += "; for a local server, use local:/directory or local:./directory"
         raise BadArguments(f"{part!r} in the connection string {text!r} {why}")
     name = match["v6"] or match["name"]
     if "" in name.removesuffix(".").split("."):

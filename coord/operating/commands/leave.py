@@ -7,7 +7,6 @@ import sys
 from collections.abc import Sequence
 
 from coord.config.membership import MEMBER_ID_MAX
-from coord.operating.embedded_server import wait_until_free
 from coord.operating.joining.control_socket import (
     add_config_argument,
     call_server,
@@ -16,6 +15,7 @@ from coord.operating.joining.control_socket import (
     server_directory,
 )
 from coord.operating.joining.stateful_set import ReplicaCountUnknown, scaled_down_to
+from coord.operating.local_directory_control import wait_until_free
 
 
 def main(argv: Sequence[str]) -> int:

@@ -1,4 +1,4 @@
-"""The embedded server: a daemon that a client starts on demand for the connection string `local:`.
+"""The local server: a daemon that a client starts on demand for the connection string `local:`.
 
 It runs as ``python -P -m coord.operating.commands.local_server DATADIR/coord``. Several programs share it, so
 it detaches from the terminal, process group, working directory and open files of the program that started it,
@@ -33,8 +33,8 @@ from coord.local_directory import AUTOSTART_MARKER, BUSY, SERVING, SOCKET, mark_
 from coord.logs import TextFormatter, fields
 from coord.operating.admin.readiness import why_not_ready
 from coord.operating.commands.serve import SWITCH_SECONDS, allow_open_files, serve
-from coord.operating.embedded_server import network_file_system, refresh_access_times, wait_until_free
 from coord.operating.hooks import OperatorHooks, view_of
+from coord.operating.local_directory_control import network_file_system, refresh_access_times, wait_until_free
 from coord.server.disk.background_process import close_descriptors_except
 from coord.server.disk.code_version import installed_version
 from coord.server.disk.free_space import free_bytes

@@ -33,8 +33,8 @@ from coord.errors import ConfigError, CoordError
 from coord.internal.tasks import leaf_exceptions
 from coord.local_directory import DEFAULT_DATA_DIR
 from coord.logs import FORMATS, LEVELS, fields, set_up
-from coord.operating.embedded_server import replace_embedded_server
 from coord.operating.hooks import OperatorHooks, view_of
+from coord.operating.local_directory_control import replace_local_server
 from coord.operating.readers.processes import ReadReplicas
 from coord.server.environment import Environment
 from coord.server.supervisor import Supervisor
@@ -111,7 +111,7 @@ def main(argv: Sequence[str], environment: Environment | None = None) -> int:
             log.error("server failed: %s", error)
             return EXIT_FAILED
     if config.data_dir is not None:
-        replace_embedded_server(config.data_dir / COORD_DIR)  # the daemon that `local:` clients start
+        replace_local_server(config.data_dir / COORD_DIR)  # the daemon that `local:` clients start
     until = _end_of_input if options.until_input_ends else trio.sleep_forever
     if joined is not None:
         return run(joined.serve, partial(serve, joined), until)

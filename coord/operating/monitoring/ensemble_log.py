@@ -1,4 +1,4 @@
-"""Logs what operators need to know about a member's ensemble: elections, membership and security mismatches.
+"""Logs what operators need to know about a member's ensemble: elections and membership changes.
 
 The consensus code logs nothing itself. `RoleLog` therefore examines this member's Zab state (`Peer`) after
 each loop iteration, and derives the reason for a role change from the last state of the old role. A role is
@@ -16,13 +16,10 @@ import shlex
 from collections.abc import Mapping
 from typing import Final
 
-import trio
-
 from coord.config.membership import Membership
 from coord.limits import BATCH_REQUESTS_MAX
 from coord.logs import fields
-from coord.replica.log_throttle import REPEAT_INTERVAL_MS, LogThrottle
-from coord.replica.members.membership import Members
+from coord.replica.log_throttle import REPEAT_INTERVAL_MS
 from coord.replica.members.membership_changes import (
     is_outdated,
     membership_in_file,
@@ -37,7 +34,6 @@ from coord.zab.learner import LearnerPhase
 from coord.zab.peer import Peer, Role
 
 log = logging.getLogger("coord.peers")
-security_log = logging.getLogger("coord.security")
 
 LEADERLESS_MS: Final = 30_000
 """After this time without a leader, a member logs a warning that explains how to recover."""
@@ -233,40 +229,3 @@ def _active_members(role: Leading, peer: Peer) -> set[int]:
     """Return the ids of the leader and of the followers and observers that are synchronized with it."""
     active = {learner.member for learner in role.learners.values() if learner.phase is LearnerPhase.ACTIVE}
     return active | {peer.my_id}
-
-
-# -- security settings ---------------------------------------------------------------------------------
-
-
-CHECK_SECONDS: Final = 10.0
-REPEAT_SECONDS: Final = 24 * 3600.0
-
-
-class SecurityMonitor:
-    """Warns once a day about members whose security settings are weaker than those of others, because every
-    member holds all the data."""
-
-    def __init__(self, members: Members) -> None:
-        self._members = members
-        self._log_throttle = LogThrottle(REPEAT_SECONDS * 1000)
-        self._had_weaker_members = False
-
-    async def run(self) -> None:
-        """Warn until cancelled."""
-        while True:
-            self.warn(trio.current_time())
-            await trio.sleep(CHECK_SECONDS)
-
-    def warn(self, seconds: float) -> None:
-        """Log one warning for each member that lacks a setting. The same warning is repeated only after a
-        day. `seconds` is the current time on a monotonic clock."""
-        lacking = self._members.missing_security()
-        for member, missing in lacking.items():
-            lacks = ",".join(missing)
-            if self._log_throttle.is_due(lacks, kind=member, now_ms=seconds * 1000):
-                details = fields(member=member, lacks=lacks)
-                security_log.warning("a member has weaker security settings than others", extra=details)
-        if self._had_weaker_members and not lacking:
-            security_log.info("all members have the same security settings")
-        self._had_weaker_members = bool(lacking)
-        self._log_throttle.retain(lacking)

@@ -7,13 +7,10 @@ the reason once per minute. Unauthenticated peers that keep connecting cannot fi
 from __future__ import annotations
 
 import logging
-from ipaddress import ip_address
 from typing import Final
 
 import trio
 
-from coord.config import Config
-from coord.config.security_features import clients_must_authenticate, members_need_certificates
 from coord.listening import endpoint_ip
 from coord.logs import fields
 from coord.replica.log_throttle import LogThrottle
@@ -85,30 +82,3 @@ def _now_ms() -> int:
 def remote_host(stream: trio.SocketStream) -> str:
     """Return the peer's address, or ``?`` if the connection is closed."""
     return endpoint_ip(stream.socket.getpeername) or "?"
-
-
-def warn_about_settings(config: Config, voters: int) -> None:
-    """Warn at startup about settings that work, but are probably not what the operator wants."""
-    authenticates = clients_must_authenticate(config)  # if so, local programs are untrusted, too
-    hosts = sorted(
-        {member.host for member in config.members.values() if authenticates or not _is_loopback(member.host)}
-    )
-    if config.quorum_listen_on_all_ips:
-        hosts = ["*"]
-    if config.member_secret is None and hosts and not members_need_certificates(config):
-        log.warning(
-            "anyone who can reach the member ports can impersonate a member: set memberSecretFile on all "
-            "members",
-            extra=fields(hosts=",".join(hosts)),
-        )
-    if voters % 2 == 0 and not config.groups:
-        loss = voters // 2 - 1
-        text = f"{voters} voters tolerate the loss of {loss or 'none'}, the same as {voters - 1}"
-        log.warning("the ensemble has an even number of voters", extra=fields(reason=text))
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

@@ -41,7 +41,7 @@ from coord.replica.members.deployment import Deployment
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected
 from coord.server.backoff import Backoff
 from coord.server.environment import Environment
-from coord.server.network.connection_log import ConnectionLog, remote_host, warn_about_settings
+from coord.server.network.connection_log import ConnectionLog, remote_host
 from coord.server.network.handshake import (
     UNKNOWN_ID,
     Identity,
@@ -60,6 +60,7 @@ from coord.server.network.member_sockets import (
     set_socket_options,
 )
 from coord.server.network.member_tls import MemberTls, TlsStream
+from coord.server.network.member_warnings import warn_about_settings
 from coord.server.network.selector import SocketSelector
 from coord.server.threads import in_thread
 from coord.wire.peer_codec import VOTES, Message, MessageReader

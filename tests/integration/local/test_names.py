@@ -95,7 +95,7 @@ def test_hosts_called_local() -> None:
     "text", ["local:data", "local:~ann/data", "a:2181,local:./data", "a:2181,local:/data"]
 )
 def test_no_directory(text: str) -> None:
-    with pytest.raises(BadArguments, match="for an embedded server, use local:/directory"):
+    with pytest.raises(BadArguments, match="for a local server, use local:/directory"):
         parse_connect_string(text)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from coord.config import Config
 from coord.config.security_features import security_summary
-from coord.operating.monitoring.ensemble_log import CHECK_SECONDS, REPEAT_SECONDS, SecurityMonitor
+from coord.operating.monitoring.security_monitor import CHECK_SECONDS, REPEAT_SECONDS, SecurityMonitor
 from coord.replica.members.peer_info import PeerInfo
 from tests.unit.replica.member import Member
 from tests.unit.replica.test_membership import MEMBERS

@@ -21,9 +21,9 @@ from coord.operating.hooks import server_with_hooks
 from coord.replica.members.peer_info import PeerInfo, PeerRejected
 from coord.security.tls_settings import ClientAuth, Store, StoreKind, TlsSettings
 from coord.server.environment import Environment
-from coord.server.network.connection_log import warn_about_settings
 from coord.server.network.handshake import Identity, Purpose, initiate_handshake
 from coord.server.network.member_tls import MemberTls
+from coord.server.network.member_warnings import warn_about_settings
 from tests.support.certificates import Authority, pem
 from tests.unit.server.members import configs_of, running_ensemble
 

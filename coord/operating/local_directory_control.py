@@ -1,7 +1,7 @@
-"""Support for the embedded server, a daemon that programs start on demand for the connection string `local:`.
+"""Controls the directory of a local server, the daemon that programs start for the connect string `local:`.
 
 A marker file in the directory allows programs to start that server. `coord serve` deletes the marker, which
-makes the embedded server exit, and takes its place. From then on, programs wait for `coord serve`. In all
+makes the local server exit, and takes its place. From then on, programs wait for `coord serve`. In all
 functions, `directory` is the subdirectory `coord` of dataDir.
 """
 
@@ -31,8 +31,8 @@ _NETWORK_FILE_SYSTEMS: Final = frozenset(
 )
 
 
-def replace_embedded_server(directory: Path) -> None:
-    """Stop the embedded server of this directory, and keep programs from starting another one.
+def replace_local_server(directory: Path) -> None:
+    """Stop the local server of this directory, and keep programs from starting another one.
 
     This process holds the lock on the file `STARTING` until it exits, so no program starts a server while
     this one waits for the directory or its disk. Errors are ignored: they recur, and are reported, when the
@@ -47,7 +47,7 @@ def replace_embedded_server(directory: Path) -> None:
         (directory / AUTOSTART_MARKER).unlink()
     except OSError:  # Usually, the directory or the marker does not exist.
         return
-    log.info("replacing the embedded server that was started for local:", extra=fields(folder=directory))
+    log.info("replacing the local server", extra=fields(folder=directory))
     wait_until_free(directory)
 
 

@@ -1,0 +1,39 @@
+"""Warns about unprotected member ports and an even number of voters when a member starts."""
+
+from __future__ import annotations
+
+import logging
+from ipaddress import ip_address
+
+from coord.config import Config
+from coord.config.security_features import clients_must_authenticate, members_need_certificates
+from coord.logs import fields
+
+log = logging.getLogger("coord.peers")
+
+
+def warn_about_settings(config: Config, voters: int) -> None:
+    """Warn at startup about settings that work, but are probably not what the operator wants."""
+    authenticates = clients_must_authenticate(config)  # if so, local programs are untrusted, too
+    hosts = sorted(
+        {member.host for member in config.members.values() if authenticates or not _is_loopback(member.host)}
+    )
+    if config.quorum_listen_on_all_ips:
+        hosts = ["*"]
+    if config.member_secret is None and hosts and not members_need_certificates(config):
+        log.warning(
+            "anyone who can reach the member ports can impersonate a member: set memberSecretFile on all "
+            "members",
+            extra=fields(hosts=",".join(hosts)),
+        )
+    if voters % 2 == 0 and not config.groups:
+        loss = voters // 2 - 1
+        text = f"{voters} voters tolerate the loss of {loss or 'none'}, the same as {voters - 1}"
+        log.warning("the ensemble has an even number of voters", extra=fields(reason=text))
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

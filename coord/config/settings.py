@@ -198,8 +198,8 @@ class Config:
     container_check_interval_ms: int = CONTAINER_CHECK_INTERVAL_MS
     """The interval at which expired containers and TTL znodes are deleted."""
     container_max_per_minute: int = CONTAINERS_PER_MINUTE_MAX
-    """The most containers and TTL znodes that the server deletes per minute. The default is in effect no
-    limit, whereas ZooKeeper's is 10,000."""
+    """The maximum number of containers and TTL znodes that the server deletes per minute. The default is in
+    effect no limit, whereas ZooKeeper's is 10,000."""
     members: Mapping[int, Member] = field(default_factory=dict)
     """The ensemble's servers by id. It is empty for a standalone server."""
     my_id: int = 0

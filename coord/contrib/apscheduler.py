@@ -81,7 +81,7 @@ class _JobState:
         self.slots = asyncio.Semaphore(job.max_instances)
         self.max_instances: int = job.max_instances
         self.delay = 0.0
-        """How late this scheduler requested the previous turn, in seconds, if it ran the job in that turn."""
+        """The delay of the previous run in seconds, or 0 if another scheduler ran it."""
 
 
 class _Run:

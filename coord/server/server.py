@@ -427,7 +427,7 @@ class Server:
             port = self.port if self.port >= 0 else self.secure_port
             where = {"port": port} if port >= 0 else {"folder": self.config.data_dir}
             log.info("serving clients", extra=fields(**where))
-        if replica.scheduler.has_work or replica.has_unapplied_commits:  # behind: commits are not applied yet
+        if replica.scheduler.has_work or replica.has_unapplied_commits:
             self._work_pending.set()
         # Request a snapshot at the (zxid, state fingerprint) that ends each closed log segment.
         for end in replica.log_rolling.take(replica.peer.history.durable):

@@ -25,7 +25,7 @@ log = logging.getLogger("coord.server")
 DELETIONS_PER_STEP: Final = 200
 """How many znodes a step deletes on an otherwise idle server."""
 PATHS_PER_STEP: Final = 4000
-"""The most znodes that a step examines, and so the most that it deletes."""
+"""The maximum number of znodes that a step examines or deletes."""
 
 MINUTE_MS: Final = 60_000
 

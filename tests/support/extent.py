@@ -16,7 +16,7 @@ Synopsis::
 
     for bit in range(0, bits, STRIDE): ...
 
-    @pytest.mark.parametrize("members", [3, by_night(5)])
+    @pytest.mark.parametrize("members", [3, nightly_only(5)])
 """
 
 from __future__ import annotations

@@ -40,9 +40,9 @@ EVENT_LABELS: Final = {
     EventType.CHILDREN_CHANGED: "children",
 }
 READ_BATCH_SIZE: Final = 500
-"""The most znodes that are read concurrently."""
+"""The maximum number of concurrent reads."""
 BACKLOG: Final = 200_000
-"""The most events that are buffered for a slow reader. Beyond that, events are missed, which is reported."""
+"""The maximum number of events buffered for a slow reader. Further events are missed, which is reported."""
 PREVIEW_CHARACTERS: Final = 200
 
 

@@ -124,8 +124,8 @@ class ReplicatedData:
 
 
 LEADER_TIMEOUT_TICKS: Final = 1.5
-"""A leader pings twice per tick. coord drops a leader that hangs before ZooKeeper's followers do, which elect
-a new one after syncLimit ticks."""
+"""A leader pings twice per tick. coord must detect a hung leader before ZooKeeper's followers do. They wait
+for syncLimit ticks."""
 
 PINGS_MAX: Final = 4
 """A leader without a quorum sends at most two more pings. More than this after a barrier prove a quorum."""

@@ -234,9 +234,9 @@ def close_descriptors_except(*kept: int) -> None:
 def _detach_child(writing: int) -> None:
     """Reset the signal handlers, close all descriptors but `writing`, and lower the priority."""
     signal.set_wakeup_fd(-1)
-    for descriptor in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # signal numbers
-        if signal.getsignal(descriptor) is not signal.SIG_IGN:
-            signal.signal(descriptor, signal.SIG_DFL)
+    for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        if signal.getsignal(signal_number) is not signal.SIG_IGN:
+            signal.signal(signal_number, signal.SIG_DFL)
     close_descriptors_except(writing)
     for stream in range(3):
         if os.open(os.devnull, os.O_RDWR) != stream:

@@ -26,7 +26,7 @@ from coord.tools.subtrees.walk import batches, for_each
 from coord.wire.paths import parent_of
 
 GAP_MAX: Final = 1_000_000
-"""The most that an import advances one counter. Each step commits a create and a delete."""
+"""The maximum amount by which an import advances a counter. Each step commits a create and a delete."""
 STEP_OVERHEAD_BYTES: Final = 64
 
 _NUMBER: Final = re.compile(r"[0-9]{10}\Z")

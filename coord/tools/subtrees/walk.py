@@ -17,7 +17,7 @@ from coord.internal.tasks import gather
 from coord.tools.subtrees.walk_order import WalkOrder
 
 LISTS_PER_REQUEST: Final = 500
-"""The most getChildren operations in one request."""
+"""The maximum number of getChildren operations in one request."""
 NAMES_PER_REQUEST: Final = 100_000
 """The target for the number of names in one reply, which is estimated from the previous reply."""
 DATA_PER_REQUEST: Final = 15

@@ -1,4 +1,4 @@
-"""Simulates a machine that can be suspended, such as a machine.
+"""Simulates a machine that can be suspended, such as a laptop or a virtual machine.
 
 During a suspension, its process is stopped and its monotonic clocks do not advance. When it resumes, its
 connections are dead, but have not been closed.

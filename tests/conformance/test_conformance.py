@@ -53,7 +53,7 @@ def world():
         for check, adapter in cases(rule, flavor)
     ],
 )
-def test_rule(world, check, adapter, flavor):
+def test_the_recipe_follows_the_rule(world, check, adapter, flavor):
     with Scene(world, adapter, flavor) as scene:
         check.run(scene)
 

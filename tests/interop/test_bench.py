@@ -40,7 +40,7 @@ def done(server: ServerProcess, line: str) -> str:
 
 
 @pytest.mark.nightly
-def test_every_operation(zookeeper: ServerProcess) -> None:
+def test_every_operation_runs_against_zookeeper(zookeeper: ServerProcess) -> None:
     operations = " ".join(f"--op {operation}" for operation in OPERATIONS)
     out = done(zookeeper, f"--json bench -c 10 -p 4 -n 100 --warm-up 0.05 {operations}")
     *found, _summary = map(json.loads, out.splitlines())
@@ -52,7 +52,7 @@ def test_every_operation(zookeeper: ServerProcess) -> None:
 
 
 @pytest.mark.nightly
-def test_ctrl_c(zookeeper: ServerProcess) -> None:
+def test_ctrl_c_prints_the_results_and_cleans_up(zookeeper: ServerProcess) -> None:
     with begun(zookeeper, "bench -c 5 -t 60 --op create --op set -n 3000") as refused:
         assert refused.wait(WAIT_SECONDS) == 2
     with (

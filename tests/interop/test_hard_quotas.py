@@ -20,7 +20,7 @@ FULL = ErrorCode.QUOTA_EXCEEDED
 QUOTA = "/zookeeper/quota/a"
 
 
-def test_hard_quotas(tmp_path: Path) -> None:
+def test_hard_quotas_limit_writes(tmp_path: Path) -> None:
     skip_if_server_missing()
     with (
         ServerProcess(tmp_path / "server", properties=PROPERTIES) as server,

@@ -155,7 +155,7 @@ def test_get_set_exists(zk: KazooClient, root: str) -> None:
     assert zk.get(root)[0] == b""
 
 
-def test_children(zk: KazooClient, root: str) -> None:
+def test_children_are_listed(zk: KazooClient, root: str) -> None:
     for name in ("b", "a", "c"):
         zk.create(f"{root}/{name}")
     assert sorted(zk.get_children(root)) == ["a", "b", "c"]
@@ -165,7 +165,7 @@ def test_children(zk: KazooClient, root: str) -> None:
         zk.get_children(f"{root}/no")
 
 
-def test_delete(zk: KazooClient, root: str) -> None:
+def test_delete_checks_children_and_version(zk: KazooClient, root: str) -> None:
     zk.create(f"{root}/a/b/c", makepath=True)
     with pytest.raises(NotEmptyError):
         zk.delete(f"{root}/a")
@@ -191,7 +191,7 @@ def test_hundreds_of_requests_in_flight(zk: KazooClient, root: str) -> None:
     assert [read.get(timeout=WAIT_SECONDS)[0] for read in reads] == [str(n).encode() for n in range(300)]
 
 
-def test_acls(connect: Connect, zk: KazooClient, root: str) -> None:
+def test_acls_are_set_and_enforced(connect: Connect, zk: KazooClient, root: str) -> None:
     assert zk.get_acls(root)[0] == OPEN_ACL_UNSAFE
     ann = make_digest_acl("ann", "secret", all=True)
     stat = zk.set_acls(root, [ann])
@@ -257,7 +257,7 @@ def test_sync_version_and_words(zk: KazooClient) -> None:
     assert "zk_server_state\tstandalone\n" in zk.command(b"mntr")
 
 
-def test_a_chroot(connect: Connect, zk: KazooClient, root: str) -> None:
+def test_a_chroot_applies_to_paths_and_events(connect: Connect, zk: KazooClient, root: str) -> None:
     inside = connect(chroot=root)
     assert inside.create("/a", b"x") == "/a"
     assert inside.create("/s-", sequence=True) == "/s-0000000001"
@@ -297,7 +297,7 @@ def test_one_shot_watches(zk: KazooClient, root: str) -> None:
     )
 
 
-def test_data_watch(zk: KazooClient, root: str) -> None:
+def test_a_data_watch_sees_every_state(zk: KazooClient, root: str) -> None:
     seen = Seen()
 
     @zk.DataWatch(f"{root}/a")  # type: ignore[untyped-decorator]  # kazoo has no types
@@ -314,7 +314,7 @@ def test_data_watch(zk: KazooClient, root: str) -> None:
     assert seen.wait(lambda items: len(items) == 4) == [None, b"1", b"2", None]
 
 
-def test_children_watch(zk: KazooClient, root: str) -> None:
+def test_a_children_watch_sees_every_list(zk: KazooClient, root: str) -> None:
     seen = Seen()
     zk.ChildrenWatch(root, lambda children: seen(sorted(children)))
     for step, name in enumerate("ab", start=2):
@@ -366,7 +366,7 @@ def test_read_and_write_locks(connect: Connect, root: str) -> None:
     writer.release()
 
 
-def test_an_election(connect: Connect, root: str) -> None:
+def test_an_election_chooses_a_leader(connect: Connect, root: str) -> None:
     led = Seen()
     resign = threading.Event()
 
@@ -387,7 +387,7 @@ def test_an_election(connect: Connect, root: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["Party", "ShallowParty"])
-def test_parties(connect: Connect, zk: KazooClient, kind: str) -> None:
+def test_a_party_lists_its_members(connect: Connect, zk: KazooClient, kind: str) -> None:
     path = f"/test_parties_{kind}"
     parties = [getattr(connect(), kind)(path, name) for name in ("ann", "bob")]
     for party in parties:
@@ -399,7 +399,7 @@ def test_parties(connect: Connect, zk: KazooClient, kind: str) -> None:
     parties[0].leave()
 
 
-def test_a_barrier(connect: Connect, zk: KazooClient, root: str) -> None:
+def test_a_barrier_blocks_until_it_is_removed(connect: Connect, zk: KazooClient, root: str) -> None:
     barrier = Barrier(zk, f"{root}/barrier")
     barrier.create()
     other = Barrier(connect(), f"{root}/barrier")
@@ -427,7 +427,7 @@ def test_a_double_barrier(connect: Connect, root: str) -> None:
     join(*threads)
 
 
-def test_a_queue(connect: Connect, zk: KazooClient, root: str) -> None:
+def test_a_queue_delivers_its_items_in_order(connect: Connect, zk: KazooClient, root: str) -> None:
     queue = zk.Queue(f"{root}/queue")
     queue.put(b"second")
     queue.put(b"first", priority=1)
@@ -455,7 +455,7 @@ def test_a_locking_queue(connect: Connect, zk: KazooClient, root: str) -> None:
     join(waiting)
 
 
-def test_a_counter(connect: Connect, zk: KazooClient, root: str) -> None:
+def test_a_counter_loses_no_change(connect: Connect, zk: KazooClient, root: str) -> None:
     def count(client: KazooClient) -> None:
         counter = client.Counter(f"{root}/counter")
         for _ in range(10):
@@ -468,7 +468,7 @@ def test_a_counter(connect: Connect, zk: KazooClient, root: str) -> None:
     assert (counter.value, counter.pre_value, counter.post_value) == (15, 20, 15)
 
 
-def test_a_semaphore(connect: Connect, root: str) -> None:
+def test_a_semaphore_limits_its_holders(connect: Connect, root: str) -> None:
     leases = [connect().Semaphore(f"{root}/semaphore", f"client {n}", max_leases=2) for n in range(3)]
     assert leases[0].acquire(timeout=WAIT_SECONDS)
     assert leases[1].acquire(timeout=WAIT_SECONDS)

@@ -76,7 +76,9 @@ async def test_they_exclude_each_other_while_they_take_it(
     assert len(got) == 1
 
 
-async def test_several_leases(server: ServerProcess, kazoo: KazooClient, path: str) -> None:
+async def test_coord_and_kazoo_share_a_limited_number_of_leases(
+    server: ServerProcess, kazoo: KazooClient, path: str
+) -> None:
     def take() -> bool:
         clock = NOW.replace(tzinfo=None)
         lease = kazoo.MultiNonBlockingLease(2, path, timedelta(seconds=60), "kazoo", utcnow=lambda: clock)

@@ -118,6 +118,6 @@ async def test_a_name_without_records(records: Records, caplog: pytest.LogCaptur
 
 
 @pytest.mark.parametrize("text", ["dns-srv://", "dns-srv:///app", "dns-srv://a:1,b:1", "dns-srv://a b.c"])
-def test_what_is_no_name(text: str) -> None:
+def test_an_invalid_srv_name_is_refused(text: str) -> None:
     with pytest.raises(coord.BadArguments, match="must name an SRV record"):
         parse_connect_string(text)

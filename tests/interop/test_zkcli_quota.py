@@ -46,7 +46,7 @@ _NOISE = re.compile(r"(?m)^(WATCHER::|WatchedEvent .*|\d{4}-\d\d-.*|\tat .*|EndO
 """Events, empty lines, and what the client logs when the server closes the connection first."""
 
 
-def test_quotas(tmp_path: Path) -> None:
+def test_zkclis_quota_commands_give_the_expected_output(tmp_path: Path) -> None:
     with ServerProcess(tmp_path / "server") as server:
         command = java_command(server.directory, "org.apache.zookeeper.ZooKeeperMain")
         printed = subprocess.run(

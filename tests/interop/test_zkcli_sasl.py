@@ -39,13 +39,13 @@ def who_am_i(directory: Path, jaas: str, *properties: str) -> str:
     return ran.stdout
 
 
-def test_by_password(tmp_path: Path) -> None:
+def test_zkcli_authenticates_with_a_password(tmp_path: Path) -> None:
     client = f'Client {{ {DIGEST} username="bob" password="bob secret"; }};'
     said = who_am_i(tmp_path, f'Server {{ {DIGEST} user_bob="bob secret"; }}; {client}')
     assert "sasl: bob\n" in said
 
 
-def test_by_kerberos(tmp_path: Path) -> None:
+def test_zkcli_authenticates_with_kerberos(tmp_path: Path) -> None:
     require_module("gssapi")
     with kerberos_realm(tmp_path):
         said = who_am_i(

@@ -33,7 +33,7 @@ def logged(logger: logging.Logger, formatter: logging.Formatter, act: Callable[[
     return stream.getvalue()
 
 
-def test_text(logger: logging.Logger) -> None:
+def test_a_text_line_has_time_level_and_fields(logger: logging.Logger) -> None:
     extra = fields(session=hex(31), client="127.0.0.1:4000", why="no such\nthing", empty="")
     line = logged(logger, TextFormatter(), lambda: logger.info("session closed", extra=extra))
     assert re.fullmatch(
@@ -43,7 +43,7 @@ def test_text(logger: logging.Logger) -> None:
     )
 
 
-def test_json(logger: logging.Logger) -> None:
+def test_a_json_line_has_time_level_and_fields(logger: logging.Logger) -> None:
     extra = fields(session=31, level="a field does not hide the level")
     line = logged(logger, JsonFormatter(), lambda: logger.warning("session %s", "closed", extra=extra))
     event = json.loads(line)

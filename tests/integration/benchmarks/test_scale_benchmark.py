@@ -67,7 +67,7 @@ def test_figures_are_printed_side_by_side_by_name_and_unit(capsys: pytest.Captur
     assert lines[1:3] == [["CPU", "us/read", "1.00"], ["CPU", "us/write", "2.00", "300"]]
 
 
-def test_percentiles() -> None:
+def test_p99_and_the_worst_latency_are_computed() -> None:
     timed = [Latency(0.0, number / 100) for number in range(101)]
     assert round(p99(timed), 6) == 0.99
     assert worst(timed) == 1.0

@@ -105,7 +105,7 @@ def test_a_late_response_is_not_shown_with_the_next_znode(page: Any, address: st
     assert page.evaluate(LATE_ANSWER, ["/zookeeper", root]) == root
 
 
-def test_by_keyboard(page: Any, address: str, zk: Any, root: str) -> None:
+def test_the_tree_can_be_operated_by_keyboard(page: Any, address: str, zk: Any, root: str) -> None:
     for name in ("a", "b", "b/c"):
         zk.create(f"{root}/{name}", name.encode())
     page.goto(f"{address}#/tree/")

@@ -133,7 +133,9 @@ def test_a_wrong_command_line(words: str, complaint: str, refused: Refused) -> N
     assert message.removeprefix("bench: ").startswith(complaint)
 
 
-def test_no_server(jumping_clock: None, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unreachable_server_gives_exit_status_3(
+    jumping_clock: None, capsys: pytest.CaptureFixture[str]
+) -> None:
     port = free_port()
     assert main(["--server", f"127.0.0.1:{port}", "--timeout", "20", "bench"]) == 3
     assert capsys.readouterr().err.startswith(f"coord: no answer from 127.0.0.1:{port} within 20 s")
@@ -255,7 +257,9 @@ def stopwatch(clock: MockClock, monkeypatch: pytest.MonkeyPatch) -> MockClock:
     return clock
 
 
-def test_a_server_that_dies(stopwatch: MockClock, capsys: pytest.CaptureFixture[str]) -> None:
+def test_partial_results_are_printed_if_the_server_dies(
+    stopwatch: MockClock, capsys: pytest.CaptureFixture[str]
+) -> None:
     """The results are printed, and a note that the znodes still exist."""
     with ThreadedServer() as server:
         assert bench_until_lost(server, ThreadedServer.kill, stopwatch, patience="30") == 3

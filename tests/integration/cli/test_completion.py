@@ -64,7 +64,7 @@ def complete(terminal: Terminal, server: ThreadedServer) -> None:
 
 
 @pytest.mark.slow
-def test_in_bash(terminal: Open, server: ThreadedServer, closed_address: str) -> None:
+def test_bash_completes_paths(terminal: Open, server: ThreadedServer, closed_address: str) -> None:
     bash = terminal("bash", ["--norc", "--noprofile", "-i"], 'eval "$(coord completion bash)"')
     complete(bash, server)
     bash.type(f"coord --server {server.address} ls /brokers/{TAB}{TAB}")
@@ -81,13 +81,13 @@ def test_in_bash(terminal: Open, server: ThreadedServer, closed_address: str) ->
 
 
 @pytest.mark.nightly
-def test_in_zsh(terminal: Open, server: ThreadedServer) -> None:
+def test_zsh_completes_paths(terminal: Open, server: ThreadedServer) -> None:
     start = 'PS1="> "; autoload -U compinit; compinit -u; eval "$(coord completion zsh)"'
     complete(terminal("zsh", ["-f", "-i"], start), server)
 
 
 @pytest.mark.slow
-def test_in_fish(terminal: Open, server: ThreadedServer) -> None:
+def test_fish_completes_paths(terminal: Open, server: ThreadedServer) -> None:
     start = "function fish_prompt; echo '> '; end; coord completion fish | source"
     complete(terminal("fish", ["--no-config"], start), server)
 

@@ -26,7 +26,7 @@ from tests.integration.cli.terminal import CTRL_C, Terminal
 from tests.support.waiting import WAIT_SECONDS
 
 
-def test_basic_commands(ok: Coord) -> None:
+def test_the_basic_commands_print_their_results(ok: Coord) -> None:
     assert ok('create /znode_test "this is the data of the znode_test"') == "/znode_test\n"
     assert ok("get /znode_test") == "this is the data of the znode_test\n"
     assert ok('create /znode_test/child_1 "this is the data of chid_1"') == "/znode_test/child_1\n"
@@ -128,7 +128,7 @@ def test_most_commands_can_print_the_stat(ok: Coord) -> None:
     assert ok("set -v -1 /stat ''") == ""
 
 
-def test_recursion(ok: Coord) -> None:
+def test_recursive_commands_cover_the_whole_subtree(ok: Coord) -> None:
     for path in ("/tree", "/tree/b", "/tree/a", "/tree/a/x"):
         ok(f"create {path}")
     assert ok("ls -R /tree") == "/tree\n/tree/a\n/tree/b\n/tree/a/x\n"
@@ -148,7 +148,7 @@ def test_a_script_may_replace_all_acls_without_force(capsys: pytest.CaptureFixtu
     assert capsys.readouterr().out == "/app\n'world,'anyone\n: r\n"
 
 
-def test_quotas(ok: Coord, run: Callable[[str], Ran]) -> None:
+def test_quotas_are_set_listed_and_deleted(ok: Coord, run: Callable[[str], Ran]) -> None:
     ok("create -p /quota/app/a 12345")
     assert ok("setquota -n 5 -B 100 /quota/app") == ""
     assert ok("listquota /quota/app") == "limits: znodes 5, hard size 100\nused: znodes 2, size 5\n"
@@ -180,7 +180,7 @@ def test_binary_data_is_printed_unchanged(server: str) -> None:
     )
 
 
-def test_remaining_commands(ok: Coord, server: str) -> None:
+def test_sync_whoami_version_and_addauth_print_their_results(ok: Coord, server: str) -> None:
     assert ok("sync /") == "Sync is OK\n"
     who = ok("--auth digest:ann:secret whoami").splitlines()
     assert who[:2] == ["Auth scheme: User", "ip: 127.0.0.1"]

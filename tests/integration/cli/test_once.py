@@ -264,7 +264,7 @@ def test_a_timetable_that_takes_over_the_job_accepts_manual_runs(own: ThreadedSe
     assert [bool(run.by) for run in history(own)] == [True, False]
 
 
-def test_bad_arguments(refused: Refused) -> None:
+def test_invalid_arguments_are_usage_errors(refused: Refused) -> None:
     for line, message in (
         ("once /jobs/x -- true", "either --every or --cron is required"),
         ("once /jobs/x --every 5m --cron '* * * * *' -- true", "--every cannot be combined with --cron"),

@@ -62,7 +62,7 @@ def test_config_reaches_the_server(refused: Refused, options: str) -> None:
 
 
 @pytest.mark.slow
-def test_bench(run: Callable[[str], Ran], options: str) -> None:
+def test_bench_connects_with_tls(run: Callable[[str], Ran], options: str) -> None:
     ran = run(f"{options} bench --op set --requests 20 --clients 2 --warm-up 0")
     assert ran.code == 0, ran.err
     assert "set: 20 replies" in ran.out
@@ -80,7 +80,7 @@ def test_options_may_follow_the_command(ok: Coord, options: str) -> None:
     assert ok(f"whoami {options}")
 
 
-def test_the_environment(
+def test_tls_files_can_come_from_the_environment(
     ok: Coord, secure: str, authority: Authority, certificate: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COORD_TLS_CA", str(authority.file))

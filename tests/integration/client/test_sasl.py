@@ -15,7 +15,7 @@ from tests.support.servers import Flavour, ServerProcess
 @pytest.mark.java
 @pytest.mark.nightly
 @pytest.mark.trio(run=trio.run)
-async def test_apache_zookeeper(tmp_path: Path) -> None:
+async def test_apache_zookeeper_accepts_only_valid_credentials(tmp_path: Path) -> None:
     jaas = tmp_path / "jaas.conf"
     jaas.write_text(
         'Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_zoë="gehéim"; };',

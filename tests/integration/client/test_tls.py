@@ -25,7 +25,7 @@ from tests.unit.client.test_tls import reason_of_no_connection
         ("TLSv1.3", "TLS_AES_128_GCM_SHA256"),
     ],
 )
-def test_apache_zookeeper(
+def test_apache_zookeeper_identifies_the_client_by_its_certificate(
     tmp_path: Path, protocol: str, suite: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """ZooKeeper identifies the client by the same name that coord reads from its certificate."""

@@ -36,5 +36,5 @@ def test_invalid_settings_are_refused(document: bytes) -> None:
         Settings.parse(document)
 
 
-def test_valid_settings() -> None:
+def test_valid_settings_are_parsed() -> None:
     assert Settings.parse(b'{"release": 1, "rate": 2}') == Settings(1, 2)

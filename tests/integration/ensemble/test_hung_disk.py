@@ -90,7 +90,7 @@ async def test_a_hung_follower_and_a_hung_observer(tmp_path: Path) -> None:
         assert HANGS not in ensemble.log(leader, 1000) + ensemble.log(healthy, 1000)
 
 
-async def test_a_hung_leader(tmp_path: Path) -> None:
+async def test_a_leader_with_a_hung_disk_is_replaced(tmp_path: Path) -> None:
     async with EnsembleProcesses(tmp_path, 3, CONFIG) as ensemble:
         hung = await ensemble.leader()
         async with ensemble.connect(*ensemble.followers(hung)) as zk:

@@ -37,7 +37,7 @@ def torchrun(monkeypatch):
     return SimpleNamespace(**runpy.run_module("coord.contrib.torchrun"))
 
 
-def test_torchrun(zk, torchrun):
+def test_torchrun_raises_for_a_value_that_is_too_large(zk, torchrun):
     zk.create("/store")
     store, backend = torchrun.CoordStore(zk, "/store"), torchrun.CoordBackend(zk, "/state")
     for value in ("first", "second"):
@@ -50,7 +50,7 @@ def test_torchrun(zk, torchrun):
         store.set("key", LARGE)
 
 
-def test_celery_beat(zk):
+def test_celery_beat_raises_for_a_record_that_is_too_large(zk):
     with Election(zk, "/beat/leader").lead() as grant:
         term = BeatTerm(zk, "/beat", grant)
         term.begin()

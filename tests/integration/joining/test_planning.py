@@ -53,7 +53,7 @@ THREE = members(m1="a", m2="b", m3="c")
         ),
     ],
 )
-def test_changes(
+def test_the_next_membership_change_is_planned(
     me: int, host: str, away: dict[int, bool], places: dict[int, Member], wanted: MembershipChange | None
 ) -> None:
     assert next_change(me, at(host), THREE, away, places) == wanted

@@ -25,7 +25,7 @@ from coord.errors import BadArguments
         ("local:/a b:2181/c#", "/a b:2181/c", ""),
     ],
 )
-def test_a_directory(text: str, directory: str, chroot: str) -> None:
+def test_a_local_connect_string_names_a_directory(text: str, directory: str, chroot: str) -> None:
     assert parse_connect_string(text) == ([Host(directory, LOCAL_PORT)], chroot)
 
 
@@ -94,7 +94,7 @@ def test_hosts_called_local() -> None:
 @pytest.mark.parametrize(
     "text", ["local:data", "local:~ann/data", "a:2181,local:./data", "a:2181,local:/data"]
 )
-def test_no_directory(text: str) -> None:
+def test_a_local_connect_string_without_a_directory_is_refused(text: str) -> None:
     with pytest.raises(BadArguments, match="for a local server, use local:/directory"):
         parse_connect_string(text)
 

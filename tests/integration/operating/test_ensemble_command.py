@@ -47,7 +47,7 @@ def test_the_same_directories_are_the_same_ensemble(tmp_path: Path) -> None:
         prepare(tmp_path, 5)
 
 
-def test_invalid_arguments(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     prepare(tmp_path, 3)
     assert main(["5", "--dir", str(tmp_path)]) == 2
     assert "an ensemble of 3 members" in capsys.readouterr().err

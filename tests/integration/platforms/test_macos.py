@@ -167,7 +167,9 @@ def test_the_three_client_flavors(ensemble: list[ServerProcess]) -> None:
     assert run(program, *(member.hosts for member in ensemble)).split() == ["2", "3", "4"]
 
 
-def test_coord_lock(ensemble: list[ServerProcess], simulated_processes: Path) -> None:
+def test_coord_lock_runs_a_command_with_its_watchdog(
+    ensemble: list[ServerProcess], simulated_processes: Path
+) -> None:
     output = python("-m", "coord", "--server", ensemble[1].hosts, "lock", "/job", "--", "echo", "locked")
     assert output == "locked\n"
     assert not IS_SIMULATED or "watchdog.py" in simulated_processes.read_text()

@@ -28,7 +28,7 @@ def settings(realm: Path, **others: bool) -> KerberosSettings:
 
 
 @pytest.mark.nightly
-def test_exchange(realm: Path) -> None:
+def test_an_exchange_authenticates_the_user(realm: Path) -> None:
     server, client = KerberosAcceptor(settings(realm)).exchange(), KerberosClient("localhost")
     tokens: list[bytes | None] = []
     token: bytes | None = b""
@@ -59,7 +59,7 @@ def test_the_name_without_realm(realm: Path) -> None:
 
 @pytest.mark.parametrize("token", [b"", b"garbage", b"x" * (TOKEN_BYTES_MAX + 1)])
 @pytest.mark.nightly
-def test_garbage(realm: Path, token: bytes) -> None:
+def test_a_malformed_token_is_refused(realm: Path, token: bytes) -> None:
     server = KerberosAcceptor(settings(realm)).exchange()
     with pytest.raises(SaslFailed):
         server.step(token)
@@ -67,7 +67,7 @@ def test_garbage(realm: Path, token: bytes) -> None:
 
 
 @pytest.mark.nightly
-def test_acting_as_somebody_else(realm: Path) -> None:
+def test_acting_as_another_user_is_refused(realm: Path) -> None:
     """ZooKeeper allows this for a user whose realm has no rule."""
     gssapi = require_module("gssapi")
     server = KerberosAcceptor(settings(realm)).exchange()

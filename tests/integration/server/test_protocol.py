@@ -389,7 +389,7 @@ def test_children_with_and_without_stat(zk: RawClient, root: str) -> None:
     assert reply.stat == stat_of(zk.exists(root))
 
 
-def test_acls(zk: RawClient, root: str) -> None:
+def test_acls_are_read_and_set_with_a_version(zk: RawClient, root: str) -> None:
     stat = stat_of(zk.exists(root))
     assert zk.path(Op.GET_ACL, root).body == pack_int(1) + OPEN[0].encode() + stat.encode()
     acl = [ACL(31, ANYONE), ACL(1, Id("digest", DIGEST)), ACL(1, Id("ip", "10.0.0.0/8"))]
@@ -477,12 +477,12 @@ def test_a_client_may_not_delete_containers(zk: RawClient, other: RawClient, roo
     assert other.exists(f"{root}/a").err == 0
 
 
-def test_reconfig(zk: RawClient) -> None:
+def test_reconfig_is_disabled_by_default(zk: RawClient) -> None:
     reply = zk.ask(Op.RECONFIG, pack_ustring(None) * 3 + pack_long(-1))
     assert reply.err == ErrorCode.RECONFIG_DISABLED
 
 
-def test_sasl(zk: RawClient) -> None:
+def test_a_sasl_token_gets_an_empty_reply(zk: RawClient) -> None:
     reply = zk.ask(Op.SASL, pack_buffer(b"token"))
     assert (reply.err, reply.body) == (0, pack_buffer(None))
 
@@ -550,7 +550,7 @@ FAILURES: list[tuple[str, int, Record, int]] = [
 @pytest.mark.parametrize(
     ("op", "request_", "err"), [case[1:] for case in FAILURES], ids=[case[0] for case in FAILURES]
 )
-def test_refusals(zk: RawClient, root: str, op: int, request_: Record, err: int) -> None:
+def test_refusal_codes(zk: RawClient, root: str, op: int, request_: Record, err: int) -> None:
     assert zk.create(f"{root}/eph", flags=1).err == 0
     path: str = request_.path  # type: ignore[attr-defined]  # every record of the table has one
     fields = {name: getattr(request_, name) for name in request_.FIELDS}
@@ -704,7 +704,7 @@ def test_flag_4_of_create_and_create2_makes_a_plain_znode(zk: RawClient, root: s
     ("flags", "ttl", "err"),
     [(5, 0, -8), (5, -1, -8), (5, 1 << 40, -8), (5, 1, 0), (0, 0, -8), (1, 1000, -8)],
 )
-def test_ttl_arguments(zk: RawClient, root: str, flags: int, ttl: int, err: int) -> None:
+def test_ttl_arguments_are_validated(zk: RawClient, root: str, flags: int, ttl: int, err: int) -> None:
     assert zk.create(f"{root}/a", flags=flags, op=Op.CREATE_TTL, ttl_ms=ttl).err == err
 
 

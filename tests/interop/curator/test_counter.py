@@ -17,7 +17,9 @@ PATH = "/stats/hits"
 
 
 @pytest.mark.parametrize(("kind", "codec", "much"), [("integer", INT32, 2**30), ("long", INT64, 2**62)])
-async def test_both_add(zk: Client, curator: Curator, hosts: str, kind: str, codec: Codec, much: int) -> None:
+async def test_coord_and_curator_add_to_one_counter(
+    zk: Client, curator: Curator, hosts: str, kind: str, codec: Codec, much: int
+) -> None:
     async def we() -> None:
         for _ in range(20):
             await Counter(zk, PATH, codec=codec).add(3)

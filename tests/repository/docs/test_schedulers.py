@@ -52,7 +52,7 @@ def worker(coord_server: ServerHandle, tmp_path: Path, monkeypatch: pytest.Monke
     return start
 
 
-def test_celery(worker: Worker) -> None:
+def test_the_celery_example_has_one_leading_beat(worker: Worker) -> None:
     """One beat leads, and has the timetable."""
     from celery.beat import Service
 
@@ -74,7 +74,7 @@ def test_celery_drops_a_second_message(worker: Worker, capsys: pytest.CaptureFix
     assert capsys.readouterr().out == "sending the bills\n" * 2
 
 
-def test_apscheduler(worker: Worker, capfd: pytest.CaptureFixture[str]) -> None:
+def test_the_apscheduler_example_runs_the_job_once(worker: Worker, capfd: pytest.CaptureFixture[str]) -> None:
     from apscheduler.events import EVENT_JOB_EXECUTED
 
     done: SimpleQueue[object] = SimpleQueue()
@@ -96,7 +96,9 @@ def test_apscheduler(worker: Worker, capfd: pytest.CaptureFixture[str]) -> None:
     assert capfd.readouterr().out == "sending the report\n"
 
 
-def test_django(worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_django_example_sends_the_reminders(
+    worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
+) -> None:
     from django.conf import settings
     from django.core.management import call_command
 

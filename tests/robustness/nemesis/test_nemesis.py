@@ -13,7 +13,7 @@ FAULTS = ("change the members", "hang the disk of the leader")
 
 
 @pytest.mark.nightly
-async def test_a_few_faults(tmp_path: Path) -> None:
+async def test_a_short_run_survives_each_kind_of_fault(tmp_path: Path) -> None:
     nemesis = Nemesis(tmp_path, 1, 3, print, WAIT_SECONDS, only=FAULTS)
     await nemesis.run_faults(len(FAULTS))
     table = nemesis.summary()

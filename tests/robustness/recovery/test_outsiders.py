@@ -1,6 +1,6 @@
 """Crosses both kinds of ensemble with each outsider that has its secret, and with restarts of its members.
 
-This is the other direction of `test_recovery`: the ensemble is healthy, and must stay so. In each cell:
+This is the other direction of `test_recovery.py`: the ensemble is healthy, and must stay so. In each cell:
 
 - no member loses its vote or stops serving, and no operator acts;
 - once the outsider is gone, the ensemble has all of its own writes and none of the outsider's;
@@ -268,7 +268,9 @@ def history_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[bool], His
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("joined", "outsider", "restarts"), cells())
-def test_outsider(history_of, tmp_path: Path, joined: bool, outsider: Outsider, restarts: int) -> None:
+def test_the_ensemble_withstands_an_outsider(
+    history_of, tmp_path: Path, joined: bool, outsider: Outsider, restarts: int
+) -> None:
     run_cluster(partial(check_cell, history_of(joined), outsider, restarts), tmp_path, joined=joined)
 
 

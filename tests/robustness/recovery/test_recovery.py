@@ -64,7 +64,9 @@ def history_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[bool, bool
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("joined", "fault", "order"), cells())
-def test_recovery(history_of, tmp_path: Path, joined: bool, fault: Fault, order: str) -> None:
+def test_the_ensemble_recovers_from_the_fault(
+    history_of, tmp_path: Path, joined: bool, fault: Fault, order: str
+) -> None:
     history = history_of(joined, fault.stop_for_copies)
     run_cluster(partial(check_cell, history, fault, order), tmp_path, joined=joined)
 

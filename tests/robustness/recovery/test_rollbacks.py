@@ -216,7 +216,7 @@ async def roll_back_and_check(site: Site, procedure: Procedure, copies: Copies) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("joined", "procedure", "has_log_dir"), cells())
-def test_rollback(
+def test_the_ensemble_can_be_rolled_back_repeatedly(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, joined: bool, procedure: Procedure, has_log_dir: bool
 ) -> None:
     async def scenario(cluster: Cluster) -> None:

@@ -145,7 +145,7 @@ def test_a_turn_in_a_thread(zk: blocking.Client, last_step: Callable[..., object
         assert (grant is None) == is_done
 
 
-def test_jobs_in_asyncio(server: str) -> None:
+def test_a_completed_job_is_recorded_although_its_asyncio_worker_is_cancelled(server: str) -> None:
     async def main() -> None:
         async def work(_: object) -> None:
             worker.cancel()

@@ -100,7 +100,7 @@ def raises_the_bug():
 
 
 @every_task
-def test_in_trio(world, faulty_log, crash):
+def test_a_crash_ends_the_locks_and_waits_of_trio_tasks(world, faulty_log, crash):
     """The users of the client run outside its block, whose body is cancelled."""
 
     async def own(task_status):
@@ -136,7 +136,7 @@ def test_in_trio(world, faulty_log, crash):
 
 
 @every_task
-def test_in_asyncio(world, faulty_log, crash):
+def test_a_crash_ends_the_lock_of_an_asyncio_task(world, faulty_log, crash):
     async def own(connected):
         with raises_the_bug():
             async with aio.connect(world.hosts) as zk:
@@ -171,7 +171,7 @@ def test_in_asyncio(world, faulty_log, crash):
 
 
 @every_task
-def test_in_threads(world, faulty_log, crash, caplog):
+def test_a_crash_ends_the_lock_of_a_thread(world, faulty_log, crash, caplog):
     zk = blocking.connect(world.hosts).start()
     grant = blocking.Lock(zk, "/lock").acquire()
     watch = zk.watch()

@@ -36,14 +36,14 @@ def recorded_calls(seen: Recorder) -> list[tuple[object, ...]]:
     return [event[:3] for event in seen.events if event[:3] in TOLD]
 
 
-def test_in_threads(world: World) -> None:
+def test_the_observer_sees_the_calls_of_threads(world: World) -> None:
     seen = Recorder()
     with blocking.connect(world.hosts, observer=seen) as zk, blocking.Lock(zk, "/lock"):
         zk.exists("/a")
     assert recorded_calls(seen) == TOLD
 
 
-def test_in_asyncio(world: World) -> None:
+def test_the_observer_sees_the_calls_of_asyncio(world: World) -> None:
     seen = Recorder()
 
     async def main() -> None:

@@ -19,13 +19,13 @@ TEXT = "".join(inspect.getsource(scenario) for scenario in SCENARIOS.values())
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_in_a_thread(world: World, name: str) -> None:
+def test_the_scenario_passes_in_a_thread(world: World, name: str) -> None:
     with blocking.connect(world.hosts) as zk:
         for_threads(SCENARIOS[name])(blocking, zk)
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_in_asyncio(world: World, name: str) -> None:
+def test_the_scenario_passes_in_asyncio(world: World, name: str) -> None:
     async def main(scenario: Scenario) -> None:
         async with aio.connect(world.hosts) as zk:
             await scenario(aio, zk)

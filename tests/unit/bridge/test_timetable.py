@@ -64,12 +64,12 @@ async def timetable(c: Any, zk: Any) -> None:
     assert await timetable.jobs() == []
 
 
-def test_in_threads(server: str) -> None:
+def test_a_timetable_runs_jobs_in_threads(server: str) -> None:
     with blocking.connect(server) as zk:
         for_threads(timetable)(blocking, zk)
 
 
-def test_in_asyncio(server: str) -> None:
+def test_a_timetable_runs_jobs_in_asyncio(server: str) -> None:
     async def main() -> None:
         async with aio.connect(server) as zk:
             await timetable(aio, zk)

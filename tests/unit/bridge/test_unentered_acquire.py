@@ -29,7 +29,7 @@ async def misuse(acquire: Any) -> None:
         grant.ensure()
 
 
-def test_in_trio(world: World) -> None:
+def test_a_plain_with_block_raises_in_trio(world: World) -> None:
     async def main() -> None:
         async with coord.connect(world.hosts) as zk:
             await misuse(recipes.Lock(zk, "/a").acquire)
@@ -44,7 +44,7 @@ def test_in_trio(world: World) -> None:
     world.portal.call(main)
 
 
-def test_in_asyncio(world: World) -> None:
+def test_awaiting_an_acquisition_raises_in_asyncio(world: World) -> None:
     async def main() -> None:
         async with aio.connect(world.hosts) as zk:
             await misuse(aio.Lock(zk, "/a").acquire)

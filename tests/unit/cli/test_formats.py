@@ -28,7 +28,9 @@ numChildren = 9"""
 @pytest.mark.parametrize(
     ("owner", "printed"), [(0, "0"), (0x100001871150000, "100001871150000"), (-1, "f" * 16)]
 )
-def test_a_stat(monkeypatch: pytest.MonkeyPatch, owner: int, printed: str) -> None:
+def test_a_stat_is_formatted_with_all_fields(
+    monkeypatch: pytest.MonkeyPatch, owner: int, printed: str
+) -> None:
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
     stat = Stat(0x100000002, 3, 1000, 1795357174000, 6, 5, 7, owner, 8, 9, 4)
@@ -73,7 +75,7 @@ def test_an_acl_round_trips(entries: list[tuple[int, str]]) -> None:
     assert parse_acl(",".join(f"digest:{entry.id.id}:{format_perms(entry.perms)}" for entry in acl)) == acl
 
 
-def test_printing() -> None:
+def test_acls_and_lists_are_formatted() -> None:
     acl = [ACL(31, Id("world", "anyone")), ACL(1, Id("ip", "::1"))]
     assert format_acl(acl) == "'world,'anyone\n: cdrwa\n'ip,'::1\n: r"
     assert format_list([]) == "[]"

@@ -71,7 +71,7 @@ async def test_get_many_watches_and_raises_what_is_not_a_missing_znode(zk):
         await get_many(zk, ["/000", "no-slash"])
 
 
-async def test_filter_persistent(zk):
+async def test_filter_persistent_omits_missing_and_ephemeral_znodes(zk):
     await zk.create("/lasting")
     await zk.create("/ephemeral", ephemeral=True)
     assert await filter_persistent(zk, "/", ["missing", "lasting", "ephemeral"]) == {"lasting"}

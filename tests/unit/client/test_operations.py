@@ -295,7 +295,7 @@ async def test_delete_recursive_outruns_a_steady_producer(server: LiveServer) ->
 
 
 @pytest.mark.parametrize("linearizable", [False, True])
-async def test_multi_read(zk: Client, linearizable: bool) -> None:
+async def test_multi_read_returns_a_result_or_error_for_each_read(zk: Client, linearizable: bool) -> None:
     await zk.create("/a", b"x")
     await zk.create("/a/b")
     got, children, missing = await zk.multi_read(
@@ -444,7 +444,7 @@ async def test_make_parents_makes_the_chroot(zk: Client, server: LiveServer) -> 
 # -- size and number ------------------------------------------------------------------------------------
 
 
-async def test_big_data(zk: Client) -> None:
+async def test_a_megabyte_of_data_round_trips(zk: Client) -> None:
     big = bytes(range(256)) * 4000
     await zk.create("/big", big)
     assert (await zk.get("/big"))[0] == big

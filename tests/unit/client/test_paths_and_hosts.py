@@ -30,7 +30,7 @@ from coord.errors import BadArguments
         ("[fe80::1%eth0]", [("fe80::1%eth0", 2181)], ""),
     ],
 )
-def test_connect_strings(text: str, hosts: list[tuple[str, int]], chroot: str) -> None:
+def test_connect_strings_are_parsed(text: str, hosts: list[tuple[str, int]], chroot: str) -> None:
     assert parse_connect_string(text) == ([Host(*host) for host in hosts], chroot)
 
 
@@ -76,7 +76,7 @@ def test_connect_strings_refused(text: str) -> None:
 @pytest.mark.parametrize(
     "path", ["/", "/a", "/a/b", "/a b", "/ä", "/.a", "/a..b", "/\u00a0", "/zookeeper/config"]
 )
-def test_paths(path: str) -> None:
+def test_valid_paths_are_accepted(path: str) -> None:
     check_path(path, "get")
 
 
@@ -100,7 +100,7 @@ def test_paths(path: str) -> None:
         "/\U0001f600",
     ],
 )
-def test_paths_refused(path: str) -> None:
+def test_invalid_paths_are_refused(path: str) -> None:
     with pytest.raises(BadArguments) as caught:
         check_path(path, "get")
     assert (caught.value.path, caught.value.operation) == (path, "get")

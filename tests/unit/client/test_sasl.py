@@ -90,7 +90,7 @@ def test_each_connection_authenticates() -> None:
         (reply(1), "SASL: the server does not support DIGEST-MD5"),
     ],
 )
-def test_refused(answer: bytes, message: str) -> None:
+def test_a_refused_login_ends_the_session(answer: bytes, message: str) -> None:
     session, login = authenticating()
     with pytest.raises(AuthFailed, match=message):
         session.receive(answer, 0)

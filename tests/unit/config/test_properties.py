@@ -31,7 +31,7 @@ from coord.config.properties import Property, parse
         ("\ufeffa=b", "a", "b"),
     ],
 )
-def test_one_property(text: str, key: str, value: str) -> None:
+def test_a_line_is_parsed_into_key_and_value(text: str, key: str, value: str) -> None:
     assert list(parse(text)) == [Property(1, key, value)]
 
 

@@ -66,7 +66,7 @@ def test_a_short_maximum_needs_no_minimum() -> None:
     assert (config.min_session_timeout_ms, config.max_session_timeout_ms) == (3000, 3000)
 
 
-def test_a_usual_file(home: Home) -> None:
+def test_a_usual_file_loads_without_messages(home: Home) -> None:
     config = home.load("tickTime=1000\nclientPort=2182\ninitLimit=10\nsyncLimit=5\n# maxClientCnxns=60\n")
     kept = home.data.parent / "zoo.cfg.members"
     assert config == Config(data_dir=home.data, tick_time_ms=1000, client_port=2182, members_file=kept)
@@ -289,7 +289,7 @@ def test_files_that_cannot_be_read(home: Home, tmp_path: Path) -> None:
 # -- ensembles ----------------------------------------------------------------------------------------
 
 
-def test_an_ensemble(home: Home) -> None:
+def test_members_weights_and_groups_are_read(home: Home) -> None:
     config = home.load(THREE + "weight.1=2\ngroup.1=1:2\ngroup.2=3\n", my_id="3\n")
     assert config.members[1] == Member("a", 2888, 3888)
     assert (config.my_id, config.client_port, config.is_ensemble) == (3, 2183, True)
@@ -306,7 +306,7 @@ def test_an_ensemble(home: Home) -> None:
         ("[::1]:2888:3888;[::]:2181", Member("::1", 2888, 3888, client_address=("::", 2181))),
     ],
 )
-def test_server_lines(line: str, member: Member) -> None:
+def test_server_lines_round_trip(line: str, member: Member) -> None:
     assert read_settings(f"server.1={line}", "zoo.cfg", print) == {"members": {1: member}}
     assert read_settings(f"server.1={member}", "zoo.cfg", print)["members"][1].peer_port == member.peer_port
 
@@ -321,7 +321,7 @@ def test_server_lines(line: str, member: Member) -> None:
         ("7" * 5000, f"data/myid: expected this server's id, an integer, got '{'7' * 40}'"),
     ],
 )
-def test_a_wrong_myid(home: Home, my_id: str | None, message: str) -> None:
+def test_an_invalid_myid_is_refused(home: Home, my_id: str | None, message: str) -> None:
     assert home.refusal(THREE, my_id) == message
 
 

@@ -249,7 +249,7 @@ async def test_invalid_requests_get_an_error_message(
     assert message in answer.json()["error"]["message"]
 
 
-async def test_search(page: httpx2.AsyncClient, zk: coord.Client) -> None:
+async def test_search_finds_names_paths_and_data(page: httpx2.AsyncClient, zk: coord.Client) -> None:
     for path in ("/shop/orders/one", "/shop/Order-7", "/other"):
         await zk.create(path, b"Blue" if path == "/other" else b"", make_parents=True)
     assert await found(page, "text=order") == ["/shop/Order-7", "/shop/orders"]

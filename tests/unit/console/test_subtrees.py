@@ -30,7 +30,7 @@ async def fill(zk: coord.Client) -> None:
         await zk.create(path, path.encode(), make_parents=True)
 
 
-async def test_copy(page: httpx2.AsyncClient, zk: coord.Client) -> None:
+async def test_copy_duplicates_a_subtree(page: httpx2.AsyncClient, zk: coord.Client) -> None:
     await fill(zk)
     assert await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x"}) == {"end": []}
     assert await paths(zk, "/x") == ["/x", "/x/b", "/x/b/c", "/x/d"]
@@ -41,7 +41,7 @@ async def test_copy(page: httpx2.AsyncClient, zk: coord.Client) -> None:
     assert inside["error"]["message"] == "to: expected a path outside /a"
 
 
-async def test_move(page: httpx2.AsyncClient, zk: coord.Client) -> None:
+async def test_move_deletes_the_original(page: httpx2.AsyncClient, zk: coord.Client) -> None:
     await fill(zk)
     assert await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x", "move": True}) == {"end": []}
     assert await paths(zk, "/x") == ["/x", "/x/b", "/x/b/c", "/x/d"]

@@ -191,7 +191,9 @@ async def test_cross_origin_requests_are_refused(caplog: pytest.LogCaptureFixtur
         ({"host": "localhost", "sec-fetch-site": "same-site"}, True, True),
     ],
 )
-def test_origin_checks(headers: dict[str, str], changes: bool, refused: bool) -> None:
+def test_requests_from_foreign_origins_are_refused(
+    headers: dict[str, str], changes: bool, refused: bool
+) -> None:
     found = why_refused(headers, only_local=True) or (changes and why_changes_are_refused(headers))
     assert bool(found) == refused
 

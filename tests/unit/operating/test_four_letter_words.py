@@ -38,7 +38,7 @@ def two_connections() -> tuple[Connection, Connection]:
     )
 
 
-def test_srvr() -> None:
+def test_srvr_has_the_version_and_the_summary() -> None:
     assert respond_to("srvr", FakeView()) == VERSION + SUMMARY
 
 
@@ -55,7 +55,7 @@ def test_srvr_of_a_read_only_server() -> None:
     assert text.startswith(VERSION + "READ-ONLY mode; serving only read-only clients\nLatency")
 
 
-def test_stat() -> None:
+def test_stat_also_lists_the_clients() -> None:
     assert respond_to("stat", FakeView(connections=two_connections())) == (
         VERSION + "Clients:\n"
         " /127.0.0.1:40816[1](queued=0,recved=7,sent=7)\n"
@@ -63,7 +63,7 @@ def test_stat() -> None:
     )
 
 
-def test_cons() -> None:
+def test_cons_describes_each_connection() -> None:
     assert respond_to("cons", FakeView(connections=two_connections())) == (
         " /127.0.0.1:40816[1](queued=0,recved=7,sent=7,sid=0x100001871150000,lop=GETC,est=1795356712926"
         ",to=10000,lcxid=0x6,lzxid=0x5,lresp=1629747,llat=1,minlat=0,avglat=3,maxlat=8)\n"
@@ -86,13 +86,13 @@ def test_crst_resets_everything_but_the_time_of_connecting() -> None:
     )
 
 
-def test_srst() -> None:
+def test_srst_resets_the_statistics() -> None:
     view = FakeView()
     assert respond_to("srst", view) == "Server stats reset.\n"
     assert "Latency min/avg/max: 0/0.0/0\nReceived: 0\nSent: 0\n" in respond_to("srvr", view)
 
 
-def test_mntr() -> None:
+def test_mntr_has_one_metric_per_line() -> None:
     view = FakeView(
         sessions={SESSION: 10000, OTHER: 10000},
         ephemerals={SESSION: ["/a/e-0", "/a/e-1"], OTHER: ["/b"]},
@@ -113,7 +113,7 @@ def test_mntr() -> None:
     assert all(re.fullmatch(r"zk_\w+\t\S.*", line) for line in lines)
 
 
-def test_conf_standalone() -> None:
+def test_conf_lists_a_standalone_servers_settings() -> None:
     config = Config(four_letter_whitelist=ALL, data_dir=Path("/d"), data_log_dir=Path("/l"))
     assert respond_to("conf", FakeView(config=config)) == (
         "clientPort=2181\nsecureClientPort=-1\ndataDir=/d\ndataDirSize=67109337\ndataLogDir=/l\n"
@@ -135,7 +135,7 @@ def test_conf_of_a_member() -> None:
     )
 
 
-def test_dump() -> None:
+def test_dump_lists_sessions_and_ephemeral_znodes() -> None:
     view = FakeView(
         sessions={SESSION: 10000, OTHER: 4000},
         ephemerals={SESSION: ["/a/e-0000000000"], OTHER: []},
@@ -170,7 +170,7 @@ def test_dump_of_a_leader_tells_when_sessions_expire() -> None:
     )
 
 
-def test_watches() -> None:
+def test_watches_are_listed_by_session_and_by_path() -> None:
     view = FakeView(watched_paths={"/a": [SESSION, OTHER], "/nope": [SESSION]})
     assert respond_to("wchs", view) == "2 connections watching 2 paths\nTotal watches:3\n"
     assert respond_to("wchc", view) == "0x100001871150000\n\t/a\n\t/nope\n0x100001871150001\n\t/a\n\n"
@@ -180,7 +180,7 @@ def test_watches() -> None:
     )
 
 
-def test_short_answers() -> None:
+def test_ruok_hash_dirs_and_envi_have_their_formats() -> None:
     assert respond_to("ruok", FakeView()) == "imok"
     assert respond_to("hash", FakeView()) == "100000005: 1234\n200000001: 99\n"
     assert respond_to("dirs", FakeView()) == "datadir_size: 67109337\nlogdir_size: 67109338\n"
@@ -199,7 +199,7 @@ def test_a_trace_mask_is_kept() -> None:
     assert recognize_four_letter_word(b"stmk\0\0") is None, "without its number it is no word"
 
 
-def test_isro() -> None:
+def test_isro_reports_whether_the_server_accepts_writes() -> None:
     assert respond_to("isro", FakeView()) == "rw"
     assert respond_to("isro", FakeView(is_read_only=True)) == "ro"
     assert respond_to("isro", FakeView(is_serving=False)) == "null"

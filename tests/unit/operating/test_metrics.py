@@ -65,7 +65,7 @@ def test_mntr_has_zookeepers_lines() -> None:
     ]
 
 
-def test_prometheus_text() -> None:
+def test_metrics_are_formatted_for_prometheus() -> None:
     text = prometheus_text(METRICS)
     assert text.startswith("# HELP avg_latency mean\n# TYPE avg_latency gauge\navg_latency 2.0\n")
     assert "# TYPE looking_count counter\nlooking_count 1\n" in text

@@ -103,7 +103,7 @@ async def test_pitfall_48_an_opening_counts_even_if_the_barrier_is_closed_again(
 
 @pytest.mark.parametrize("expired", [False, True])
 @pytest.mark.parametrize("reclosed", [False, True])
-async def test_lost_replies(hosts: str, zk: Client, expired: bool, reclosed: bool) -> None:
+async def test_a_lost_reply_repeats_no_change(hosts: str, zk: Client, expired: bool, reclosed: bool) -> None:
     """A lost reply repeats neither change: a barrier that another client has closed since stays closed."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
         barrier = Barrier(other, PATH)
@@ -145,7 +145,7 @@ async def test_znodes_below_are_not_deleted(zk: Client) -> None:
         await Barrier(zk, PATH).open()
 
 
-async def test_cancelled_anywhere(autojump_clock: MockClock) -> None:
+async def test_the_barrier_is_usable_after_any_cancellation(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         barrier = Barrier(zk, PATH)
 

@@ -233,7 +233,7 @@ async def test_znodes_that_may_not_be_read(zk: Client) -> None:
             pytest.fail("entered")
 
 
-def test_bad_arguments() -> None:
+def test_a_negative_depth_is_refused() -> None:
     with pytest.raises(ValueError, match=r"got -1 \(cache /s\)"):
         Cache(None, "/s", depth=-1)  # type: ignore[arg-type]  # refused before the client is used
 

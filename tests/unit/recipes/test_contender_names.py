@@ -199,7 +199,7 @@ def test_holders_are_the_contenders_that_wait_for_nobody(markers: list[str], sta
 
 
 @given(a=st.integers(-(2**31), 2**31 - 1), distance=st.integers(-(2**31) + 1, 2**31 - 1))
-def test_serial_distance(a: int, distance: int) -> None:
+def test_serial_distance_survives_the_wraparound(a: int, distance: int) -> None:
     b = int32(a + distance)
     assert serial_distance(a, b) == distance
     assert serial_distance(b, a) == -distance

@@ -108,7 +108,7 @@ async def test_many_changes_at_once(hosts: str) -> None:
     assert sorted(results) == list(range(1, 41))  # each change has its own result
 
 
-async def test_watching(zk: Client) -> None:
+async def test_a_watcher_sees_the_current_value_after_a_lost_connection(zk: Client) -> None:
     """Pitfall 45: the state is read again, so it is not the one from before a lost connection."""
     counter = Counter(zk, PATH, 7)
     seen = []

@@ -139,12 +139,16 @@ ACTIONS = ("enter", "enter", "leave", "leave", *FAULTS)
 
 
 @stateful(*ACTIONS, members=3, examples=12)
-async def test_three_of_three(world: World, steps: list[Step]) -> None:
+async def test_random_histories_are_valid_if_all_three_members_are_needed(
+    world: World, steps: list[Step]
+) -> None:
     await play(world, steps, 3)
 
 
 @stateful(*ACTIONS, members=3, examples=12)
-async def test_two_of_three(world: World, steps: list[Step]) -> None:
+async def test_random_histories_are_valid_if_two_of_three_members_are_needed(
+    world: World, steps: list[Step]
+) -> None:
     await play(world, steps, 2)
 
 

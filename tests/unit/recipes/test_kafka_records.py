@@ -238,7 +238,7 @@ def test_a_topic_round_trips(record: TopicRecord) -> None:
     assert decode_topic("t", encode_topic(record)) == record
 
 
-def test_requests() -> None:
+def test_admin_requests_round_trip() -> None:
     some = [TopicPartition("b", 1), TopicPartition("a", 2)]
     data = encode_reassignment({some[0]: [3, 4], some[1]: (1,)})
     assert json.loads(data)["partitions"][0] == {"topic": "a", "partition": 2, "replicas": [1]}
@@ -253,7 +253,7 @@ def test_requests() -> None:
     }
 
 
-def test_partition_states() -> None:
+def test_a_partition_state_round_trips() -> None:
     state = PartitionState(2, 7, 3, (2, 1))
     data = encode_state(state)
     assert json.loads(data) == {
@@ -266,7 +266,7 @@ def test_partition_states() -> None:
     assert decode_state("t", 0, data) == state
 
 
-def test_controllers() -> None:
+def test_controller_records_have_kafkas_format() -> None:
     assert json.loads(encode_controller(4, timestamp_ms=12)) == {
         "version": 1,
         "brokerid": 4,

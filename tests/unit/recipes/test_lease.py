@@ -125,7 +125,7 @@ async def test_only_one_of_many_clients_gets_it(hosts: str) -> None:
     assert len([end for end in ends if end is not None]) == 1
 
 
-async def test_several_leases(zk: Client, clock: Clock) -> None:
+async def test_several_holders_each_get_a_lease(zk: Client, clock: Clock) -> None:
     one, two, three = (MultiLease(zk, 2, PATH, 60, name, clock=clock) for name in ("one", "two", "three"))
     first = await one.take()
     assert first is not None

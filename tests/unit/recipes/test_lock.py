@@ -844,7 +844,7 @@ async def test_at_the_root_of_a_chroot_that_does_not_exist_yet(hosts: str) -> No
         assert await zk.children("/") == []
 
 
-async def test_invalid_paths(zk: Client) -> None:
+async def test_invalid_paths_are_refused(zk: Client) -> None:
     for path in ("locks", ""):  # the empty string is not the root
         with pytest.raises(ValueError, match="it must start with '/'"):
             Lock(zk, path)

@@ -111,12 +111,12 @@ ACTIONS = ("enter", "enter", "try", "leave", "write", "write late")
 
 
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=14)
-async def test_locks(world: World, steps: list[Step]) -> None:
+async def test_random_lock_histories_are_valid(world: World, steps: list[Step]) -> None:
     await play_lock(world, steps, KAZOO)
 
 
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=8)
-async def test_locks_in_curators_layout(world: World, steps: list[Step]) -> None:
+async def test_random_lock_histories_are_valid_in_curators_layout(world: World, steps: list[Step]) -> None:
     await play_lock(world, steps, CURATOR)
 
 
@@ -181,5 +181,5 @@ async def play_election(world: World, steps: list[Step]) -> None:
 
 
 @stateful("campaign", "campaign", "step down", "proclaim", *FAULTS, steps=25, examples=15)
-async def test_elections(world: World, steps: list[Step]) -> None:
+async def test_random_election_histories_are_valid(world: World, steps: list[Step]) -> None:
     await play_election(world, steps)

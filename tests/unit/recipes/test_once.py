@@ -123,7 +123,7 @@ async def test_the_block_of_a_worker_without_work_delays_nobody(hosts: str, zk: 
             assert theirs
 
 
-async def test_running_a_function(zk: Client) -> None:
+async def test_a_function_runs_once_for_each_turn(zk: Client) -> None:
     async def report(grant: Grant) -> int:
         return grant.token
 

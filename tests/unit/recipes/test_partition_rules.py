@@ -141,7 +141,9 @@ def test_with_racks_of_equal_size_all_brokers_have_the_same_load(
         ({1}, set(), True, None),
     ],
 )
-def test_offline_election(isr: set[int], live: set[int], unclean: bool, leader: int | None) -> None:
+def test_an_offline_partition_elects_the_first_eligible_replica(
+    isr: set[int], live: set[int], unclean: bool, leader: int | None
+) -> None:
     assert first_eligible((1, 2, 3), isr, live, unclean=unclean) == leader
 
 
@@ -158,7 +160,7 @@ def test_a_new_partition_is_led_by_its_first_live_replica() -> None:
     assert first_state((1,), {2}, 9) is None
 
 
-def test_failure_and_return() -> None:
+def test_leadership_follows_failing_and_returning_brokers() -> None:
     replicas, state = (1, 2, 3), PartitionState(1, 0, 1, (1, 2, 3))
     state = after_failure(replicas, state, {2, 3}, 1)
     assert state == PartitionState(2, 1, 1, (2, 3))

@@ -132,7 +132,7 @@ def test_pitfall_52_members_with_equal_identifiers_are_distinguished(
         {"items": ["a"], "settle": float("nan")},
     ],
 )
-def test_bad_arguments(arguments: dict[str, object]) -> None:
+def test_invalid_arguments_are_refused(arguments: dict[str, object]) -> None:
     with pytest.raises(ValueError, match="/work"):
         Partitioner(None, PATH, **arguments)  # type: ignore[arg-type]  # refused before the client is used
 

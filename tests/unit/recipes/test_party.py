@@ -281,7 +281,9 @@ async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failur
 @LAYOUTS
 @pytest.mark.parametrize("expired", [False, True])
 @pytest.mark.parametrize("op", [Op.CREATE2, Op.DELETE])
-async def test_lost_replies(hosts: str, zk: Client, layout: Layout, op: Op, expired: bool) -> None:
+async def test_a_member_joins_despite_lost_replies(
+    hosts: str, zk: Client, layout: Layout, op: Op, expired: bool
+) -> None:
     party = Party(zk, PATH, layout=layout)
     await zk.ensure_path(PATH)
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:

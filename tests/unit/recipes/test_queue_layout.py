@@ -13,7 +13,7 @@ kazoo = queue_layout(KAZOO, "/q", None)
 curator = queue_layout(CURATOR, "/q", "/locks")
 
 
-def test_paths() -> None:
+def test_each_layout_has_its_own_paths() -> None:
     assert (kazoo.entries, kazoo.taken) == ("/q/entries", "/q/taken")
     assert (curator.entries, curator.taken) == ("/q", "/locks")
     assert queue_layout(CURATOR, "/q/", None).taken is None

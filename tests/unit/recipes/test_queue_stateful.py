@@ -185,7 +185,7 @@ ACTIONS = (
 
 @pytest.mark.slow
 @stateful(*ACTIONS, examples=14)
-async def test_kazoos_layout(world: World, steps: list[Step]) -> None:
+async def test_random_histories_are_valid_in_kazoos_layout(world: World, steps: list[Step]) -> None:
     await play(world, steps, History(KAZOO, overlapping=False))
 
 

@@ -237,7 +237,7 @@ def test_the_delay_doubles_up_to_the_longest() -> None:
     assert retry_delay(2**31, 0) == 0
 
 
-async def test_clocks_that_differ(zk: Client) -> None:
+async def test_clock_skew_never_lengthens_the_retry_delay(zk: Client) -> None:
     """If the server's clock is behind, an item is retried too early. If it is ahead, the delay is at most as
     long as usual."""
     await zk.create("/entry")

@@ -351,7 +351,9 @@ async def downgrade(zk: Client) -> None:
     ("attempt", "op"),
     [(read, Op.CREATE2), (read, Op.DELETE), (write, Op.CREATE2), (write, Op.DELETE), (downgrade, Op.MULTI)],
 )
-async def test_lost_replies(autojump_clock: MockClock, attempt: Attempt, op: Op, session: bool) -> None:
+async def test_lost_replies_leave_no_znodes_behind(
+    autojump_clock: MockClock, attempt: Attempt, op: Op, session: bool
+) -> None:
     done: list[str] = []
 
     async def try_it(zk: Client) -> None:

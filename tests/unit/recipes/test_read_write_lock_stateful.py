@@ -90,7 +90,7 @@ ACTIONS = ("read", "read", "write", "downgrade", "leave", "leave")
 
 @pytest.mark.slow
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=14)
-async def test_read_write_locks(world: World, steps: list[Step]) -> None:
+async def test_random_histories_are_valid(world: World, steps: list[Step]) -> None:
     await play(world, steps, KAZOO)
 
 

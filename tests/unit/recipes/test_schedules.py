@@ -131,7 +131,9 @@ def test_intervals_that_do_not_divide_a_day_are_as_long_at_midnight() -> None:
 @pytest.mark.slow
 @settings(max_examples=extent(500), deadline=None)
 @given(schedules, moments, st.integers(-10, 20000), st.integers(0, 5))
-def test_looking_back(schedule: Schedule, after: int, span: int, count: int) -> None:
+def test_the_latest_due_times_match_a_forward_enumeration(
+    schedule: Schedule, after: int, span: int, count: int
+) -> None:
     every, due = [], schedule.after(after)
     while due <= after + span:
         every.append(due)
@@ -201,7 +203,7 @@ def test_an_unknown_text_is_no_schedule(text: str) -> None:
         ({"cron": "61 * * * *"}, "invalid cron expression '61 \\* \\* \\* \\*': Bad minute"),
     ],
 )
-def test_bad_schedules(given_: dict[str, object], message: str) -> None:
+def test_invalid_schedules_are_refused(given_: dict[str, object], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         schedule_from(**given_)
 

@@ -214,7 +214,7 @@ async def test_an_attempt_that_does_not_wait_may_lose_the_last_permit(hosts: str
                 assert [holder.path for holder in await Semaphore(zk, PATH, 1).holders()] == [lease.path]
 
 
-async def test_bad_arguments(zk: Client) -> None:
+async def test_invalid_arguments_are_refused(zk: Client) -> None:
     with pytest.raises(ValueError, match="limit must be at least 1, got 0"):
         Semaphore(zk, PATH, 0)
     with pytest.raises(ValueError, match="curator-latch does not support permit contenders"):

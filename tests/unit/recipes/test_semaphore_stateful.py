@@ -80,11 +80,11 @@ ACTIONS = ("take", "take", "take two", "try", "leave", "leave", "set limit")
 
 @pytest.mark.slow
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=14)
-async def test_semaphores(world: World, steps: list[Step]) -> None:
+async def test_random_histories_are_valid(world: World, steps: list[Step]) -> None:
     await play(world, steps, KAZOO)
 
 
 @pytest.mark.slow
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=8)
-async def test_semaphores_in_curators_layout(world: World, steps: list[Step]) -> None:
+async def test_random_histories_are_valid_in_curators_layout(world: World, steps: list[Step]) -> None:
     await play(world, steps, CURATOR)

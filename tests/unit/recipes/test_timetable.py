@@ -731,7 +731,7 @@ async def test_workers_with_an_old_and_a_new_schedule(zk: Client) -> None:
 
 
 @pytest.mark.slow
-async def test_a_server_that_restarts() -> None:
+async def test_each_run_happens_once_although_the_server_restarts() -> None:
     log = Log()
     async with (
         embedded_server(tick_time=1.0) as server,

@@ -48,7 +48,7 @@ def test_messages_are_encoded_and_decoded(message: Message) -> None:
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_protocol_error(data: bytes) -> None:
     try:
         decode(data)
     except ProtocolError:
@@ -59,7 +59,7 @@ KINDS = ["forward", "alive", "heard", "counted", "serve", "served", "keep", "nam
 
 
 @given(st.sampled_from(KINDS), ANYTHING)
-def test_any_content(kind: str, value: Any) -> None:
+def test_an_accepted_message_can_be_encoded_again(kind: str, value: Any) -> None:
     """What is accepted can be encoded again."""
     try:
         message = decode(cbor2.dumps([kind, value]))
@@ -109,6 +109,6 @@ def test_columns_that_do_not_fit(columns: list[Any]) -> None:
         b"\x82\xc4\x82\x1b\x7f" + b"\xff" * 7 + b"\x01\x00",  # a decimal of an exponent that none has
     ],
 )
-def test_malicious_cbor(data: bytes) -> None:
+def test_malicious_cbor_is_refused(data: bytes) -> None:
     with pytest.raises(ProtocolError):
         decode(data)

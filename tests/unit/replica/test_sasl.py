@@ -29,7 +29,7 @@ def authenticate(settings: SaslSettings, user: str, password: str) -> SaslAnswer
     ("user", "identities"),
     [("bob", (Id("sasl", "bob"),)), ("super", (Id("sasl", "super"), Id("super", "")))],
 )
-def test_success(user: str, identities: tuple[Id, ...]) -> None:
+def test_the_right_password_gives_the_users_identities(user: str, identities: tuple[Id, ...]) -> None:
     settings = SaslSettings(users=USERS, super_users=frozenset({"super"}))
     answer = authenticate(settings, user, USERS[user])
     assert (answer.err, answer.identities, answer.failure, answer.closes) == (0, identities, "", False)
@@ -49,7 +49,7 @@ def test_success(user: str, identities: tuple[Id, ...]) -> None:
         ),
     ],
 )
-def test_failure(settings: SaslSettings, err: int, closes: bool) -> None:
+def test_a_wrong_password_is_refused_with_a_reason(settings: SaslSettings, err: int, closes: bool) -> None:
     answer = authenticate(settings, "bob", "guessed")
     why = "SASL authentication failed: wrong password for user 'bob'"
     assert answer == SaslAnswer(err, NULL, (), why, closes)

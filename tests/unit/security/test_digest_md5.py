@@ -47,7 +47,7 @@ def test_the_example_of_the_rfc() -> None:
 
 
 @pytest.mark.parametrize("user", USERS)
-def test_both_sides(user: str) -> None:
+def test_client_and_server_agree_on_the_user(user: str) -> None:
     server, client = DigestServer(USERS, NONCE), DigestClient(user, USERS[user], 'x"y\\')
     exchange(server, client)
     assert server.user == client.user == user
@@ -108,7 +108,7 @@ def accepts(answer: bytes) -> bool:
         answer_with().replace(b"username=", b"USERNAME = "),
     ],
 )
-def test_accepted(answer: bytes) -> None:
+def test_valid_responses_are_accepted(answer: bytes) -> None:
     assert accepts(answer)
 
 
@@ -140,7 +140,7 @@ def test_accepted(answer: bytes) -> None:
         (b"x" * (TOKEN_BYTES_MAX + 1), "at most 4096 bytes, got 4097"),
     ],
 )
-def test_refused(answer: bytes, reason: str) -> None:
+def test_invalid_responses_are_refused_with_a_reason(answer: bytes, reason: str) -> None:
     server = DigestServer(USERS, NONCE)
     server.step(b"")
     with pytest.raises(SaslFailed) as failed:
@@ -206,7 +206,7 @@ PIECES = [b"username", b"=", b'"', b",", b"\\", b"bob", b"realm", b"nonce", b"re
 
 
 @given(st.lists(st.sampled_from(PIECES) | st.binary(max_size=2)).map(b"".join))
-def test_garbage(token: bytes) -> None:
+def test_arbitrary_bytes_are_refused(token: bytes) -> None:
     sides: list[Callable[[bytes], object]] = [
         DigestServer(USERS, NONCE).step,
         DigestClient("a", "b", "c").step,

@@ -98,7 +98,7 @@ def test_garbage_is_a_value_error(garbage: bytes, place: int, length: int) -> No
 
 
 @pytest.mark.parametrize("year", [1999, 2049, 2050, 9999])
-def test_expiry(year: int) -> None:
+def test_the_expiry_date_is_read(year: int) -> None:
     certificate = certificate_of(attribute("CN", "a"), until=year)
     assert validity_of(certificate)[1] == datetime(year, 2, 3, 4, 5, 6, tzinfo=UTC)
 

@@ -52,7 +52,7 @@ def test_a_documented_file() -> None:
     assert module.options == {"username": "bob", "password": "bob secret"}
 
 
-def test_kerberos() -> None:
+def test_a_kerberos_section_gives_principal_and_keytab() -> None:
     text = (
         f"Server {{ {KERBEROS} required useKeyTab=true storeKey=true {{keytab}}"
         ' principal="zookeeper/host@REALM"; };'
@@ -81,11 +81,11 @@ def test_kerberos() -> None:
         ("Zoë", "Zoë"),
     ],
 )
-def test_values(written: str, value: str) -> None:
+def test_option_values_are_parsed(written: str, value: str) -> None:
     assert options(f"A {{ M required x = {written}; }};", home="/srv") == {"x": value}
 
 
-def test_form_is_free() -> None:
+def test_layout_does_not_matter() -> None:
     text = (
         '\ufeff"My Server"{M REQUIRED a=b /* c="d"\r\n */ "user_a@b" =\r\n"1" // e=f;\r\n a=c;N Optional;};'
     )
@@ -128,7 +128,7 @@ def test_form_is_free() -> None:
         (";", "1: expected the name of a section, got ';'"),
     ],
 )
-def test_mistakes(text: str, message: str) -> None:
+def test_mistakes_are_reported_with_their_location(text: str, message: str) -> None:
     assert problem(text).startswith(f"jaas.conf:{message}")
 
 
@@ -168,7 +168,7 @@ PIECES = [
 
 
 @given(st.lists(st.sampled_from([*PIECES, "\n", " ", "é", "\0"]) | st.text(max_size=3)).map(" ".join))
-def test_garbage(text: str) -> None:
+def test_arbitrary_text_is_parsed_or_reported(text: str) -> None:
     found = problem(text)
     assert not found or found.startswith("jaas.conf:")
 
@@ -177,7 +177,7 @@ NAMES = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\r\
 
 
 @given(st.dictionaries(NAMES, st.lists(st.dictionaries(NAMES, NAMES, max_size=3), max_size=3), max_size=3))
-def test_round_trip(sections: dict[str, list[dict[str, str]]]) -> None:
+def test_sections_round_trip(sections: dict[str, list[dict[str, str]]]) -> None:
     def quoted(text: str) -> str:
         return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 

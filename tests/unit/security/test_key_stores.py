@@ -122,7 +122,9 @@ def write(file: Path, *parts: bytes) -> Store:
 )
 @pytest.mark.parametrize("password", ["", PASSWORD])
 @pytest.mark.parametrize("key_first", [True, False])
-def test_pem(issued: Issued, tmp_path: Path, form: PrivateFormat, password: str, key_first: bool) -> None:
+def test_every_form_of_pem_file_is_loaded(
+    issued: Issued, tmp_path: Path, form: PrivateFormat, password: str, key_first: bool
+) -> None:
     """A password beside a key that is not encrypted does no harm."""
     key = issued.key_pem(form, password)
     store = write(tmp_path / "a.pem", *([key, *issued.chain] if key_first else [*issued.chain, key]))
@@ -166,7 +168,7 @@ def test_a_password_in_a_file(issued: Issued, tmp_path: Path, form: str) -> None
     ("name", "kind"),
     [("a.pem", "PEM"), ("a.crt", "PEM"), ("A.P12", "PKCS12"), ("a.pfx", "PKCS12"), ("a.Jks", "JKS")],
 )
-def test_kinds_by_name(name: str, kind: str) -> None:
+def test_the_file_name_determines_the_kind_of_store(name: str, kind: str) -> None:
     assert kind_of(Path(name)).value == kind
 
 
@@ -178,7 +180,7 @@ def test_bcfks_is_refused_with_the_way_out() -> None:
 # -- trust ----------------------------------------------------------------------------------------------
 
 
-def test_trusted_certificates(issued: Issued, tmp_path: Path) -> None:
+def test_trusted_certificates_are_read_from_every_format(issued: Issued, tmp_path: Path) -> None:
     root = der_of(issued.root)
     renewed = der_of(trustme.CA(organization_name="another").cert_pem.bytes())
     both = write(tmp_path / "a.pem", b"about it\n", issued.root, ssl.DER_cert_to_PEM_cert(renewed).encode())
@@ -208,7 +210,7 @@ def test_the_chain_of_a_key_is_not_trusted(issued: Issued, tmp_path: Path) -> No
 # -- what is wrong ----------------------------------------------------------------------------------------
 
 
-def test_faults(issued: Issued, tmp_path: Path) -> None:
+def test_an_invalid_store_is_reported_without_its_password(issued: Issued, tmp_path: Path) -> None:
     foreign = Issued(trustme.CA())
     own = issued.chain[0]
     cases = {
@@ -265,7 +267,7 @@ def test_a_damaged_file_is_a_config_error(
             read(store)
 
 
-def test_a_missing_file(tmp_path: Path) -> None:
+def test_a_missing_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"none\.pem: cannot be read: No such file"):
         served_with(pem(tmp_path / "none.pem"))
     with pytest.raises(ConfigError, match="requires its certificate"):
@@ -273,7 +275,7 @@ def test_a_missing_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("form", ["pkcs12", "jks"])
-def test_without_the_libraries(
+def test_a_missing_library_is_reported_with_its_extra(
     issued: Issued, tmp_path: Path, form: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = write(tmp_path / "a", getattr(issued, form)(PASSWORD))

@@ -28,7 +28,9 @@ HADOOP = r"""
         ("bob/host@OTHER", "bob/host@OTHER", "bob/host@OTHER", "bob/host@OTHER", "bob/host@OTHER"),
     ],
 )
-def test_without_rules(principal: str, full: str, without_host: str, without_realm: str, short: str) -> None:
+def test_the_default_rule_removes_host_and_realm_as_configured(
+    principal: str, full: str, without_host: str, without_realm: str, short: str
+) -> None:
     names = [
         PrincipalNames("DEFAULT", "HOME", remove_host=host, remove_realm=realm).name_of(principal)
         for host, realm in [(False, False), (True, False), (False, True), (True, True)]
@@ -81,7 +83,7 @@ def test_what_no_acl_can_name(principal: str) -> None:
         ("RULE:[1:$1]s/a/$1/", "not a regular expression"),
     ],
 )
-def test_wrong_rules(rules: str, message: str) -> None:
+def test_invalid_rules_are_refused(rules: str, message: str) -> None:
     with pytest.raises(ConfigError, match=rf"^security\.auth_to_local: .*{message}"):
         PrincipalNames(rules, "HOME")
 
@@ -109,7 +111,7 @@ PIECES = [
 
 
 @given(st.lists(st.sampled_from(PIECES)).map("".join) | st.text())
-def test_garbage(rules: str) -> None:
+def test_arbitrary_rules_cause_no_crash(rules: str) -> None:
     try:
         names = PrincipalNames(rules, "HOME")
     except ConfigError:

@@ -135,7 +135,7 @@ OLDER = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
         (("TLSv1.2", "TLSv1.3"), ("TLS_AES_256_GCM_SHA384",), "TLSv1.3"),
     ],
 )
-def test_versions(
+def test_the_configured_tls_version_is_negotiated(
     authority: Authority, protocols: tuple[str, ...], suites: tuple[str, ...], spoken: str
 ) -> None:
     server = authority.server_settings(protocols=protocols, cipher_suites=suites, client_auth=ClientAuth.NONE)

@@ -58,7 +58,7 @@ def test_a_digest_without_a_colon_opens_znodes_of_earlier_versions() -> None:
         (Id("digest", "nobody:x"), (SUPER,), True),
     ],
 )
-def test_matching(who: Id, caller: tuple[Id, ...], matches: bool) -> None:
+def test_an_entry_allows_only_matching_identities(who: Id, caller: tuple[Id, ...], matches: bool) -> None:
     acl = AccessLists().fixup([ACL(Perms.WRITE, who)], ())
     assert acl.allows(Perms.WRITE, caller) is matches
     assert acl.allows(Perms.READ | Perms.WRITE, caller) is matches
@@ -88,7 +88,7 @@ def test_matching(who: Id, caller: tuple[Id, ...], matches: bool) -> None:
         [ACL(31, ANYONE), ACL(31, Id("unknown", "x"))],
     ],
 )
-def test_invalid_acl(entries: list[ACL]) -> None:
+def test_an_invalid_acl_is_refused(entries: list[ACL]) -> None:
     lists = AccessLists()
     with pytest.raises(Refused) as refused:
         lists.fixup(entries, (HERE,))

@@ -41,7 +41,7 @@ def test_an_address_is_in_its_blocks(address: object, prefix: int) -> None:
     ("text", "is_mapped"),
     [("::ffff:1.2.3.4", True), ("::ffff:0:0/96", True), ("::1", False), ("1.2.3.4", False)],
 )
-def test_mapped_addresses(text: str, is_mapped: bool) -> None:
+def test_mapped_addresses_are_recognized(text: str, is_mapped: bool) -> None:
     block = block_of(text)
     assert block is not None
     assert block.is_mapped == is_mapped

@@ -88,7 +88,7 @@ CREATES = [
 
 @pytest.mark.parametrize("op", [Op.CREATE, Op.CREATE2])
 @pytest.mark.parametrize(("session_id", "path", "acl", "flags", "expected"), CREATES)
-def test_create(
+def test_create_reports_the_first_failing_check(
     log: Applier, op: Op, session_id: int, path: str, acl: list[ACL], flags: int, expected: ErrorCode
 ) -> None:
     before = log.snapshot_bytes()
@@ -113,7 +113,9 @@ def test_create(
         ("/open/x", 6, TTL_MS_MAX, E.OK),
     ],
 )
-def test_create_ttl(log: Applier, path: str, flags: int, ttl_ms: int, expected: ErrorCode) -> None:
+def test_create_ttl_reports_the_first_failing_check(
+    log: Applier, path: str, flags: int, ttl_ms: int, expected: ErrorCode
+) -> None:
     assert E(log.err(Op.CREATE_TTL, CreateTTLRequest(path, b"", OPEN, flags, ttl_ms))) is expected
 
 
@@ -184,7 +186,9 @@ WRITES: list[tuple[int, Record, int, ErrorCode]] = [
 
 
 @pytest.mark.parametrize(("op", "request_", "session_id", "expected"), WRITES)
-def test_write(log: Applier, op: int, request_: Record, session_id: int, expected: ErrorCode) -> None:
+def test_a_write_reports_the_first_failing_check(
+    log: Applier, op: int, request_: Record, session_id: int, expected: ErrorCode
+) -> None:
     before = log.snapshot_bytes()
     assert E(log.err(op, request_, session_id)) is expected
     if expected is not E.OK:
@@ -204,7 +208,9 @@ def test_write(log: Applier, op: int, request_: Record, session_id: int, expecte
         ("/read", -1, E.OK),
     ],
 )
-def test_check(log: Applier, path: str, version: int, expected: ErrorCode) -> None:
+def test_check_reports_the_first_failing_check(
+    log: Applier, path: str, version: int, expected: ErrorCode
+) -> None:
     (result,) = log.multi((Op.CHECK, CheckVersionRequest(path, version)))
     assert getattr(result[2], "err", 0) == expected
 
@@ -223,7 +229,7 @@ READS_OF_A_PATH = [Op.GET_DATA, Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.EXISTS]
         ("/read", E.OK),
     ],
 )
-def test_read(log: Applier, op: Op, path: str, expected: ErrorCode) -> None:
+def test_a_read_reports_the_first_failing_check(log: Applier, op: Op, path: str, expected: ErrorCode) -> None:
     assert E(log.read_err(op, PathWatchRequest(path, False))) is expected
 
 
@@ -236,7 +242,9 @@ def test_exists_refuses_a_nul(log: Applier) -> None:
 @pytest.mark.parametrize(
     ("path", "expected"), [("/none", E.NO_NODE), ("/closed", E.NO_AUTH), ("/read", E.OK)]
 )
-def test_other_read(log: Applier, op: Op, path: str, expected: ErrorCode) -> None:
+def test_a_read_without_a_watch_reports_the_first_failing_check(
+    log: Applier, op: Op, path: str, expected: ErrorCode
+) -> None:
     assert E(log.read_err(op, PathRequest(path))) is expected
 
 

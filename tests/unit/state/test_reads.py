@@ -53,7 +53,7 @@ def look(path: str) -> PathWatchRequest:
     return PathWatchRequest(path, False)
 
 
-def test_reads(log: Applier) -> None:
+def test_reads_return_data_stat_and_children(log: Applier) -> None:
     stat = log.stat("/p")
     assert GetDataReply.from_bytes(log.read(Op.GET_DATA, look("/p"))) == GetDataReply(b"/p", stat)
     assert StatReply.from_bytes(log.read(Op.EXISTS, look("/p"))) == StatReply(stat)

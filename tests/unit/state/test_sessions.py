@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from coord.state.sessions import ExpiryQueue, Sessions
 
 
-def test_sessions() -> None:
+def test_sessions_are_added_and_removed() -> None:
     sessions = Sessions()
     sessions.add(7, 4000)
     assert 7 in sessions
@@ -138,7 +138,7 @@ Action = tuple[str, int, int]
         max_size=80,
     )
 )
-def test_against_counters(actions: list[Action]) -> None:
+def test_expiry_matches_a_model_that_counts_idle_ticks(actions: list[Action]) -> None:
     """Compare with a simple model that counts the idle ticks of each session."""
     expiry = ExpiryQueue()
     silent: dict[int, int] = {}

@@ -68,7 +68,7 @@ def test_a_full_disk_leaves_the_former_file(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["epochs"]
 
 
-def test_making_directories(tmp_path: Path) -> None:
+def test_make_directory_creates_parents_and_is_idempotent(tmp_path: Path) -> None:
     make_directory(tmp_path / "a" / "b")
     make_directory(tmp_path / "a" / "b")
     assert (tmp_path / "a" / "b").is_dir()

@@ -38,7 +38,9 @@ Read = Callable[[bytes, int], object]
 
 
 @given(TEXTS, DATA, INTS, st.booleans())
-def test_same_requests(path: str, data: bytes | None, version: int, watch: bool) -> None:
+def test_requests_are_encoded_as_by_the_records(
+    path: str, data: bytes | None, version: int, watch: bool
+) -> None:
     assert pack_set_data(path, data, version) == SetDataRequest(path, data, version).encode()
     assert pack_delete(path, version) == DeleteRequest(path, version).encode()
     assert pack_path_watch(path, watch) == PathWatchRequest(path, watch).encode()
@@ -74,7 +76,7 @@ def outcome(read: Read, frame: bytes, position: int) -> object:
 
 @pytest.mark.parametrize(("records", "by_record", "by_hand"), READERS)
 @given(data=st.data(), before=st.binary(max_size=16), after=st.binary(max_size=3))
-def test_same_replies(
+def test_replies_are_decoded_as_by_the_records(
     records: st.SearchStrategy[Any],
     by_record: Read,
     by_hand: Read,

@@ -79,7 +79,7 @@ def by_fast_path(unpack: Callable[[bytes], tuple[Any, ...]], body: bytes) -> tup
 
 @by_kind
 @given(data=st.data())
-def test_same_values(
+def test_requests_are_decoded_as_by_the_records(
     record: type[Record],
     requests: st.SearchStrategy[Any],
     unpack: Callable[[bytes], tuple[Any, ...]],
@@ -95,7 +95,7 @@ def test_same_values(
 
 @by_kind
 @given(data=st.data())
-def test_same_refusals(
+def test_damaged_requests_are_treated_as_by_the_records(
     record: type[Record],
     requests: st.SearchStrategy[Any],
     unpack: Callable[[bytes], tuple[Any, ...]],
@@ -109,7 +109,7 @@ def test_same_refusals(
 
 @by_kind
 @given(body=st.binary(max_size=60))
-def test_garbage(
+def test_arbitrary_bytes_are_treated_as_by_the_records(
     record: type[Record],
     requests: st.SearchStrategy[Any],
     unpack: Callable[[bytes], tuple[Any, ...]],
@@ -147,7 +147,7 @@ def multi_by_fast_path(body: bytes) -> list[Any] | None:
 
 
 @given(parts=st.lists(PARTS, max_size=4), data=st.data())
-def test_multi(parts: list[tuple[int, Record]], data: st.DataObject) -> None:
+def test_a_multi_is_decoded_as_by_the_records(parts: list[tuple[int, Record]], data: st.DataObject) -> None:
     body = bytearray(encode_multi(parts))
     assert multi_by_fast_path(bytes(body)) == [(op, fields(request)) for op, request in parts]
     for cut in range(len(body)):
@@ -157,5 +157,5 @@ def test_multi(parts: list[tuple[int, Record]], data: st.DataObject) -> None:
 
 
 @given(body=st.binary(max_size=60))
-def test_multi_of_garbage(body: bytes) -> None:
+def test_an_arbitrary_multi_is_treated_as_by_the_records(body: bytes) -> None:
     assert multi_by_fast_path(body) == multi_by_records(body)

@@ -27,7 +27,7 @@ def test_any_cut_of_the_stream_gives_the_same_frames(frames: list[bytes], sizes:
 
 
 @given(st.lists(st.binary(max_size=30), max_size=8))
-def test_byte_by_byte(frames: list[bytes]) -> None:
+def test_frames_may_arrive_byte_by_byte(frames: list[bytes]) -> None:
     buffer, got = FrameBuffer(30), []
     for frame in frames:
         packed = pack_frame(frame)
@@ -91,7 +91,7 @@ def test_a_bad_length_comes_after_the_good_frames(length: int) -> None:
 
 
 @given(st.binary(max_size=60))
-def test_garbage(data: bytes) -> None:
+def test_arbitrary_input_loses_no_bytes(data: bytes) -> None:
     buffer = FrameBuffer(20)
     buffer.receive(data)
     try:

@@ -51,7 +51,7 @@ READS: list[Callable[[Reader], Any]] = [
         (pack_vector([pack_int(1), pack_int(2)]), "00 00 00 02 00 00 00 01 00 00 00 02"),
     ],
 )
-def test_bytes(packed: bytes, expected: str) -> None:
+def test_values_have_the_expected_encoding(packed: bytes, expected: str) -> None:
     assert packed == bytes.fromhex(expected)
 
 
@@ -63,7 +63,7 @@ def test_bytes(packed: bytes, expected: str) -> None:
     st.none() | TEXT,
     st.lists(TEXT),
 )
-def test_round_trip(
+def test_values_round_trip(
     number: int, long: int, flag: bool, buffer: bytes | None, text: str | None, items: list[str]
 ) -> None:
     data = b"".join(
@@ -131,6 +131,8 @@ def test_garbage_raises_protocol_error_and_nothing_else(data: bytes, position: i
         (b"\0", Reader.finish, "1 bytes too many at byte 0"),
     ],
 )
-def test_what_does_not_fit(data: bytes, read: Callable[[Reader], object], message: str) -> None:
+def test_invalid_data_raises_protocol_error(
+    data: bytes, read: Callable[[Reader], object], message: str
+) -> None:
     with pytest.raises(ProtocolError, match=message):
         read(Reader(data))

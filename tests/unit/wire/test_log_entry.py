@@ -24,7 +24,7 @@ ZXIDS = st.integers(0, (1 << 63) - 1000)
 
 
 @given(ZXIDS, st.integers(0, 1 << 50), REQUESTS)
-def test_round_trip(first_zxid: int, time_ms: int, requests: list[Request]) -> None:
+def test_a_batch_round_trips(first_zxid: int, time_ms: int, requests: list[Request]) -> None:
     batch = Batch(first_zxid, time_ms, requests)
     decoded = Batch.decode(batch.encode())
     assert decoded == batch
@@ -53,7 +53,7 @@ def test_callers_that_are_the_same_are_one_object() -> None:
 
 
 @given(st.binary(max_size=80))
-def test_any_bytes(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_protocol_error(data: bytes) -> None:
     try:
         Batch.decode(data)
     except ProtocolError:
@@ -75,7 +75,7 @@ COLUMNS: list[Any] = [1, 2, b"\0" * 16, [], [[["ip", "127.0.0.1"]]], [b"body"]]
 
 
 @given(ANYTHING)
-def test_any_cbor(value: Any) -> None:
+def test_arbitrary_cbor_raises_only_protocol_error(value: Any) -> None:
     try:
         Batch.decode(cbor2.dumps(value))
     except ProtocolError:
@@ -105,7 +105,7 @@ def test_a_batch_with_one_column_wrong(column: int, value: Any) -> None:
         b"\xd8\x40\x41\x00",
     ],
 )
-def test_malicious_cbor(data: bytes) -> None:
+def test_malicious_cbor_is_refused(data: bytes) -> None:
     with pytest.raises(ProtocolError):
         Batch.decode(data)
 

@@ -12,7 +12,7 @@ from coord.wire.paths import ancestors_of, is_valid, is_valid_name, join, parent
 @pytest.mark.parametrize(
     "path", ["/", "/a", "/a/b", "/a b/c", "/...", "/.a", "/é", "/\u3042", "/a\u00a0", "/\uf900"]
 )
-def test_valid(path: str) -> None:
+def test_valid_paths_are_accepted(path: str) -> None:
     assert is_valid(path)
 
 
@@ -24,7 +24,7 @@ def test_valid(path: str) -> None:
         *["/\ud800", "/\udfff", "/\ue000", "/\uf8ff", "/\ufff0", "/\uffff", "/\U0001f600"],
     ],
 )
-def test_invalid(path: str) -> None:
+def test_invalid_paths_are_refused(path: str) -> None:
     assert not is_valid(path)
 
 
@@ -46,7 +46,9 @@ def test_a_path_is_valid_if_its_names_are(name: str) -> None:
         ("/a/b/c", "/a/b", "c", ["/a/b", "/a", "/"]),
     ],
 )
-def test_parts(path: str, parent: str, name: str, ancestors: list[str]) -> None:
+def test_a_path_splits_into_parent_name_and_ancestors(
+    path: str, parent: str, name: str, ancestors: list[str]
+) -> None:
     assert parent_of(path) == parent
     assert join(parent, name) == path or path == "/"
     assert list(ancestors_of(path)) == ancestors

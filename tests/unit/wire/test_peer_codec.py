@@ -96,12 +96,12 @@ def test_every_message_has_a_sender() -> None:
 
 
 @given(st.lists(MESSAGES, max_size=5))
-def test_round_trip(messages: list[Message]) -> None:
+def test_messages_round_trip(messages: list[Message]) -> None:
     assert decoded(encoded(*messages)) == messages
 
 
 @given(st.lists(MESSAGES, min_size=1, max_size=3))
-def test_byte_by_byte(messages: list[Message]) -> None:
+def test_messages_may_arrive_byte_by_byte(messages: list[Message]) -> None:
     reader = MessageReader(ALL)
     data = encoded(*messages)
     found: list[Message] = []
@@ -149,7 +149,7 @@ def test_messages_from_the_wrong_side_are_refused(message: Message) -> None:
 
 
 @given(st.binary(max_size=80))
-def test_any_bytes(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_protocol_error(data: bytes) -> None:
     for stream in (data, pack_frame(data)):
         try:
             decoded(stream)
@@ -170,7 +170,7 @@ ANYTHING: st.SearchStrategy[Any] = st.recursive(
 
 
 @given(ANYTHING)
-def test_any_cbor(value: Any) -> None:
+def test_arbitrary_cbor_raises_only_protocol_error(value: Any) -> None:
     try:
         decoded(pack_frame(cbor2.dumps(value)))
     except ProtocolError:
@@ -178,7 +178,7 @@ def test_any_cbor(value: Any) -> None:
 
 
 @given(st.integers(0, 16), st.lists(ANYTHING, max_size=6))
-def test_any_fields(number: int, fields: list[Any]) -> None:
+def test_an_accepted_message_can_be_encoded_again(number: int, fields: list[Any]) -> None:
     """What is accepted is also what would be sent."""
     try:
         messages = decoded(frame(number, *fields))
@@ -240,7 +240,7 @@ def test_a_message_with_bytes_changed(message: Message, data: st.DataObject) -> 
         pack_frame(b"\x82\x0f\x5b\x7f" + b"\xff" * 7),
     ],
 )
-def test_what_is_refused(data: bytes) -> None:
+def test_malformed_messages_are_refused(data: bytes) -> None:
     with pytest.raises(ProtocolError):
         decoded(data)
 

@@ -75,7 +75,7 @@ def test_where_two_histories_diverge(
     assert History(ends[-1], ends).last_common_zxid(zxid(*end) for end in theirs) == zxid(*common)
 
 
-def test_before_its_base_nothing_is_known() -> None:
+def test_there_is_no_common_zxid_before_the_base_of_the_history() -> None:
     history = History(zxid(3, 4), [zxid(3, 1), zxid(3, 4)][-1:], base=zxid(3, 1))
     assert history.last_common_zxid([zxid(2, 5)]) is None
     assert history.last_common_zxid([zxid(2, 5), zxid(3, 2)]) == zxid(3, 2)

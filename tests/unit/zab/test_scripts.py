@@ -10,6 +10,6 @@ from tests.unit.zab.script import DIRECTORY, played
 
 
 @pytest.mark.parametrize("file", sorted(DIRECTORY.glob("*.txt")), ids=lambda file: file.stem)
-def test_script(file: Path) -> None:
+def test_a_script_replays_exactly_as_recorded(file: Path) -> None:
     text = file.read_text()
     assert played(text) == text

@@ -99,7 +99,7 @@ def test_long_durations_are_in_the_last_bucket_and_the_maximum_is_exact() -> Non
     assert list(histogram.buckets())[-1].high == DURATION_MAX
 
 
-def test_nothing_recorded() -> None:
+def test_an_empty_histogram_can_be_queried() -> None:
     histogram = Histogram()
     assert (histogram.count, histogram.mean, histogram.percentile(50), list(histogram.buckets())) == (
         0,

@@ -102,7 +102,7 @@ def test_a_summary_has_a_row_for_each() -> None:
     assert summary.json() == {"summary_ops_per_s": {"get": 5.0, "mixed": 3.0}}
 
 
-def test_nothing_measured() -> None:
+def test_a_report_without_replies_shows_dashes() -> None:
     text = Measurement("set", Tally(["set"]), 0.0, 0.0).text()
     assert text.splitlines()[2].split() == ["set", "0", *["-"] * 6, "0"]
 

@@ -145,7 +145,12 @@ class Portal:
         self._inbox: Final = Inbox()
 
     def __repr__(self) -> str:
-        state = "closed" if self.closing else "running" if self._nursery is not None else "not started"
+        if self.closing:
+            state = "closed"
+        elif self._nursery is not None:
+            state = "running"
+        else:
+            state = "not started"
         return f"<Portal of process {self.pid}, {state}>"
 
     # -- lifecycle ------------------------------------------------------------------------------------

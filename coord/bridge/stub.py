@@ -181,7 +181,9 @@ def make_stub() -> str:
 
 def _class(original: type) -> Iterator[str]:
     node = _definition(original)
-    bases, members, inherited = [], [], []
+    bases = []
+    members = []
+    inherited = []
     parent = original.__mro__[1]
     if parent.__name__ in ("Operations", "QueuedRecipe"):  # the stub inlines these base classes
         lines = _members(original, _definition(parent))

@@ -359,7 +359,9 @@ def _check_listener(on_lost: OnLost) -> None:
 
 def _listen(grants: ReleasableGrants, on_lost: OnLost) -> None:
     """Call `on_lost` for the first of the grants that is lost."""
-    factory, portal, notified = grants[0]._factory, grants[0]._portal, threading.Event()
+    factory = grants[0]._factory
+    portal = grants[0]._portal
+    notified = threading.Event()
 
     def listen(real: Any) -> None:
         def notify(future: CallFuture[bool]) -> None:

@@ -130,7 +130,9 @@ class _MemberNode(EphemeralNode):
         self._is_returning = before is not None
 
     async def _create_znode(self) -> Stat | None:
-        zk, name, before = self._zk, self._barrier._name, self.before
+        zk = self._zk
+        name = self._barrier._name
+        before = self.before
         names, stat = await zk.children_with_stat(self._parent, linearizable=bool(before or name))
         if self.path.rpartition("/")[2] in names:  # an attempt whose reply was lost has succeeded
             return await super()._create_znode()

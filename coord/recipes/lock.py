@@ -1,7 +1,8 @@
 """Exclusive locks, whose holder is cancelled when the lock can no longer be guaranteed.
 
 `Lock` waits in a `ContenderQueue` and then runs the user's block in `hold_grant`. `QueuedRecipe` connects
-these two steps, also for semaphores and elections. `MultiLock` acquires several locks together.
+these two steps, also for semaphores and elections. `MultiLock` acquires several locks together. To read the
+algorithm, start with `ContenderQueue._wait_for_front`.
 
 - *Contenders*, the clients that want the lock, get it in order of arrival.
 - A `Lock` can be reused and shared by tasks, and each `async with` yields a new `Grant`, the holder's handle.

@@ -22,7 +22,10 @@ from coord.testing.embedded import embedded_server
 from coord.testing.faults import HOST, Gate
 
 SESSION_SECONDS, PEER_SESSION_SECONDS = 300.0, 1_000_000.0  # long sessions keep idle time cheap
-TIMEOUT_SECONDS, STEP_SECONDS, POLL_SECONDS, POLLS_MAX = 5.0, 0.5, 0.001, 120
+TIMEOUT_SECONDS = 5.0
+STEP_SECONDS = 0.5
+POLL_SECONDS = 0.001
+POLLS_MAX = 120
 LONG_STEP_SECONDS, LONG_POLLS_MAX = 5.0, 108  # a recipe may sleep for ten minutes during one wait
 Program = Callable[[Client, str], Any]
 Actor = SimpleNamespace
@@ -34,14 +37,23 @@ class RequestProxy:
 
     def __init__(self, portal: Portal, stack: ExitStack, port: int) -> None:
         listeners = portal.call(partial(trio.open_tcp_listeners, 0, host=HOST))
-        self.hosts, self.only, self.requests = f"{HOST}:{listeners[0].socket.getsockname()[1]}", b"", 0
-        self._port, self._gate, self._scopes = port, Gate(), list[trio.CancelScope]()
-        self._hold_at, self._loses_reply, self._held, self._released = 0, False, trio.Event(), trio.Event()
+        self.hosts = f"{HOST}:{listeners[0].socket.getsockname()[1]}"
+        self.only = b""
+        self.requests = 0
+        self._port = port
+        self._gate = Gate()
+        self._scopes: list[trio.CancelScope] = []
+        self._hold_at = 0
+        self._loses_reply = False
+        self._held = trio.Event()
+        self._released = trio.Event()
         stack.callback(portal.submit(trio.serve_listeners, self._forward, listeners).cancel_and_wait)
 
     def hold(self, after: int) -> trio.Event:
         """Hold back the request that follows `after` others. The result is set when it has arrived."""
-        self._hold_at, self._held, self._released = self.requests + after + 1, trio.Event(), trio.Event()
+        self._held = trio.Event()
+        self._released = trio.Event()
+        self._hold_at = self.requests + after + 1  # last, because the trio thread then uses the events
         return self._held
 
     def heal(self, lose_reply: bool = False) -> None:
@@ -100,7 +112,9 @@ class Scene:
         self.root = self.portal.call(partial(self._peers.create, "/scene", sequential=True))
         self.proxy = RequestProxy(self.portal, self._stack, self.server.port)
         self._subject = self._connect(self._stack, self.proxy.hosts, SESSION_SECONDS)
-        self.proxy.only, self.session_id, self.actors = self.root.encode(), self._subject.session.id, []
+        self.proxy.only = self.root.encode()
+        self.session_id = self._subject.session.id
+        self.actors = []
         self._stack.callback(lambda: self.stop(*self.actors))
         self._stack.callback(self.portal.call_sync, self.proxy.heal)
 

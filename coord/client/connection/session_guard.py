@@ -388,7 +388,9 @@ class LiveSession:
         a `guard` whose block must not start in a session that has already expired."""
         if self.is_confirmed():
             return True
-        session_id, core, lease = self.id, self._core, self._core.lease
+        session_id = self.id
+        core = self._core
+        lease = self._core.lease
         self._dependents += 1
         try:
             core.liveness.check_now(trio.current_time())

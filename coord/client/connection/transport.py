@@ -25,7 +25,7 @@ import trio
 from coord.client.connection.direct_read import ReadOwnership, create_read_ownership
 
 RECEIVE_BYTES: Final = 128 * 1024
-"""The most that is received in one event loop iteration. Two reads can happen before a consumer of watch
+"""The maximum size of a read in one event loop iteration. Two reads can happen before a consumer of watch
 events runs, so its buffer must hold the events in twice this many bytes (`watching.EVENTS_MAX`)."""
 
 

@@ -316,7 +316,9 @@ class Session:
         parts, self._outbox = self._outbox, []
         if self._phase is _Phase.OPEN:
             size = sum(map(len, parts))
-            queue, pending, xid = self._queue, self._pending, self._xid
+            queue = self._queue
+            pending = self._pending
+            xid = self._xid
             while queue and size < SEND_BYTES and len(pending) < PENDING_REQUESTS_MAX:
                 call = next(iter(queue))
                 call.xid = xid = xid + 1 if xid < XID_MAX else 1

@@ -142,7 +142,10 @@ class ContenderQueue:
         responsibility for the znode. If it returns None, the znode was lost, and we join the queue again."""
         is_first_try = True
         while True:
-            guid, own_znode, names, may_exist = uuid4(), None, None, False
+            guid = uuid4()
+            own_znode = None
+            names = None
+            may_exist = False
             try:
                 if not wait and await self.is_blocked():  # polling a busy lock needs no writes
                     raise trio.WouldBlock(f"{self._parent} is not free")

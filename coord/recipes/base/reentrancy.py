@@ -113,7 +113,10 @@ class Claim:
     def __init__(
         self, recipe: object, zk: Client, path: str, kind: Kind = Kind.EXCLUSIVE, permits: int = 1
     ) -> None:
-        self.recipe, self.zk, self.kind, self.permits = recipe, zk, kind, permits
+        self.recipe = recipe
+        self.zk = zk
+        self.kind = kind
+        self.permits = permits
         self.grant: Grant | None = None
         self._owner, self._where = current_owner(), qualified_path(zk, path)
         owners = self._owner.enclosing if isinstance(self._owner, Caller) else [self._owner]

@@ -66,7 +66,9 @@ def _assign_by_rack(
     unknown = [broker for broker in ids if broker not in racks]
     if unknown:
         raise ValueError(f"brokers {unknown} have no rack, but other brokers do")
-    order, numbers, assignment = _alternate_racks(ids, racks), list(partitions), {}
+    order = _alternate_racks(ids, racks)
+    numbers = list(partitions)
+    assignment = {}
     count = len(order)
     load = Counter(order[(partition + start) % count] for partition in numbers)  # starts with the leaders
     for partition in numbers:

@@ -178,11 +178,9 @@ class Topics:
         Raises `NoNode` if there is no such topic, and ValueError for an invalid assignment.
         """
         check_topic(topic)
-        added, path, retry = (
-            _checked_assignment(assignment),
-            self.chroot + topic_path(topic),
-            Retry(BadVersion),
-        )
+        added = _checked_assignment(assignment)
+        path = self.chroot + topic_path(topic)
+        retry = Retry(BadVersion)
         while True:
             with retry:
                 if (stored := await self._record(topic)) is None:

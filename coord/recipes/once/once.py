@@ -259,7 +259,9 @@ class Once:
         stack.enter_context(claim)
 
     def _lock(self, key: str) -> Lock:
-        layout, policy, acl = replace(KAZOO, head=f"{key}-"), self._policy, self._acl
+        layout = replace(KAZOO, head=f"{key}-")
+        policy = self._policy
+        acl = self._acl
         if self._parallel:
             return ReadWriteLock(
                 self._zk, self._lock_path, self._data, layout=layout, policy=policy, acl=acl

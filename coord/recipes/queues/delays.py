@@ -39,7 +39,9 @@ CLOCK_SECONDS: Final = 60.0  # how often it rereads the leader's clock while ite
 
 class DelayedItems:
     def __init__(self, zk: Client, layout: QueueLayout, acl: Sequence[ACL] | None) -> None:
-        self._zk, self._layout, self._acl = zk, layout, acl
+        self._zk = zk
+        self._layout = layout
+        self._acl = acl
         self._clock_offset = math.inf  # the leader's clock minus trio's; until it is known, items look due
         self._next_list = self._clock_read_at = self._refused_until = -math.inf
         self._unreadable: set[str] = set()

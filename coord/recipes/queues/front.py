@@ -23,11 +23,11 @@ from coord.recipes.queues.retries import RetryBackoff
 SPARE_ENTRIES: Final = 8
 """How many more entries a consumer lists than it expects to need."""
 GROWTH: Final = 4
-"""The factor by which a listing that was too short grows, and the choice after a lost race."""
+"""Multiplies the size of a listing that was too short, and the number of candidates after a lost race."""
 CHOICE_MAX: Final = 64
 """The largest number of items among which competing consumers choose at random."""
 CHOICE_DECAY: Final = 0.95
-"""The factor by which the choice shrinks after a successful claim."""
+"""The factor by which the number of candidates shrinks after a successful claim."""
 RACE_SECONDS: Final = 1.0
 """How long a lost race affects the choice."""
 

@@ -446,7 +446,9 @@ class Queue:
     ) -> ItemClaim | None:
         """Create the entry's lock znode at `path`. If `counted`, the same transaction counts the try."""
         entry, version = child_path(self._layout.entries, name), node.stat.version
-        transaction, tries, lock = self._zk.transaction(), tries_of(node.stat) + 1, None
+        transaction = self._zk.transaction()
+        tries = tries_of(node.stat) + 1
+        lock = None
         if counted:
             transaction.set(entry, node.data, version=version)
         else:

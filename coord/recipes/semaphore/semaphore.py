@@ -270,7 +270,9 @@ class Semaphore(QueuedRecipe):
         stored = await self._stored_limit(self._paths.limit, self._limit, watch)
         if not self._is_limit_verified:
             self._verify_limit(stored, max(known_zxid, stored.mzxid))
-        self._limit, self._is_limit_verified, self._last_read = stored.value, True, stored
+        self._limit = stored.value
+        self._is_limit_verified = True
+        self._last_read = stored
         return stored
 
     def _verify_limit(self, stored: _Limit, zxid: int) -> None:

@@ -398,7 +398,9 @@ class JobWorker:
     async def _execute(self, record: RunRecord, grant: Grant, claim: _Claim) -> RunRecord | None:
         """Call the job's function and record the outcome. If another run is already due, begin and return it.
         Otherwise release the claim and return None."""
-        run, scope, self._result = Run(self._job, record, grant, self.znode), trio.CancelScope(), None
+        run = Run(self._job, record, grant, self.znode)
+        scope = trio.CancelScope()
+        self._result = None
 
         async def enforce_time_limit() -> None:
             await trio.sleep(self._job.time_limit)

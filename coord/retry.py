@@ -2,7 +2,7 @@
 
 `Retry` is a context manager for the body of a loop, so the same code serves trio, asyncio and threads. It
 does not sleep: the client holds the next request until it has a connection again. The caller's timeout or
-cancel scope limits the loop.
+cancel scope limits the loop. `idempotent` puts such a loop around a whole async function.
 
 `RequestTooLarge` is a subclass of `ConnectionLost`, but it is never retried, because the next attempt would
 be just as large.
@@ -21,10 +21,14 @@ Synopsis::
 
 from __future__ import annotations
 
+from collections.abc import Callable, Coroutine
+from functools import wraps
 from types import TracebackType
-from typing import Self
+from typing import Any, Self, TypeVar, cast
 
 from coord.errors import ConnectionLost, RequestTooLarge, SessionExpired
+
+F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 def is_reply_lost(error: BaseException | None) -> bool:
@@ -65,3 +69,18 @@ class Retry:
         if not getattr(error, "_is_repeatable", True):  # naming a base class does not allow a repetition
             return type(error) in self._conflicts
         return self._is_retried(error) or isinstance(error, self._conflicts)
+
+
+def idempotent(*conflicts: type[Exception], new_session: bool = True) -> Callable[[F], F]:
+    """Make an async function start again after each error that `Retry` with these arguments suppresses."""
+
+    def decorate(function: F) -> F:
+        @wraps(function)
+        async def repeat(*args: Any, **kwargs: Any) -> Any:
+            while True:
+                with Retry(*conflicts, new_session=new_session):
+                    return await function(*args, **kwargs)
+
+        return cast(F, repeat)
+
+    return decorate

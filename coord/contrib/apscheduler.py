@@ -45,7 +45,7 @@ from coord.contrib.job_runs import (
     tolerance_ms,
 )
 from coord.contrib.run_history import INTERRUPTED, SHORT_DELAY_SECONDS, Record
-from coord.retry import Retry, is_transient
+from coord.retry import idempotent, is_transient
 from coord.values import Duration, seconds_of
 
 DAY_SECONDS: Final = 86400.0
@@ -495,8 +495,6 @@ class OnceExecutor(BaseExecutor):
             del self._skips[znode]
 
 
+@idempotent()
 async def _wait_for_server(zk: aio.Client) -> None:
-    while True:
-        with Retry():  # suppresses transient errors, so the loop repeats
-            await zk.sync()
-            return
+    await zk.sync()

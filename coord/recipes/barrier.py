@@ -26,7 +26,7 @@ from coord import ACL, Client, NoAuth, NodeExists, NoNode, NotReadOnly
 from coord.recipes.base.attempts import allows_attempts
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
-from coord.retry import Retry
+from coord.retry import Retry, idempotent
 
 
 class Barrier:
@@ -43,7 +43,7 @@ class Barrier:
     async def close(self) -> None:
         """Close the barrier: from now on, `wait` waits until it is opened. Missing parents are created."""
         while True:
-            with Retry():  # suppresses transient errors, so the loop repeats
+            with Retry():
                 try:
                     with suppress(NodeExists):
                         await self._zk.create(self.path, acl=self._acl)
@@ -67,11 +67,10 @@ class Barrier:
                         await self._zk.delete(self.path)
                 return
 
+    @idempotent()
     async def closed(self) -> bool:
         """Whether the barrier is closed."""
-        while True:
-            with Retry():
-                return await self._zk.exists(self.path, linearizable=True) is not None
+        return await self._zk.exists(self.path, linearizable=True) is not None
 
     @allows_attempts()
     async def wait(self) -> bool:

@@ -34,7 +34,7 @@ from coord.callbacks import check_synchronous
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LayoutConflict, OutcomeUnknown
-from coord.retry import Retry
+from coord.retry import Retry, idempotent
 
 N = TypeVar("N", int, float)
 
@@ -131,14 +131,13 @@ class Counter(Generic[N]):
 
     # -- reading ------------------------------------------------------------------------------------
 
+    @idempotent()
     async def value(self, *, linearizable: bool = False) -> N:
         """Return the number from the connected server. With `linearizable`, it reflects all earlier writes.
 
         Raises `LayoutConflict` (here also a ValueError) if the znode contains something else.
         """
-        while True:
-            with Retry():  # suppresses transient errors, so the loop repeats
-                return await self._read(None, linearizable=linearizable)
+        return await self._read(None, linearizable=linearizable)
 
     async def _read(self, watch: Watch | None, *, linearizable: bool = False) -> N:
         node = await read_or_watch(self._zk, self._zk.get, self.path, watch, linearizable=linearizable)

@@ -33,7 +33,7 @@ from coord.recipes.base.json_data import parse_json
 from coord.recipes.base.names import stripped_path
 from coord.recipes.errors import BadRecord, LockLost
 from coord.recipes.lock import Lock
-from coord.retry import Retry
+from coord.retry import idempotent
 from coord.values import Duration, seconds_of
 
 VERSION: Final = 1
@@ -111,11 +111,10 @@ class Lease:
         format that only a newer kazoo writes."""
         return await self._current(linearizable=False)
 
+    @idempotent()
     async def _current(self, *, linearizable: bool) -> Held | None:
-        while True:
-            with Retry():  # suppresses transient errors, so the loop repeats
-                held, _ = await self._read(linearizable=linearizable)
-                return held if held is not None and self._clock() < held.end else None
+        held, _ = await self._read(linearizable=linearizable)
+        return held if held is not None and self._clock() < held.end else None
 
     @allows_attempts(contention=CONTENTION_SECONDS)
     async def take(self) -> datetime | None:
@@ -131,12 +130,11 @@ class Lease:
         """Give up the lease before its end, if it is ours."""
         await self._locked(self._release)
 
+    @idempotent(LockLost, NodeExists, NoNode, BadVersion)
     async def _locked(self, change: Callable[[Grant], Awaitable[T]]) -> T:
-        while True:
-            # Repeating the change gives the same result, whether or not it was made.
-            with Retry(LockLost, NodeExists, NoNode, BadVersion):
-                async with self._lock as grant:
-                    return await change(grant)
+        # Repeating the change gives the same result, whether or not it was made.
+        async with self._lock as grant:
+            return await change(grant)
 
     async def _take(self, grant: Grant) -> datetime | None:
         held, stat = await self._read(linearizable=True)

@@ -23,7 +23,7 @@ from coord.recipes import CURATOR, Kind
 from coord.recipes.base.contender_names import parse_contender
 from coord.recipes.base.grant import REVOKE
 from coord.recipes.semaphore.layout import is_named_like_permit
-from coord.retry import Retry
+from coord.retry import Retry, idempotent
 from coord.tools.command_io import Output
 from coord.tools.lock_search import read_lock_status, why_not_a_lock
 from coord.tools.lock_status import ContenderStatus, LockStatus
@@ -193,14 +193,12 @@ def _needs_bare_marker(holder: ContenderStatus) -> bool:
     return name is not None and name.family in REVOCABLE_IN_CURATOR
 
 
+@idempotent()
 async def _set_data(zk: Client, holder: ContenderStatus, data: bytes) -> None:
     """Set the data of the holder's znode, unless it has already released the lock."""
-    while True:
-        with Retry():
-            if await _still_exists(zk, holder):
-                with suppress(NoNode):
-                    await zk.set(holder.path, data)
-            return
+    if await _still_exists(zk, holder):
+        with suppress(NoNode):
+            await zk.set(holder.path, data)
 
 
 async def _still_exists(zk: Client, holder: ContenderStatus) -> bool:

@@ -3,7 +3,7 @@
 import pytest
 
 from coord import BadVersion, ClientClosed, ConnectionLost, NoNode, RequestTooLarge, SessionExpired
-from coord.retry import Retry
+from coord.retry import Retry, idempotent
 from recipes import OutcomeUnknown
 
 
@@ -49,3 +49,29 @@ def test_an_unknown_outcome_is_repeated_on_request():
 def test_a_conflict_must_be_an_exception_class(argument):
     with pytest.raises(TypeError, match="expects exception classes"):
         Retry(argument)
+
+
+async def test_an_idempotent_function_is_repeated_with_its_arguments_until_it_returns():
+    errors = [ConnectionLost(), SessionExpired(), BadVersion()]
+
+    @idempotent(BadVersion)
+    async def add(first, *, second):
+        if errors:
+            raise errors.pop()
+        return first + second
+
+    assert await add(1, second=2) == 3
+    assert errors == []
+
+
+@pytest.mark.parametrize("error", [SessionExpired, BadVersion])
+async def test_an_idempotent_function_raises_the_errors_that_retry_raises(error):
+    errors = [error()]
+
+    @idempotent(new_session=False)
+    async def fail_once():
+        if errors:
+            raise errors.pop()
+
+    with pytest.raises(error):
+        await fail_once()

@@ -192,7 +192,7 @@ class ContenderQueue:
         """Ask all current holders to release, as Curator's Revoker does; returns how many were asked. With
         `keep_data`, the request is appended to their data instead of replacing it."""
         while True:
-            with Retry():  # suppresses transient errors, so the loop repeats
+            with Retry():
                 await self._client.sync(self._parent)  # so that former holders are not asked
                 holders = await self.holders()
                 break

@@ -138,7 +138,7 @@ class EphemeralNode:
         retry = Retry()
         while True:
             self.sessions.add(self._zk.session.id)
-            with retry:  # suppresses transient errors, so the loop repeats
+            with retry:
                 try:
                     stat = await self._create_znode()
                 except NoNode:

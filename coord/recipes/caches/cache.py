@@ -65,7 +65,7 @@ from coord.recipes.base.background_task import background_task
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.caches.tree import Change, TreeCopy, apply_changes, child_path, difference
-from coord.retry import Retry
+from coord.retry import idempotent
 from coord.usage_hints import AsyncWithOnly
 
 logger = logging.getLogger("recipes.cache")
@@ -368,10 +368,9 @@ class _CacheUpdater:
 
     # -- reading ------------------------------------------------------------------------------------
 
+    @idempotent()
     async def _read(self, reads: Sequence[GetData | GetChildren], batch: int) -> list[ReadResult]:
-        while True:
-            with Retry():  # suppresses transient errors, so the loop repeats
-                return await read_many(self._zk, reads, batch=batch)
+        return await read_many(self._zk, reads, batch=batch)
 
     async def _read_round(self) -> None:
         per_request = ZNODES_PER_REQUEST * self._batch_factor

@@ -98,7 +98,7 @@ from coord.recipes.kafka.records import (
 from coord.recipes.kafka.topic_cache import watch_topics
 from coord.recipes.kafka.topic_views import TopicViews
 from coord.recipes.kafka.views import BrokerView, TopicsView
-from coord.retry import Retry
+from coord.retry import Retry, idempotent
 from coord.urgent_warning import warn
 
 T = TypeVar("T")
@@ -440,18 +440,16 @@ class Topics:
         async with watch_topics(self.zk, self.chroot) as cache:
             yield TopicViews(cache)
 
+    @idempotent()
     async def _read_synced(self, read: Callable[[Client, str], Awaitable[T]]) -> T:
         """Sync, and return the result of `read`. Retries in the next session if this one expires."""
-        while True:
-            with Retry():
-                await self.zk.sync()
-                return await read(self.zk, self.chroot)
+        await self.zk.sync()
+        return await read(self.zk, self.chroot)
 
+    @idempotent()
     async def _node(self, where: str) -> Node | None:
-        while True:
-            with Retry():
-                node = await read_or_watch(self.zk, self.zk.get, self.chroot + where, None, linearizable=True)
-                return None if node is None else Node(*node)
+        node = await read_or_watch(self.zk, self.zk.get, self.chroot + where, None, linearizable=True)
+        return None if node is None else Node(*node)
 
     async def _names(self, where: str) -> list[str]:
         return await read_or_watch(self.zk, self.zk.children, self.chroot + where, None) or []

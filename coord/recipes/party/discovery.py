@@ -41,7 +41,7 @@ from coord.recipes.base.json_data import parse_json
 from coord.recipes.base.names import checked_name, stripped_path
 from coord.recipes.party.layout import SERVICES, Member
 from coord.recipes.party.party import Membership, Party, PartyChanges
-from coord.retry import Retry
+from coord.retry import idempotent
 from coord.usage_hints import AsyncWithOnly
 
 logger = logging.getLogger("recipes.discovery")
@@ -196,11 +196,10 @@ class Discovery:
         async with party.join(data, name=instance.id) as membership:
             yield ServiceMember(membership)
 
+    @idempotent()
     async def names(self) -> list[str]:
         """The names of all services. The server deletes a service some time after it becomes empty."""
-        while True:
-            with Retry():  # suppresses transient errors, so the loop repeats
-                return sorted(await read_or_watch(self._zk, self._zk.children, self.path, None) or ())
+        return sorted(await read_or_watch(self._zk, self._zk.children, self.path, None) or ())
 
     async def instances(self, name: str) -> tuple[ServiceInstance, ...]:
         """The current instances of the service, sorted by id."""

@@ -59,7 +59,7 @@ from coord.recipes.party.layout import (
     member_of,
     member_znode_name,
 )
-from coord.retry import Retry
+from coord.retry import idempotent
 from coord.values import bytes_of
 
 logger = logging.getLogger("recipes.party")
@@ -170,11 +170,10 @@ class Party:
         async with _MemberNode(self, bytes_of(data), name).keep() as node:
             yield node.membership
 
+    @idempotent()
     async def members(self) -> frozenset[Member]:
         """The current members. Raises `LayoutConflict` if the path only has members with another layout."""
-        while True:
-            with Retry():  # suppresses transient errors, so the loop repeats
-                return await self._members(await self._list(linearizable=True), {})
+        return await self._members(await self._list(linearizable=True), {})
 
     def watch(self) -> PartyChanges:
         """Return a channel of views, starting with the current one: ``async with party.watch() as changes``.

@@ -81,7 +81,7 @@ from coord.recipes.queues.layout import (
     unclaimed_entries,
 )
 from coord.recipes.queues.retries import DeadLetters, RetryBackoff, tries_of
-from coord.retry import Retry
+from coord.retry import Retry, idempotent
 from coord.values import Duration, bytes_of, seconds_of
 
 logger = logging.getLogger("recipes")
@@ -227,16 +227,15 @@ class Queue:
             if path is not None:
                 await self._zk.ensure_path(path, acl=self._acl)
 
+    @idempotent()
     async def size(self) -> int:
         """The number of items, including those that are taken or delayed."""
-        while True:
-            with Retry():
-                await self._check_layout()
-                # Curator's entries may share their parent with other znodes, such as the lock path.
-                is_dedicated = isinstance(self._layout, KazooQueueLayout)
-                parent = await self._zk.exists(self._layout.delayed)  # first, so that no move hides an item
-                delayed = parent.num_children if parent else 0
-                return delayed + await self._count_entries(SIZE_SAMPLE if is_dedicated else INT32_MAX)
+        await self._check_layout()
+        # Curator's entries may share their parent with other znodes, such as the lock path.
+        is_dedicated = isinstance(self._layout, KazooQueueLayout)
+        parent = await self._zk.exists(self._layout.delayed)  # first, so that no move hides an item
+        delayed = parent.num_children if parent else 0
+        return delayed + await self._count_entries(SIZE_SAMPLE if is_dedicated else INT32_MAX)
 
     async def _count_entries(self, sample: int) -> int:
         """Count the entries. All children are listed only if the first `sample` include another znode."""

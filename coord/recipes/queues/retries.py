@@ -21,7 +21,7 @@ import trio
 
 from coord import ACL, BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestTooLarge, Stat, get_many
 from coord.recipes.queues.layout import QueueLayout, child_path, rank_of
-from coord.retry import Retry
+from coord.retry import Retry, idempotent
 
 logger = logging.getLogger("recipes")
 
@@ -120,16 +120,15 @@ class DeadLetters:
         """Create the parent znode, which is missing before the first item is set aside."""
         await self._zk.ensure_path(self.path, acl=self.acl)
 
+    @idempotent()
     async def items(self) -> dict[str, Node]:
         """The items by name, in the order of the queue."""
-        while True:
-            with Retry():  # suppresses transient errors, so the loop repeats
-                try:
-                    names = sorted(await self._zk.children(self.path, linearizable=True))
-                except NoNode:
-                    return {}
-                nodes = await get_many(self._zk, [child_path(self.path, name) for name in names])
-                return {name: node for name, node in zip(names, nodes, strict=True) if node is not None}
+        try:
+            names = sorted(await self._zk.children(self.path, linearizable=True))
+        except NoNode:
+            return {}
+        nodes = await get_many(self._zk, [child_path(self.path, name) for name in names])
+        return {name: node for name, node in zip(names, nodes, strict=True) if node is not None}
 
     async def add(self, name: str, raw: bytes, stat: Stat) -> bool:
         """Dead-letter an entry, unless it has changed since `stat` or a consumer holds it. To check the

@@ -29,7 +29,7 @@ from coord.recipes.base.run_dict import RunDict
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.rates.pending_calls import Call, PendingCalls
 from coord.recipes.rates.permit_log import BUCKETS, PermitLog, Settings, Snapshot
-from coord.retry import Retry
+from coord.retry import Retry, idempotent
 
 TICKETS_MAX: Final = 4
 """The number of tickets of one process. Further calls join the last one, so a backlog makes turns longer."""
@@ -119,12 +119,10 @@ class Dispatcher:
         if self._log.has_unclaimed:
             self._zk.janitor.defer(self._settings.state_path, self._refund)
 
+    @idempotent(BadVersion, new_session=False)
     async def _refund(self) -> None:
-        while True:
-            with Retry(BadVersion, new_session=False):
-                async with self._mutex:
-                    await self._log.refund()
-                return
+        async with self._mutex:
+            await self._log.refund()
 
     # -- callers that wait ----------------------------------------------------------------------------
 

@@ -168,7 +168,7 @@ class Semaphore(QueuedRecipe):
 
         async def take(long_wait: LongWait) -> list[OwnZnode]:
             while True:
-                with Retry():  # suppresses transient errors, so the loop repeats
+                with Retry():
                     await self._check_before_queueing(claim, wait_limit)
                     break
             if not wait_limit.wait:

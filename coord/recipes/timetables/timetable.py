@@ -296,7 +296,7 @@ class Timetable:
     async def _server_ms(self) -> int:
         """Return the server's time, which is the mtime of a write."""
         while True:
-            with Retry():  # suppresses transient errors, so the loop repeats
+            with Retry():
                 try:
                     return (await self._zk.set(self._commands, b"")).mtime
                 except NoNode:

@@ -23,7 +23,7 @@ from coord import (
     RequestFailed,
     Stat,
 )
-from coord.retry import Retry
+from coord.retry import idempotent
 from coord.tools.command_io import Output
 from coord.tools.results import PathResult, StatResult
 from coord.tools.subtrees.walk import BATCH_SIZE, Pipeline, Walk, batches, for_each
@@ -85,16 +85,14 @@ async def delete_batch(zk: Client, paths: Sequence[str], advance: Callable[[int]
         advance(1)
 
 
+@idempotent(new_session=False)
 async def _delete_one(zk: Client, path: str) -> None:
     """Delete the znode, including any descendants that other clients have created since it was listed."""
-    while True:
-        with Retry(new_session=False):  # suppresses a connection loss (not an expiry), so the loop repeats
-            with suppress(NoNode):  # after a lost reply, the znode may already be deleted
-                try:
-                    await zk.delete(path)
-                except NotEmpty:
-                    await zk.delete_recursive(path)
-            return
+    with suppress(NoNode):  # after a lost reply, the znode may already be deleted
+        try:
+            await zk.delete(path)
+        except NotEmpty:
+            await zk.delete_recursive(path)
 
 
 async def set_all_acls(

@@ -57,6 +57,7 @@ from coord.errors import (
     error_of,
 )
 from coord.fork_check import this_process
+from coord.internal.tasks import sole_exception
 from coord.signal_safe import Scheduler, current_scheduler
 from coord.urgent_warning import warn
 from coord.wire.client_names import name_of_process
@@ -352,7 +353,7 @@ class Connector:
 
         The session is left to expire, because a thread may still be working under one of its locks."""
         if self._crash is None:
-            self._crash = _sole_exception(error)
+            self._crash = sole_exception(error)
         self.stop()
         if isinstance(error, Exception):  # KeyboardInterrupt and SystemExit are not bugs
             logger.error("a background task of the client has crashed", exc_info=error)
@@ -591,13 +592,6 @@ class Connector:
             self.session.end(EXPIRED_REASON)
             for watcher in outcome.watchers:
                 watcher.session_ended()
-
-
-def _sole_exception(error: BaseException) -> BaseException:
-    """Unwrap the exception groups that nurseries have put around a single exception."""
-    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
-        error = error.exceptions[0]
-    return error
 
 
 def _reason(error: Exception) -> str:

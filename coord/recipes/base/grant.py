@@ -50,6 +50,7 @@ from coord import (
     SessionState,
     in_hex,
 )
+from coord.internal.tasks import leaf_exceptions
 from coord.proxy_markers import internal_members
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.background_task import background_task
@@ -386,9 +387,7 @@ def _is_more_than_loss(failure: BaseException, grant: Grant) -> bool:
 
 def _is_only_loss(failure: BaseException, path: str) -> bool:
     """Whether the exception, or each one in its group, is the loss of the grant with the znode `path`."""
-    if isinstance(failure, BaseExceptionGroup):
-        return all(_is_only_loss(error, path) for error in failure.exceptions)
-    return isinstance(failure, GrantLost) and failure.path == path
+    return all(isinstance(error, GrantLost) and error.path == path for error in leaf_exceptions(failure))
 
 
 async def release_znode(

@@ -23,27 +23,6 @@ from coord.version import __version__ as __version__
 
 if TYPE_CHECKING:
     from coord.public_names import *  # noqa: F403  it has `__all__`
-    from coord.public_names import Acquisition as Acquisition  # for recipes
-    from coord.public_names import ChildSelector as ChildSelector  # for recipes
-    from coord.public_names import DeletionWatch as DeletionWatch  # for recipes
-    from coord.public_names import Hosts as Hosts  # for plugins
-    from coord.public_names import check_path as check_path  # for recipes
-    from coord.public_names import connect_string as connect_string  # for plugins
-    from coord.public_names import create_and_list as create_and_list  # for recipes
-    from coord.public_names import filter_persistent as filter_persistent  # for recipes and commands
-    from coord.public_names import first_children as first_children  # for recipes
-    from coord.public_names import get_many as get_many  # for recipes and commands
-    from coord.public_names import in_hex as in_hex  # for recipes and commands
-    from coord.public_names import is_standalone as is_standalone  # for recipes
-    from coord.public_names import is_valid as is_valid  # for recipes
-    from coord.public_names import is_valid_name as is_valid_name  # for recipes
-    from coord.public_names import owner_names as owner_names  # for recipes and commands
-    from coord.public_names import read_many as read_many  # for recipes and commands
-    from coord.public_names import read_or_watch as read_or_watch  # for recipes and commands
-    from coord.public_names import select_children as select_children  # for recipes
-    from coord.public_names import should_create_early as should_create_early  # for recipes
-    from coord.public_names import siblings_at_deletion as siblings_at_deletion  # for recipes
-    from coord.public_names import validation_error as validation_error  # for recipes
 
 
 def __getattr__(name: str) -> Any:

@@ -18,9 +18,10 @@ from weakref import WeakSet, WeakValueDictionary
 
 import trio
 
-from coord import Client, Hosts, LazyClient
+from coord import Client, LazyClient
 from coord.bridge.block import Block
 from coord.bridge.portal import Portal, default_portal
+from coord.client.connection.hosts import Hosts
 from coord.fork_check import call_after_fork, detect_fork
 
 _proxies: Final[WeakValueDictionary[int, Any]] = WeakValueDictionary()  # the rebindable proxies, by id

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import click
 
-from coord import Client, CoordError, NoNode, in_hex
+from coord import Client, CoordError, NoNode
 from coord.cli.command_line import cli, path_argument
 from coord.cli.completion import complete_path
 from coord.cli.job import Job, long_running, with_client
@@ -26,6 +26,7 @@ from coord.tools.subtrees.exporter import Exporter
 from coord.tools.subtrees.importer import ON_CONFLICT, ImportFile, import_subtree
 from coord.tools.subtrees.walk import Walk, for_each
 from coord.wire.paths import parent_of
+from coord.wire.records import in_hex
 
 SECTION = "Subtrees"
 

@@ -13,12 +13,12 @@ from typing import Any, Final, NamedTuple
 
 from starlette.datastructures import QueryParams
 
-from coord import ACL, Client, CoordError, NoAuth, NoNode, Stat, Unimplemented, in_hex
+from coord import ACL, Client, CoordError, NoAuth, NoNode, Stat, Unimplemented
 from coord.console.arguments import get_choice, get_int, get_str, get_str_list
 from coord.console.errors import ApiError
 from coord.tools.formats import sort_names
 from coord.tools.subtrees.walk import for_each, read_data
-from coord.wire.records import format_perms
+from coord.wire.records import format_perms, in_hex
 
 CACHED_NAMES_MAX: Final = 500_000
 """The limit on the total number of names in the cache."""

@@ -9,5 +9,5 @@
 ===========================  ========================================================================
 
 Start with the module for your framework. The other modules are internal. Each plugin needs its framework,
-which the extra of the same name installs (``coord[torch]`` for torchrun). All use only coord's public API.
+which the extra of the same name installs (``coord[torch]`` for torchrun).
 """

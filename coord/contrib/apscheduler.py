@@ -31,7 +31,8 @@ from apscheduler.executors.base import BaseExecutor, MaxInstancesReachedError
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.util import iscoroutinefunction_partial
 
-from coord import CoordError, Hosts, Loss, aio, connect_string
+from coord import CoordError, Loss, aio
+from coord.client.connection.hosts import Hosts, connect_string
 from coord.contrib.configured_server import configured_server
 from coord.contrib.due_times import DATES, DueTime, JobTimes, check_trigger, interval_of
 from coord.contrib.job_runs import (

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 
-from coord import ConfigError, Hosts, connect_string
+from coord import ConfigError
+from coord.client.connection.hosts import Hosts, connect_string
 
 
 def configured_server(given: Hosts | None, setting: str) -> str:

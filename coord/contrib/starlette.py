@@ -30,7 +30,8 @@ from typing import Any, Final
 from starlette.exceptions import HTTPException
 from starlette.requests import HTTPConnection
 
-from coord import Hosts, aio, blocking, connect_string
+from coord import aio, blocking
+from coord.client.connection.hosts import Hosts, connect_string
 from coord.contrib.configured_server import configured_server
 from coord.values import Duration, seconds_of
 

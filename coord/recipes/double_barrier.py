@@ -51,7 +51,6 @@ from coord import (
     BadVersion,
     Client,
     CoordError,
-    DeletionWatch,
     GetChildren,
     GetData,
     Loss,
@@ -60,10 +59,9 @@ from coord import (
     SessionExpired,
     Stat,
     WatchEvent,
-    get_many,
-    read_many,
-    read_or_watch,
 )
+from coord.client.compound_operations import get_many, read_many, read_or_watch
+from coord.client.deletion_watch import DeletionWatch
 from coord.proxy_markers import returns_grant
 from coord.recipes.base.acquire import SharedContextManager, acquire_method
 from coord.recipes.base.ephemeral_node import EphemeralNode

@@ -40,8 +40,9 @@ from uuid import uuid4
 
 import trio
 
-from coord import Client, GetChildren, Loss, SessionExpired, SessionState, States, is_valid_name, read_many
+from coord import Client, GetChildren, Loss, SessionExpired, SessionState, States
 from coord.callbacks import AsyncFunction
+from coord.client.compound_operations import read_many
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.background_task import unwrap_group
 from coord.recipes.base.contender_names import KAZOO, KAZOO_SHALLOW
@@ -53,6 +54,7 @@ from coord.recipes.member_tracker import MemberTracker
 from coord.recipes.party.layout import is_named_shallow_member
 from coord.recipes.party.party import Party
 from coord.values import Duration, seconds_of
+from coord.wire.paths import is_valid_name
 
 logger = logging.getLogger("recipes")
 

@@ -25,7 +25,7 @@ from typing import Any
 
 import trio
 
-from coord import LiveSession, in_hex
+from coord import LiveSession
 from coord.bridge.proxy import Proxy
 from coord.config import Config
 from coord.operating.hooks import server_with_hooks
@@ -37,6 +37,7 @@ from coord.storage.log import MemoryLog
 from coord.testing.clock import WallClock, advance
 from coord.testing.faults import HOST, Gate, GatedSocket, Partition, Port
 from coord.values import Duration, seconds_of
+from coord.wire.records import in_hex
 
 EXPIRY_TICKS_LATE = 2
 """The server checks for expiry once per `expiry_tick_ms`, so a session may end this many checks late."""

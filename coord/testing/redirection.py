@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from coord import Hosts, LazyClient
+from coord import LazyClient
 from coord.bridge.proxy import Proxy
 from coord.bridge.rebinding import PortalClient, restart_lazy_clients
+from coord.client.connection.hosts import Hosts
 
 
 @contextmanager

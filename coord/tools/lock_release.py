@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import trio
 
-from coord import Client, CoordError, NoNode, in_hex
+from coord import Client, CoordError, NoNode
 from coord.recipes import CURATOR, Kind
 from coord.recipes.base.contender_names import parse_contender
 from coord.recipes.base.grant import REVOKE
@@ -28,6 +28,7 @@ from coord.tools.command_io import Output
 from coord.tools.lock_search import read_lock_status, why_not_a_lock
 from coord.tools.lock_status import ContenderStatus, LockStatus
 from coord.tools.results import Note
+from coord.wire.records import in_hex
 
 WAIT_SECONDS: Final = 3.0
 """How long the command waits for the holders that it has asked."""

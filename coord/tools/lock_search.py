@@ -14,17 +14,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from coord import (
-    Client,
-    CoordError,
-    NoAuth,
-    NoNode,
-    Watch,
-    filter_persistent,
-    get_many,
-    owner_names,
-    read_or_watch,
-)
+from coord import Client, CoordError, NoAuth, NoNode, Watch
+from coord.client.compound_operations import filter_persistent, get_many, owner_names, read_or_watch
 from coord.recipes import CURATOR, KAZOO, Kind
 from coord.recipes.base.contender_names import ambiguous_names, parse_contenders
 from coord.recipes.semaphore.layout import semaphore_paths

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from coord import Stat, in_hex
+from coord import Stat
 from coord.recipes.base.contender_names import (
     CURATOR,
     KAZOO,
@@ -29,6 +29,7 @@ from coord.recipes.base.grant import REVOKE
 from coord.recipes.semaphore.layout import semaphore_paths
 from coord.tools.formats import format_age, format_time, printable
 from coord.tools.results import data_json
+from coord.wire.records import in_hex
 
 _PERMIT: Final = re.compile(r"[0-9a-f]{32}\Z")
 """kazoo's name for a permit: a GUID without a sequence number."""

@@ -18,7 +18,8 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
-from coord import Client, GetChildren, GetData, NoNode, Stat, read_many
+from coord import Client, GetChildren, GetData, NoNode, Stat
+from coord.client.compound_operations import read_many
 from coord.contrib.beat_record import BeatRecord
 from coord.contrib.run_history import HISTORY, History, milliseconds
 from coord.formatting import local_time

@@ -8,7 +8,7 @@ import pytest
 from kazoo.client import KazooClient
 
 import coord
-from coord import owner_names
+from coord.client.compound_operations import owner_names
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import Flavour, ServerProcess
 

@@ -15,6 +15,8 @@ from pathlib import Path
 
 import pytest
 
+import coord
+
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("coord", "recipes", "demos", "pytest_coord", "benchmarks")
 LINES_MAX = 700
@@ -24,6 +26,12 @@ TABLES = {"coord.wire.records"}
 """Modules that may be long because they are one list, as long as the protocol it writes down."""
 
 CLIENT_API = ("coord", "coord.recipes")
+CLIENT_INTERNALS = (
+    *("coord.client.compound_operations", "coord.client.contender_creation", "coord.client.deletion_watch"),
+    *("coord.client.connection.hosts", "coord.client.observer", "coord.client.protocol.requests"),
+    *("coord.wire.paths", "coord.wire.records"),
+)
+"""The internal modules that the recipes may use besides the public names."""
 REPLICA = ("coord.config", "coord.security", "coord.wire", "coord.state", "coord.zab")
 SERVER = (*REPLICA, "coord.replica", "coord.storage")
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
@@ -40,12 +48,12 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "coord.operating.admin": (*SERVER, "coord.server", "coord.operating", "coord.web", "coord.console"),
     "coord.client": ("coord.security", "coord.wire"),
     "coord": ("coord.client", "coord.security", "coord.wire"),
-    "coord.recipes": ("coord",),
+    "coord.recipes": ("coord", *CLIENT_INTERNALS),
     "coord.opentelemetry": ("coord",),
-    "coord.bridge": CLIENT_API,
+    "coord.bridge": (*CLIENT_API, "coord.client.connection.hosts"),
     "coord.blocking": (*CLIENT_API, "coord.bridge"),
     "coord.aio": (*CLIENT_API, "coord.bridge"),
-    "coord.contrib": ("coord", "coord.aio", "coord.blocking"),
+    "coord.contrib": ("coord", "coord.aio", "coord.blocking", *CLIENT_INTERNALS),
     "coord.web": ("coord.security",),
     "coord.tools": (*CLIENT_API, "coord.client", "coord.contrib", "coord.security", "coord.wire"),
     "coord.console": (*CLIENT_API, "coord.tools", "coord.client", "coord.web", "coord.wire"),
@@ -55,8 +63,8 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     ),
     "coord.__main__": ("coord",),
     "coord.testing": (
-        *(*CLIENT_API, "coord.bridge", "coord.config"),
-        *("coord.operating", "coord.server", "coord.storage"),
+        *(*CLIENT_API, "coord.bridge", "coord.client.connection.hosts", "coord.config"),
+        *("coord.operating", "coord.server", "coord.storage", "coord.wire.records"),
     ),
     "pytest_coord": ("coord.testing",),
     "recipes": ("coord.recipes",),
@@ -66,7 +74,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         *("coord.operating", "coord.server", "coord.wire"),
     ),
 }
-"""For each package, the other packages that it may import. The longest matching name applies.
+"""For each package, the other packages and modules that it may import. The longest matching name applies.
 
 "coord" stands for the public names only. The modules in `coord.internal`, and any other module directly in
 ``coord/``, such as `coord.errors`, are base modules: every package may import them, and they may import only
@@ -159,7 +167,7 @@ def may_import(name: str, target: str) -> bool:
     package = package_of(name)
     allowed = (package, BASE, *MAY_IMPORT.get(package, ()))
     subpackages_of = tuple(f"{key}." for key in allowed if key != "coord")
-    return package_of(target) in allowed or target.startswith(subpackages_of)
+    return target in allowed or package_of(target) in allowed or target.startswith(subpackages_of)
 
 
 # -- imports --------------------------------------------------------------------------------------------
@@ -192,6 +200,7 @@ def test_imports_follow_the_rules() -> None:
         ("coord.internal.new", "coord.wire.new", False),
         ("coord.recipes.new", "coord", True),
         ("coord.recipes.new", "coord.client.new", False),
+        ("coord.recipes.new", "coord.wire.paths", True),
         ("coord.operating.joining.new", "coord.client.new", True),
         ("coord.operating.new", "coord.client.new", False),
         ("coord.console.new", "coord.tools.new", True),
@@ -201,6 +210,20 @@ def test_imports_follow_the_rules() -> None:
 )
 def test_rules_apply_to_whole_packages(name: str, target: str, allowed: bool) -> None:
     assert may_import(name, target) is allowed
+
+
+@pytest.mark.slow
+def test_only_public_names_are_imported_from_coord() -> None:
+    """The type checker accepts any name, because `coord` has a `__getattr__`."""
+    offenders = [
+        f"{module.name} imports coord.{alias.name}"
+        for module in MODULES
+        for node in module.nodes
+        if isinstance(node, ast.ImportFrom) and node.module == "coord"
+        for alias in node.names
+        if alias.name not in (*coord.__all__, "__version__") and f"coord.{alias.name}" not in NAMES
+    ]
+    assert offenders == []
 
 
 def test_there_are_no_import_cycles() -> None:

@@ -27,7 +27,7 @@ from typing import Final
 
 import trio
 
-from coord import Client, CoordError, in_hex
+from coord import Client, CoordError
 from coord.cli.job import ExitWith
 from coord.cli.locks.deadline import Deadlines, compute_deadlines, grace_period
 from coord.cli.locks.supervisor import (
@@ -55,6 +55,7 @@ from coord.recipes.election import PAUSE_SECONDS
 from coord.tools import tls
 from coord.tools.command_io import Output
 from coord.tools.lock_search import read_lock_status
+from coord.wire.records import in_hex
 
 LOST: Final = 123
 NOT_ACQUIRED: Final = 124

@@ -10,16 +10,7 @@ from typing import Any, Final
 
 import trio
 
-from coord import (
-    Client,
-    ConnectionLost,
-    CoordError,
-    NoAuth,
-    OperationTimeout,
-    ThrottledOp,
-    Unimplemented,
-    in_hex,
-)
+from coord import Client, ConnectionLost, CoordError, NoAuth, OperationTimeout, ThrottledOp, Unimplemented
 from coord.cli.output_file import OWNER_ONLY, output_file
 from coord.client.backup import BackupPull
 from coord.formatting import format_size, local_time, utc_time
@@ -27,7 +18,7 @@ from coord.state.snapshot_codec import SnapshotScanner
 from coord.storage.backup_file import BackupReader
 from coord.tools.command_io import Output
 from coord.tools.results import Note
-from coord.wire.records import QuickDataclass
+from coord.wire.records import QuickDataclass, in_hex
 
 _EXPLANATIONS: Final[dict[type[CoordError], str]] = {
     NoAuth: "a backup requires READ permission on every znode, and ADMIN where an ACL contains passwords: "

@@ -15,10 +15,11 @@ from typing import Final, NamedTuple
 import trio
 
 import coord
-from coord import Client, CoordError, Events, NoWatcher, Resynced, SessionState, Watch, in_hex
+from coord import Client, CoordError, Events, NoWatcher, Resynced, SessionState, Watch
 from coord.cli.shell.readers import Severity
 from coord.tools.results import EventResult, Message, Result
 from coord.tools.tls import current_tls
+from coord.wire.records import in_hex
 
 Auth = Sequence[tuple[str, bytes | str]]
 

@@ -20,7 +20,7 @@ from typing import Any, Final
 import click
 import trio
 
-from coord import BadArguments, Watch, in_hex
+from coord import BadArguments, Watch
 from coord.cli.job import Job, Needs
 from coord.cli.output import OutputClosed, OutputFailed, Printer
 from coord.cli.quoting import UnclosedQuote, split_lines
@@ -45,6 +45,7 @@ from coord.cli.shell.readers import (
 from coord.cli.shell.session import Auth, ShellSession, ShellWatches
 from coord.cli.static_help import version_line
 from coord.tools.results import Result, encode_result
+from coord.wire.records import in_hex
 
 FIRST_PROMPT_SECONDS: Final = 0.5
 """How long the first prompt waits for a session. Usually there is one by then."""

@@ -20,7 +20,7 @@ from typing import Final
 
 import trio
 
-from coord import Client, CoordError, SessionState, owner_names
+from coord import Client, CoordError, SessionState
 from coord.cli.job import ExitWith
 from coord.cli.locks.run_locked import FAILED, HOLDER_LOOKUP_SECONDS, LOST, GuardedCommand, LockOptions
 from coord.cli.locks.supervisor import (
@@ -30,6 +30,7 @@ from coord.cli.locks.supervisor import (
     check_program,
     print_error,
 )
+from coord.client.compound_operations import owner_names
 from coord.client.protocol.requests import check_path
 from coord.recipes import Run
 from coord.recipes.base.background_task import background_task

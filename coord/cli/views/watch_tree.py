@@ -9,10 +9,11 @@ import trio
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from coord import Client, Resynced, in_hex
+from coord import Client, Resynced
 from coord.cli.views.screen import Screen
 from coord.cli.views.watch import data_preview
 from coord.recipes import Added, Cache, CachedTree, Removed, Updated
+from coord.wire.records import in_hex
 
 HIGHLIGHT_SECONDS = 3.0
 FRAME_SECONDS = 0.1

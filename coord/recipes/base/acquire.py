@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, ParamSpec, Type
 
 import trio
 
-from coord import Acquisition
 from coord.callbacks import check_async
+from coord.client.observer import Acquisition
 from coord.usage_hints import ASYNC_WITH_ADVICE
 
 P = ParamSpec("P")

@@ -31,26 +31,16 @@ from uuid import UUID, uuid4
 
 import trio
 
-from coord import (
-    ACL,
-    ChildSelector,
-    Client,
-    Loss,
-    NodeExists,
-    NoNode,
-    SessionExpired,
-    Unimplemented,
-    Watch,
-    create_and_list,
+from coord import ACL, Client, Loss, NodeExists, NoNode, SessionExpired, Unimplemented, Watch
+from coord.client.compound_operations import (
     filter_persistent,
     get_many,
-    in_hex,
     owner_names,
     read_or_watch,
     select_children,
-    should_create_early,
     siblings_at_deletion,
 )
+from coord.client.contender_creation import create_and_list, should_create_early
 from coord.recipes.base.contender_names import (
     ContenderName,
     Kind,
@@ -70,6 +60,7 @@ from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LayoutConflict
 from coord.retry import Retry
+from coord.wire.records import ChildSelector, in_hex
 
 T = TypeVar("T")
 

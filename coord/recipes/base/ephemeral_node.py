@@ -39,7 +39,6 @@ from coord import (
     SessionExpired,
     SessionState,
     Stat,
-    in_hex,
 )
 from coord.recipes.base.background_task import background_task
 from coord.recipes.base.grant import (
@@ -53,6 +52,7 @@ from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import MemberNameTaken
 from coord.retry import Retry
+from coord.wire.records import in_hex
 
 logger = logging.getLogger("recipes")
 

@@ -37,19 +37,9 @@ from uuid import uuid4
 
 import trio
 
-from coord import (
-    Acquisition,
-    Client,
-    CoordError,
-    DeletionWatch,
-    Guard,
-    Loss,
-    NoAuth,
-    NoNode,
-    SessionExpired,
-    SessionState,
-    in_hex,
-)
+from coord import Client, CoordError, Guard, Loss, NoAuth, NoNode, SessionExpired, SessionState
+from coord.client.deletion_watch import DeletionWatch
+from coord.client.observer import Acquisition
 from coord.internal.tasks import leaf_exceptions
 from coord.proxy_markers import internal_members
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
@@ -57,6 +47,7 @@ from coord.recipes.base.background_task import background_task
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
 from coord.recipes.base.nested_guard import NestedGuard
 from coord.recipes.errors import GrantLost
+from coord.wire.records import in_hex
 
 logger = logging.getLogger("recipes")
 

@@ -1,6 +1,7 @@
 """Validates the paths and names that recipes are given, before any request is sent."""
 
-from coord import BadArguments, is_valid, is_valid_name, validation_error
+from coord import BadArguments
+from coord.wire.paths import is_valid, is_valid_name, validation_error
 
 
 class InvalidName(BadArguments, ValueError):

@@ -54,19 +54,20 @@ from coord import (
     SessionState,
     Stat,
     WatchEvent,
-    read_many,
 )
 from coord import Events as WatchEvents
 from coord.callbacks import check_synchronous
+from coord.client.compound_operations import read_many
 from coord.proxy_markers import internal_members
 from coord.recipes.base.acquire import SharedContextManager
 from coord.recipes.base.attempts import allows_attempts
 from coord.recipes.base.background_task import background_task
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
-from coord.recipes.caches.tree import Change, TreeCopy, apply_changes, child_path, difference
+from coord.recipes.caches.tree import Change, TreeCopy, apply_changes, difference
 from coord.retry import idempotent
 from coord.usage_hints import AsyncWithOnly
+from coord.wire.paths import join
 
 logger = logging.getLogger("recipes.cache")
 
@@ -399,7 +400,7 @@ class _CacheUpdater:
         for path, listing, names in zip(paths, listings, results, strict=True):
             if isinstance(names, list) and path in self._tree.nodes:
                 changes += self._tree.prune_children(path, names, listing.pzxid)
-                for child in (child_path(path, name) for name in names):
+                for child in (join(path, name) for name in names):
                     if listing.walk or child not in self._tree.nodes:
                         self._schedule_read(child, walk=listing.walk)
             self._finish_walk(path)

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord import Node, Stat
+from coord.wire.paths import join, parent_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +105,7 @@ class TreeCopy:
     def update(self, path: str, node: Node) -> list[Change]:
         """Store a znode that was read, and return the changes. If its parent is not in the copy, it is
         ignored, and will be read again after the parent's children have been listed."""
-        if path != self.root and parent_path(path) not in self.nodes:
+        if path != self.root and parent_of(path) not in self.nodes:
             return []
         old = self.nodes.get(path)
         if old is not None and is_same_version(old.stat, node.stat):
@@ -117,8 +118,8 @@ class TreeCopy:
         self.nodes[path] = node
         self._paths = None
         if path != self.root:
-            self._child_paths.setdefault(parent_path(path), set()).add(path)
-            self._names.pop(parent_path(path), None)
+            self._child_paths.setdefault(parent_of(path), set()).add(path)
+            self._names.pop(parent_of(path), None)
         return [*changes, Added(path, node)]
 
     def remove(self, path: str) -> list[Change]:
@@ -127,8 +128,8 @@ class TreeCopy:
             return []
         self._paths = None
         if path != self.root:
-            self._child_paths[parent_path(path)].discard(path)
-            self._names.pop(parent_path(path), None)
+            self._child_paths[parent_of(path)].discard(path)
+            self._names.pop(parent_of(path), None)
         removed = [path]
         for current in removed:  # the list grows: each znode comes after its parent
             removed += self._child_paths.pop(current, ())
@@ -144,7 +145,7 @@ class TreeCopy:
         known = self._child_paths.get(path)
         if not known:
             return []
-        missing = known.difference(child_path(path, name) for name in names)
+        missing = known.difference(join(path, name) for name in names)
         return [change for child in sorted(missing) for change in self.remove(child)]
 
 
@@ -162,19 +163,11 @@ def is_same_version(stat: Stat, other: Stat) -> bool:
     return stat.czxid == other.czxid and stat.mzxid == other.mzxid
 
 
-def parent_path(path: str) -> str:
-    return path.rpartition("/")[0] or "/"
-
-
-def child_path(path: str, name: str) -> str:
-    return f"/{name}" if path == "/" else f"{path}/{name}"
-
-
 def difference(old: Mapping[str, Node], new: Mapping[str, Node]) -> list[Change]:
     """Return the changes that turn `old` into `new`."""
     removed: set[str] = set()
     for path in sorted(old):  # a path sorts after that of its parent
-        if path not in new or old[path].stat.czxid != new[path].stat.czxid or parent_path(path) in removed:
+        if path not in new or old[path].stat.czxid != new[path].stat.czxid or parent_of(path) in removed:
             removed.add(path)
     changes: list[Change] = [Removed(path, old[path]) for path in sorted(removed, reverse=True)]
     for path in sorted(new):

@@ -28,7 +28,8 @@ from typing import Final, NoReturn, Protocol
 
 import trio
 
-from coord import Client, Node, NoNode, Resynced, Watch, WatchEvent, get_many, read_or_watch
+from coord import Client, Node, NoNode, Resynced, Watch, WatchEvent
+from coord.client.compound_operations import get_many, read_or_watch
 from coord.recipes.base.background_task import background_task
 from coord.recipes.base.names import stripped_path
 from coord.recipes.kafka.controller_requests import IsrNotifications, PreferredElection, Shutdowns

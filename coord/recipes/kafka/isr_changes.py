@@ -16,7 +16,8 @@ from typing import Final
 
 import trio
 
-from coord import BadVersion, Client, NoNode, Stat, read_or_watch
+from coord import BadVersion, Client, NoNode, Stat
+from coord.client.compound_operations import read_or_watch
 from coord.recipes.errors import NotLeader
 from coord.recipes.kafka.partition_rules import restarted_replicas, with_isr
 from coord.recipes.kafka.records import (

@@ -13,7 +13,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from coord import BadVersion, Client, Guard, NoNode, Stat, read_or_watch
+from coord import BadVersion, Client, Guard, NoNode, Stat
+from coord.client.compound_operations import read_or_watch
 from coord.proxy_markers import internal_members
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode

@@ -17,7 +17,8 @@ from enum import IntEnum
 from itertools import islice
 from typing import Final
 
-from coord import BadVersion, Client, NodeExists, NoNode, NotEmpty, Stat, get_many
+from coord import BadVersion, Client, NodeExists, NoNode, NotEmpty, Stat
+from coord.client.compound_operations import get_many
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller_term import Term

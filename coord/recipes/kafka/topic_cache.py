@@ -25,7 +25,8 @@ from typing import Final, NamedTuple
 
 import trio
 
-from coord import BadArguments, Client, Events, EventType, Node, Resynced, WatchEvent, get_many, read_or_watch
+from coord import BadArguments, Client, Events, EventType, Node, Resynced, WatchEvent
+from coord.client.compound_operations import get_many, read_or_watch
 from coord.recipes.caches.cache import RereadTimer
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.records import (

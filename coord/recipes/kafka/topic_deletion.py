@@ -16,7 +16,8 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from coord import CoordError, GetChildren, NoAuth, NoNode, read_many, read_or_watch
+from coord import CoordError, GetChildren, NoAuth, NoNode
+from coord.client.compound_operations import read_many, read_or_watch
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller_term import Term

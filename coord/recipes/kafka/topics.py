@@ -40,18 +40,8 @@ from weakref import WeakSet
 
 import trio
 
-from coord import (
-    BadVersion,
-    Client,
-    NoAuth,
-    Node,
-    NodeExists,
-    NoNode,
-    RequestFailed,
-    RequestTooLarge,
-    Watch,
-    read_or_watch,
-)
+from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestFailed, RequestTooLarge, Watch
+from coord.client.compound_operations import read_or_watch
 from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait

@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from coord import Client, LiveSession, SessionState, Stat, Transaction, Watch, get_many, read_or_watch
+from coord import Client, LiveSession, SessionState, Stat, Transaction, Watch
+from coord.client.compound_operations import get_many, read_or_watch
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.batches import READ_BATCH, split

@@ -46,9 +46,9 @@ from coord import (
     NoNode,
     NotEmpty,
     SessionExpired,
-    get_many,
 )
 from coord.callbacks import AsyncFunction
+from coord.client.compound_operations import get_many
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt

@@ -36,7 +36,8 @@ from uuid import uuid4
 import trio
 from trio_util import AsyncBool
 
-from coord import ACL, BadArguments, Client, read_or_watch
+from coord import ACL, BadArguments, Client
+from coord.client.compound_operations import read_or_watch
 from coord.recipes.base.json_data import parse_json
 from coord.recipes.base.names import checked_name, stripped_path
 from coord.recipes.party.layout import SERVICES, Member

@@ -29,20 +29,8 @@ from uuid import uuid4
 
 from trio_util import AsyncBool
 
-from coord import (
-    ACL,
-    BadArguments,
-    Client,
-    GetData,
-    NoAuth,
-    Resynced,
-    Stat,
-    States,
-    Watch,
-    WatchEvent,
-    read_many,
-    read_or_watch,
-)
+from coord import ACL, BadArguments, Client, GetData, NoAuth, Resynced, Stat, States, Watch, WatchEvent
+from coord.client.compound_operations import read_many, read_or_watch
 from coord.recipes.base.contender_names import CURATOR, KAZOO, KAZOO_SHALLOW, Layout
 from coord.recipes.base.contender_queue import make_parent
 from coord.recipes.base.ephemeral_node import EphemeralNode

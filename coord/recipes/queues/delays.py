@@ -13,18 +13,8 @@ from typing import Final
 
 import trio
 
-from coord import (
-    ACL,
-    Client,
-    CoordError,
-    GetData,
-    NoAuth,
-    NoNode,
-    RequestFailed,
-    RequestTooLarge,
-    first_children,
-    read_many,
-)
+from coord import ACL, Client, CoordError, GetData, NoAuth, NoNode, RequestFailed, RequestTooLarge
+from coord.client.compound_operations import first_children, read_many
 from coord.recipes.queues.layout import QueueLayout, child_path, parse_delayed
 
 logger = logging.getLogger("recipes")

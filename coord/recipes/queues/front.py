@@ -16,7 +16,8 @@ from typing import Final, NamedTuple
 
 import trio
 
-from coord import Client, Watch, first_children
+from coord import Client, Watch
+from coord.client.compound_operations import first_children
 from coord.recipes.queues.layout import INT32_MAX, front_entries, unclaimed_entries
 from coord.recipes.queues.retries import RetryBackoff
 

@@ -59,9 +59,8 @@ from coord import (
     SessionState,
     Stat,
     Watch,
-    first_children,
-    read_or_watch,
 )
+from coord.client.compound_operations import first_children, read_or_watch
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_names import KAZOO, Layout
 from coord.recipes.base.contender_queue import ContenderQueue

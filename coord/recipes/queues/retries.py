@@ -19,7 +19,8 @@ from typing import Final
 
 import trio
 
-from coord import ACL, BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestTooLarge, Stat, get_many
+from coord import ACL, BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestTooLarge, Stat
+from coord.client.compound_operations import get_many
 from coord.recipes.queues.layout import QueueLayout, child_path, rank_of
 from coord.retry import Retry, idempotent
 

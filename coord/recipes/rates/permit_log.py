@@ -19,7 +19,8 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
-from coord import Client, Node, Stat, get_many, is_standalone
+from coord import Client, Node, Stat
+from coord.client.compound_operations import get_many, is_standalone
 from coord.recipes.base.json_data import encode_json, parse_json
 from coord.recipes.errors import LayoutConflict
 

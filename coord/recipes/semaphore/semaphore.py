@@ -39,20 +39,9 @@ from uuid import UUID, uuid4
 
 import trio
 
-from coord import (
-    ACL,
-    BadVersion,
-    Client,
-    DeletionWatch,
-    GetChildren,
-    Loss,
-    NodeExists,
-    NoNode,
-    Watch,
-    filter_persistent,
-    read_many,
-    read_or_watch,
-)
+from coord import ACL, BadVersion, Client, GetChildren, Loss, NodeExists, NoNode, Watch
+from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
+from coord.client.deletion_watch import DeletionWatch
 from coord.proxy_markers import returns_grant
 from coord.recipes.base.acquire import acquire_method, check_permits_not_false
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout

@@ -37,8 +37,9 @@ from uuid import uuid4
 
 import trio
 
-from coord import ACL, BadArguments, Client, Loss, NoNode, NotEmpty, SessionExpired, get_many, is_valid_name
+from coord import ACL, BadArguments, Client, Loss, NoNode, NotEmpty, SessionExpired
 from coord.callbacks import AsyncFunction
+from coord.client.compound_operations import get_many
 from coord.proxy_markers import async_callbacks
 from coord.recipes.base.acquire import check_client
 from coord.recipes.base.background_task import unwrap_group
@@ -70,6 +71,7 @@ from coord.recipes.timetables.schedules import schedule_from
 from coord.recipes.timetables.worker import JobWorker, Worker, WorkerClock, time_of_day
 from coord.retry import Retry
 from coord.values import Duration, seconds_of
+from coord.wire.paths import is_valid_name
 
 
 class JobStatus(NamedTuple):

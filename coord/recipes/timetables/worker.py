@@ -27,17 +27,8 @@ from typing import Final, NamedTuple
 
 import trio
 
-from coord import (
-    ACL,
-    Acquisition,
-    Client,
-    CoordError,
-    Loss,
-    NodeExists,
-    NoNode,
-    RequestFailed,
-    SessionExpired,
-)
+from coord import ACL, Client, CoordError, Loss, NodeExists, NoNode, RequestFailed, SessionExpired
+from coord.client.observer import Acquisition
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.background_task import background_task
 from coord.recipes.base.exit_status import RECORD_SECONDS, call_job, is_deliberate_exit, is_successful_exit

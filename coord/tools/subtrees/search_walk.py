@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections import deque
 
-from coord import Client, CoordError, GetChildren, read_many
+from coord import Client, CoordError, GetChildren
+from coord.client.compound_operations import read_many
 from coord.tools.formats import sort_names
 from coord.tools.subtrees.walk import next_list_count
 

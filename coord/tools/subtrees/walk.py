@@ -12,7 +12,8 @@ from typing import Any, Final, Self, TypeVar
 
 import trio
 
-from coord import Client, CoordError, GetChildren, GetData, NoNode, read_many
+from coord import Client, CoordError, GetChildren, GetData, NoNode
+from coord.client.compound_operations import read_many
 from coord.internal.tasks import gather
 from coord.tools.subtrees.walk_order import WalkOrder
 

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 import trio
 
-from coord import CREATOR_ACL, Client, in_hex
+from coord import CREATOR_ACL, Client
 from coord.tools.lock_listing import locks
 from coord.tools.subtrees.search_walk import SearchWalk
+from coord.wire.records import in_hex
 from recipes import CURATOR, KAZOO, Election, Layout, Lock, Once, Semaphore
 from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.test_views import hold, in_line, seen, several, want

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from trio.testing import MockClock
 
-from coord import in_hex
+from coord.wire.records import in_hex
 from recipes import Contender, Election, Lock
 from tests.integration.cli.conftest import Coord, Refused
 from tests.integration.cli.terminal import CTRL_C, Terminal

@@ -8,8 +8,8 @@ from contextlib import suppress
 
 import pytest
 
-from coord import ACL, Perms, blocking, in_hex
-from coord.wire.records import ANYONE
+from coord import ACL, Perms, blocking
+from coord.wire.records import ANYONE, in_hex
 from tests.integration.cli.conftest import Coord, Ran, Refused
 from tests.integration.cli.test_run_locked import begin, ended, in_line
 from tests.support.threaded_server import ThreadedServer

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord import owner_names
+from coord.client.compound_operations import owner_names
 from tests.support.waiting import until
 
 PRELUDE = """

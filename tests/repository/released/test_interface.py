@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+import coord
 from tests.repository.released.interface import RECORDS, incompatibilities, read_record, write_record
 from tests.repository.released.server_interface import PORTS_NEEDED
 from tests.support.servers import free_ports
@@ -90,3 +91,8 @@ def test_a_module_of_the_client_can_be_imported_first() -> None:
     """Its own imports must not ask `coord` for a name, which imports all public ones."""
     code = "import sys, coord.client.client; assert 'coord.public_names' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_undocumented_names_of_earlier_releases_can_still_be_imported() -> None:
+    names = ("Acquisition", "connect_string", "get_many", "in_hex", "read_many", "read_or_watch")
+    assert [name for name in names if not hasattr(coord, name)] == []

@@ -16,6 +16,7 @@ import trio
 import coord
 import recipes
 from coord import aio, blocking
+from coord.client.protocol.requests import check_path
 from coord.testing import embedded_server
 
 UNUSED = "127.0.0.1:1"
@@ -200,7 +201,7 @@ def test_a_subclass_of_a_client_keeps_its_flavor(world):
 def test_znode_names_never_change(text, name):
     """The names are stored, and processes of different versions must agree on them."""
     assert recipes.znode_name(text) == name
-    coord.check_path(f"/{name}", "create")
+    check_path(f"/{name}", "create")
 
 
 def test_znode_name_requires_a_string():

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 import coord
-from coord import Client, in_hex
+from coord import Client
 from coord.testing import EmbeddedServer, embedded_server
 from coord.tools.lock_listing import locks
 from coord.tools.lock_release import (
@@ -22,6 +22,7 @@ from coord.tools.lock_release import (
     unlock,
 )
 from coord.tools.lock_search import read_lock_status
+from coord.wire.records import in_hex
 from recipes import (
     CURATOR,
     CURATOR_LATCH,

@@ -11,8 +11,8 @@ import pytest
 import trio
 
 import coord
-from coord import ACL, Id, Perms, owner_names
-from coord.client.compound_operations import OWNER_NAMES_SECONDS, READS_IN_FLIGHT
+from coord import ACL, Id, Perms
+from coord.client.compound_operations import OWNER_NAMES_SECONDS, READS_IN_FLIGHT, owner_names
 from coord.config import Member
 from coord.errors import ErrorCode
 from coord.testing import EmbeddedEnsemble, embedded_ensemble, embedded_server

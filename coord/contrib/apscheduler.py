@@ -45,7 +45,8 @@ from coord.contrib.job_runs import (
     skipped_record,
     tolerance_ms,
 )
-from coord.contrib.run_history import INTERRUPTED, SHORT_DELAY_SECONDS, Record
+from coord.internal.run_history import SHORT_DELAY_SECONDS, Record
+from coord.internal.run_outcomes import INTERRUPTED
 from coord.retry import idempotent, is_transient
 from coord.values import Duration, seconds_of
 

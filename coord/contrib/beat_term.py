@@ -19,15 +19,9 @@ from typing import Final, Self
 
 from coord import CoordError, NodeExists, NoNode, Stat
 from coord.blocking import Client, Grant, fail_after
-from coord.contrib.beat_record import BeatRecord
-from coord.contrib.run_history import (
-    DONE,
-    FAILED,
+from coord.internal.beat_record import BeatRecord
+from coord.internal.run_history import (
     HISTORY,
-    INTERRUPTED,
-    RUNNING,
-    SKIPPED,
-    WAITING,
     History,
     Record,
     describe,
@@ -36,6 +30,7 @@ from coord.contrib.run_history import (
     skipped_range,
     worker_name,
 )
+from coord.internal.run_outcomes import DONE, FAILED, INTERRUPTED, RUNNING, SKIPPED, WAITING
 from coord.retry import Retry
 from coord.znode_names import znode_name
 

@@ -37,10 +37,10 @@ from kombu.utils.url import maybe_sanitize_url
 
 from coord import ConfigError, CoordError
 from coord.blocking import Client, Contender, Election, LeadershipLost, TooSlowError, connect, fail_after
-from coord.contrib.beat_record import BeatRecord
 from coord.contrib.beat_term import SKEW_SECONDS_MAX, TIMES_MAX, BeatTerm, ClockSkewError, Message
 from coord.contrib.configured_server import configured_server
-from coord.contrib.run_history import SHORT_DELAY_SECONDS
+from coord.internal.beat_record import BeatRecord
+from coord.internal.run_history import SHORT_DELAY_SECONDS
 
 logger = logging.getLogger("coord.contrib")
 

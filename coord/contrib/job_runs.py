@@ -23,13 +23,8 @@ from apscheduler.executors.base import run_job
 
 from coord import BadVersion, NodeExists, NoNode, aio
 from coord.contrib.due_times import DATES, DueTime, times_before
-from coord.contrib.run_history import (
-    DONE,
-    FAILED,
+from coord.internal.run_history import (
     HISTORY,
-    INTERRUPTED,
-    RUNNING,
-    SKIPPED,
     History,
     Record,
     describe,
@@ -38,6 +33,7 @@ from coord.contrib.run_history import (
     skipped_range,
     worker_name,
 )
+from coord.internal.run_outcomes import DONE, FAILED, INTERRUPTED, RUNNING, SKIPPED
 from coord.retry import Retry
 from coord.znode_names import znode_name
 

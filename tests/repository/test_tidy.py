@@ -55,7 +55,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "coord.aio": (*CLIENT_API, "coord.bridge"),
     "coord.contrib": ("coord", "coord.aio", "coord.blocking", *CLIENT_INTERNALS),
     "coord.web": ("coord.security",),
-    "coord.tools": (*CLIENT_API, "coord.client", "coord.contrib", "coord.security", "coord.wire"),
+    "coord.tools": (*CLIENT_API, "coord.client", "coord.security", "coord.wire"),
     "coord.console": (*CLIENT_API, "coord.tools", "coord.client", "coord.web", "coord.wire"),
     "coord.cli": (
         *(*CLIENT_API, "coord.__main__", "coord.client", "coord.console", "coord.web"),
@@ -206,6 +206,7 @@ def test_imports_follow_the_rules() -> None:
         ("coord.console.new", "coord.tools.new", True),
         ("coord.console.new", "coord.cli.new", False),
         ("coord.tools.new", "coord.cli.new", False),
+        ("coord.tools.new", "coord.contrib.new", False),
     ],
 )
 def test_rules_apply_to_whole_packages(name: str, target: str, allowed: bool) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple, Self
 
+from coord.internal.run_outcomes import RUNNING
 from coord.recipes.base.json_data import encode_json, parse_json_object
 from coord.recipes.errors import BadRecord
 
@@ -24,21 +25,8 @@ TROUBLES: Final = "troubles"
 COMMANDS: Final = ".orders"
 """The name of a znode next to the jobs that changes with each operator command. No job may have this name."""
 
-RUNNING: Final = "running"
-"""The outcome of a run whose end has not been recorded."""
-WAITING: Final = "waiting"
-"""The outcome of a failed run that will be retried."""
-DONE: Final = "done"
-FAILED: Final = "failed"
-INTERRUPTED: Final = "interrupted"
-"""The worker crashed or lost the job's lock before it recorded the end of the run."""
-SKIPPED: Final = "skipped"
-"""An operator abandoned the run, or the scheduled times were never started. `error` gives the reason."""
-
 RECORDS: Final = 100
 """How many records `RUNS` and `TROUBLES` each keep."""
-ERROR_MAX: Final = 300
-"""How many characters of an error message a record keeps."""
 
 
 class RunRecord(NamedTuple):

@@ -16,19 +16,8 @@ from functools import lru_cache
 from math import inf
 from typing import Final, NamedTuple
 
-from coord.recipes.timetables.layout import (
-    DONE,
-    ERROR_MAX,
-    FAILED,
-    INTERRUPTED,
-    RUNNING,
-    SKIPPED,
-    WAITING,
-    Command,
-    Cursor,
-    JobState,
-    RunRecord,
-)
+from coord.internal.run_outcomes import DONE, ERROR_MAX, FAILED, INTERRUPTED, RUNNING, SKIPPED, WAITING
+from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
 from coord.recipes.timetables.schedules import Schedule, latest_due_times, parse_schedule
 
 LATE_SECONDS: Final = 60

@@ -7,7 +7,7 @@ import threading
 from typing import Any
 
 from coord import blocking
-from coord.contrib.run_history import History, Record
+from coord.internal.run_history import History, Record
 from coord.znode_names import znode_name
 from tests.integration.browser.console_thread import NARROW, expect
 from tests.support.waiting import WAIT_SECONDS, wait_until

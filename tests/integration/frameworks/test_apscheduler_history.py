@@ -20,7 +20,7 @@ from apscheduler.schedulers.background import BackgroundScheduler
 from coord import Observer, blocking
 from coord.contrib.apscheduler import OnceExecutor, current_grant
 from coord.contrib.due_times import JobTimes
-from coord.contrib.run_history import History, Record, skipped_range
+from coord.internal.run_history import History, Record, skipped_range
 from coord.testing import ServerHandle
 from recipes import RunRecord
 from tests.support.waiting import WAIT_SECONDS, until, wait_until

@@ -11,8 +11,8 @@ import pytest
 
 from coord import RequestTooLarge
 from coord.blocking import Election, connect
-from coord.contrib.beat_record import BeatRecord
 from coord.contrib.beat_term import BeatTerm
+from coord.internal.beat_record import BeatRecord
 from coord.testing import server_in_thread
 
 LARGE = "x" * 1_100_000

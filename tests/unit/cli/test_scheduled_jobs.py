@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 import coord
-from coord.contrib.beat_record import BeatRecord
-from coord.contrib.run_history import History, Record
 from coord.formatting import local_time
+from coord.internal.beat_record import BeatRecord
+from coord.internal.run_history import History, Record
 from coord.recipes.timetables.layout import Cursor, JobState
 from coord.testing import embedded_server
 from coord.tools import scheduled_jobs

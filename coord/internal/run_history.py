@@ -1,8 +1,7 @@
 """The recent runs of one Celery beat schedule entry or APScheduler job, stored as JSON in one znode.
 
 docs/design/plugins.md ("Run history of the plugins") describes the format. `coord jobs` reads these records
-like those of coord's scheduler, `Timetable`, so they include its required fields and use its outcomes and
-`ERROR_MAX`. These definitions are repeated here because plugins may import only coord's public API.
+like those of coord's scheduler, `Timetable`, so they include its required fields and use its outcomes.
 """
 
 from __future__ import annotations
@@ -15,19 +14,13 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final, Self
 
-HISTORY: Final = "history"  # the name of the znode
+from coord.internal.run_outcomes import DONE, ERROR_MAX, FAILED, RUNNING, SKIPPED
 
-RUNNING: Final = "running"
-WAITING: Final = "waiting"
-DONE: Final = "done"
-FAILED: Final = "failed"
-INTERRUPTED: Final = "interrupted"
-SKIPPED: Final = "skipped"
+HISTORY: Final = "history"  # the name of the znode
 
 RECORDS: Final = 50
 """A history keeps this many recent records. Of the older records, it keeps this many that are running and
 this many that were unsuccessful."""
-ERROR_MAX: Final = 300
 SHORT_DELAY_SECONDS: Final = 60.0
 """A run still starts if an outage of coord or a failover has delayed it by at most this long."""
 

@@ -294,6 +294,6 @@ async def _report_errors(calls: PendingCalls, work: Callable[[], Awaitable[None]
     """Run `work`, and let all calls raise its error. An error in a system task would end the trio run."""
     try:
         await work()
-    except Exception as raised:
-        error = unwrap_group(raised) if isinstance(raised, ExceptionGroup) else raised
+    except* Exception as group:  # the group may also contain cancellations, which must propagate
+        error = unwrap_group(group)
         calls.fail(lambda: error, calls.newest)

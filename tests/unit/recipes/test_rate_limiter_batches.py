@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -196,6 +197,29 @@ async def test_every_caller_gets_an_error_and_the_limiter_works_afterwards(world
     await world.zk.set(f"{PATH}/state", b"")
     await limiter.acquire(2, timeout=1)
     assert await world.zk.children(f"{PATH}/waiters") == []
+
+
+async def test_an_error_that_coincides_with_the_cancellation_of_all_calls_does_not_end_the_trio_run(world):
+    limiter = RateLimiter(world.zk, PATH, 1, PERIOD, monotonic_only=True)
+    await limiter.acquire()
+    log, _ = await world.zk.get(f"{PATH}/state")
+
+    async def call():
+        with suppress(LayoutConflict):
+            await limiter.acquire()
+
+    for steps in range(15):
+        await world.zk.set(f"{PATH}/state", log)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(call)
+            await trio.sleep(PERIOD / 40)
+            await world.zk.set(f"{PATH}/state", b"foreign")
+            nursery.start_soon(call)  # a new call makes the process read the log
+            for _ in range(steps):
+                await trio.lowlevel.checkpoint()
+            nursery.cancel_scope.cancel()
+        await world.settle()
+        assert await world.zk.children(f"{PATH}/waiters") == []
 
 
 async def test_waiters_raise_when_their_client_is_closed(world):

@@ -45,10 +45,13 @@ class _View:
 
     async def follow_instances(self, changes: ServiceChanges) -> None:
         async for instances in changes:
+            previous = _by_id(self._registered)
             self._registered = instances
-            self._retained |= {
-                instance.id: instance for instance in instances if instance.id in self._retained
-            }
+            for instance in instances:
+                if instance.id not in previous:  # it has returned, so its next departure is real
+                    self._retained.pop(instance.id, None)
+                elif instance.id in self._retained:
+                    self._retained[instance.id] = instance
 
     async def follow_connection(self, session: LiveSession) -> None:
         while True:

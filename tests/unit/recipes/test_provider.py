@@ -107,6 +107,37 @@ async def test_instances_get_one_session_timeout_to_return_after_an_outage(autoj
             assert sorted(picks(provider, 4)) == list("aadd")
 
 
+async def test_an_instance_that_has_returned_after_an_outage_can_leave_at_once(autojump_clock):
+    async with open_world(1) as world:
+        await register(world.zk, "ab")
+        (member,) = world.members
+        async with ServiceProvider(member.zk, PATH, "web") as provider:
+            member.proxy.close()
+            await world.zk.delete_recursive(f"{PATH}/web")
+            await trio.sleep(3)
+            await reconnect(member)
+            await register(world.zk, "a")
+            await world.settle()
+            await world.zk.delete(f"{PATH}/web/a")
+            await world.settle()
+            assert picks(provider, 2) == "bb"
+
+
+async def test_an_instance_whose_old_session_outlasts_the_outage_gets_time_to_return(autojump_clock):
+    async with open_world(1) as world:
+        await register(world.zk, "ab")
+        (member,) = world.members
+        async with ServiceProvider(member.zk, PATH, "web") as provider:
+            member.proxy.close()
+            await trio.sleep(3)
+            await reconnect(member)
+            await world.zk.set(f"{PATH}/web/b", encode_instance(replace(INSTANCES["b"], enabled=False)))
+            await world.settle()
+            await world.zk.delete_recursive(f"{PATH}/web")
+            await world.settle()
+            assert picks(provider, 2) == "aa"  # the other instance has drained
+
+
 async def test_a_short_disconnection_retains_no_instance(autojump_clock):
     async with open_world(1) as world:
         await register(world.zk, "ab")

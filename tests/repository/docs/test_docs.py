@@ -285,7 +285,7 @@ SEARCHES = {
     "barrier": "howto/barriers",
     "service discovery": "howto/discovery",
     "cron": "howto/timetable",
-    "embedded": "howto/local",
+    "local server": "howto/local",
     "unlock": "howto/locks",
     "rolling upgrade": "howto/upgrades",
     "split brain": "howto/recovery",

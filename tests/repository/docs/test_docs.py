@@ -58,9 +58,7 @@ RUNNING = [
     for page in PAGES
     if name_of(page) not in ELSEWHERE and any(block.language in LANGUAGES for block in blocks(text_of(page)))
 ]
-IN_A_CHECKOUT = ("explanation-verification",)
-"""Pages whose commands are tests of coord, for those who have run `make test`."""
-ENSEMBLES = ("howto-upgrades", "explanation-verification")
+ENSEMBLES = ("howto-upgrades",)
 """Pages that start many processes."""
 
 
@@ -91,9 +89,7 @@ def environments(tmp_path_factory: pytest.TempPathFactory) -> Environments:
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(
-    "file", [pytest.param(page, id=name_of(page)) for page in RUNNING if name_of(page) not in IN_A_CHECKOUT]
-)
+@pytest.mark.parametrize("file", [pytest.param(page, id=name_of(page)) for page in RUNNING])
 def test_what_a_page_shows_is_so_for_its_readers(
     file: Path, hosts: str, environments: Environments, tmp_path: Path
 ) -> None:

@@ -1,16 +1,20 @@
 """Finds the parameters that the arguments of a decorated function's call belong to.
 
 A decorator that uses `functools.wraps` reports the signature of the function below it, even if it inserts an
-argument. Positional arguments then reach other parameters than that signature says. A call that could be
-shifted in this way passes its last positional argument by keyword, so that Python refuses it if it is.
+argument. Positional arguments then reach other parameters than that signature says. If a call could be
+shifted in this way, the decorator's source decides whether it is passed on or refused. If the source does not
+tell, the call passes its last positional argument by keyword, so that Python refuses it if it is shifted.
 """
 
 from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Collection
+from functools import cached_property
 from inspect import BoundArguments, Parameter, Signature
 from typing import Any, Final, NamedTuple
+
+from coord.recipes.base.wrapper_source import argument_shift
 
 ADVICE: Final = "pass the arguments by keyword, or put this decorator below the one that changes them"
 
@@ -37,6 +41,7 @@ class CallBinder:
     """Binds the calls of `fn`. The parameters in `needed` must get the values that `fn` will see."""
 
     def __init__(self, fn: Callable[..., Any], needed: Collection[str]) -> None:
+        self._fn = fn
         self._signature = inspect.signature(fn)
         self._is_wrapper = hasattr(fn, "__wrapped__")
         self._names = _positional_names(self._signature)
@@ -69,23 +74,34 @@ class CallBinder:
         bound.apply_defaults()
         return bound, call
 
+    @cached_property
+    def _shift(self) -> int | None:
+        return argument_shift(self._fn)
+
     def _may_be_shifted(self, call: Call) -> bool:
         given, remaining = self._names[: len(call.args)], self._names[len(call.args) :]
         if self._needed <= call.kwargs.keys() or (len(call.args) == 1 and given[:1] in (["self"], ["cls"])):
             return False
         has_room = remaining[0] not in call.kwargs if remaining else self._has_var_args
         may_drop_one = len(call.args) > len(self._outer_names) > 0 and self._outer_names[0] not in given
-        return has_room or may_drop_one
+        in_place = {
+            name for name, outer in zip(self._names, self._outer_names, strict=False) if name == outer
+        }
+        if not (has_room or may_drop_one) or self._needed <= in_place:
+            return False
+        if self._shift is not None:
+            return self._shift != 0
+        first = [name for name in self._names if name not in _RECEIVERS][:1]
+        return may_drop_one or not self._needed <= set(
+            first
+        )  # a program rarely locks on an inserted argument
 
     def _protect(self, call: Call) -> Call:
         last = len(call.args) - 1
-        if self._takes_keywords and len(self._outer_names) <= last < len(self._names):
+        if self._shift is None and self._takes_keywords and len(self._outer_names) <= last < len(self._names):
             name = self._names[last]
             if self._signature.parameters[name].kind is Parameter.POSITIONAL_OR_KEYWORD:
                 return Call(call.args[:last], {name: call.args[last], **call.kwargs}, name)
-        first = [name for name in self._names if name not in _RECEIVERS][:1]
-        if self._needed <= set(first):  # a program does not lock on the argument that a decorator inserts
-            return call
         raise TypeError(
             f"cannot tell which of the parameters {self._signature} the positional arguments reach, because "
             f"another decorator may change them: {ADVICE}"

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 from contextlib import contextmanager
 from datetime import UTC, date, datetime
-from functools import lru_cache, wraps
+from functools import lru_cache, partial, wraps
 from types import SimpleNamespace
 from uuid import UUID
 
@@ -259,7 +259,7 @@ def test_other_wrappers_that_change_the_arguments(zk):
         with pytest.raises(TypeError, match="keyword"):
             locked(wrapper)(13, "gift", *(["card"] if wrapper.__wrapped__ is pay_all else []))
     drops_one = wraps(refund)(lambda request, *args, **kwargs: refund(*args, **kwargs))
-    with pytest.raises(TypeError, match="'order'"):
+    with pytest.raises(TypeError, match="pass the arguments by keyword"):
         locked(drops_one)("request", 13)
 
 
@@ -293,3 +293,86 @@ def test_a_path_function_gets_the_arguments_that_it_names(zk, path):
         return held(zk)
 
     assert pay("me", 13) == pay(order=13, user="me") == ["/o/13"]
+
+
+def logged(fn):
+    @wraps(fn)
+    def wrapper(*args, **kwargs):
+        return args[-1], fn(*args, **kwargs)
+
+    return wrapper
+
+
+def positional_only(fn):
+    return wraps(fn)(lambda *args: (args[-1], fn(*args)))
+
+
+def with_other_names(fn):
+    return wraps(fn)(lambda who, what: (what, fn(who, what)))
+
+
+def with_last_argument(fn):
+    return wraps(fn)(lambda *args, **kwargs: (args[-1], fn(*args, "appended", **kwargs)))
+
+
+def indirect(fn, *inserted):
+    """Return a wrapper whose source does not show how it calls `fn`."""
+    return wraps(fn)(lambda *args, **kwargs: (args[-1], partial(fn, *inserted)(*args, **kwargs)))
+
+
+@pytest.mark.parametrize("decorator", [logged, positional_only, with_other_names, with_last_argument])
+@pytest.mark.parametrize(
+    "path", ["/o/{order}", lambda user, order, note: f"/o/{order}"], ids=["text", "function"]
+)
+def test_a_decorator_that_keeps_the_positions_gets_the_call_unchanged(zk, decorator, path):
+    @blocking.with_lock(zk, path)
+    @decorator
+    @transparent
+    def pay(user, order, note=""):
+        return held(zk)
+
+    assert pay("me", 13) == (13, ["/o/13"])
+
+
+def test_a_path_of_the_first_parameter_needs_no_moved_argument(zk):
+    @blocking.with_lock(zk, "/o/{order}")
+    @indirect
+    def pay(order, note=""):
+        return held(zk)
+
+    assert pay(13) == (13, ["/o/13"])
+
+
+@pytest.mark.parametrize("path", ["/o/{order}", "/o/{session}"])
+def test_a_shifted_call_is_refused_before_it_locks(zk, path):
+    @blocking.with_lock(zk, path)
+    @logged
+    @with_session
+    def pay(session, order, note=""):
+        pytest.fail("it ran")
+
+    with pytest.raises(TypeError, match="pass the arguments by keyword"):
+        pay(13, "gift")
+    assert zk.exists("/o") is None
+
+
+def test_the_arguments_before_an_inserted_one_can_form_the_path(zk):
+    def pay(user, order, session, note=""):
+        return held(zk)
+
+    wrapper = wraps(pay)(lambda user, order, *args: pay(user, order, "session", *args))
+    assert blocking.with_lock(zk, "/{user}/{order}")(wrapper)("me", 13, "gift") == ["/me/13"]
+
+
+def test_a_shift_that_the_source_does_not_show_keeps_the_function_from_running(zk):
+    def pay(session, order, note=""):
+        pytest.fail("it ran")
+
+    @wraps(pay)
+    def reassigns(*args, **kwargs):
+        args = ("session", *args)
+        return pay(*args, **kwargs)
+
+    for wrapper in (indirect(pay, "session"), reassigns):
+        with pytest.raises(TypeError, match="pass the arguments by keyword"):
+            blocking.with_lock(zk, "/o/{order}")(wrapper)(13, "gift")

@@ -34,6 +34,7 @@ from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.docstrings import FOR_ASYNCIO
 from coord.bridge.fast_path import keyword_checker
+from coord.bridge.iterables import fetch_query_sets
 from coord.bridge.portal import Portal
 from coord.bridge.proxied_names import is_instance
 from coord.bridge.proxy import (
@@ -263,6 +264,7 @@ class AsyncioSide(Side):
             channel = self if name in RECEIVE_METHODS else None
             if channel is not None and (unread := take_unread(channel)) is not END:
                 return unread
+            await fetch_query_sets(args, kwargs)
             real_args, real_kwargs = self._factory.unwrap_arguments(self._portal, original, args, kwargs)
             if make_request and accepts_keywords(kwargs):
                 request = make_request(self._real, *real_args, **real_kwargs)

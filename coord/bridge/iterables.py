@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import inspect
 import itertools
+import operator
 import os
+import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence, Sized
+from contextlib import contextmanager
 from types import GeneratorType
 from typing import Any, Final
 
@@ -26,7 +29,6 @@ iterable too, but must keep their type."""
 _SINGLE_VALUE_TYPES: Final = (str, bytes, bytearray, memoryview, os.PathLike, type)
 _COLLECTION_TYPES: Final = frozenset((list, tuple, set, frozenset, dict, range))
 _GENERATOR_TYPES: Final = (GeneratorType, map, filter)
-_ENDLESS_TYPES: Final = (itertools.count, itertools.cycle, itertools.repeat)
 
 
 def read_iterables(
@@ -46,16 +48,30 @@ def read_iterables(
             return value
         if isinstance(value, _GENERATOR_TYPES):
             return list(value)
-        if not is_own_function:
-            return _read_for_users_recipe(value)
-        if name in NESTED_PARAMETERS and isinstance(value, Mapping):
-            return {key: _copy(part) for key, part in value.items()}
-        return _copy(value) if name in ITERABLE_PARAMETERS else value
+        with _event_loop_hidden():
+            if not is_own_function:
+                _fill_cache(value)
+                return value
+            if name in NESTED_PARAMETERS and isinstance(value, Mapping):
+                return {key: _copy(part) for key, part in value.items()}
+            return _copy(value) if name in ITERABLE_PARAMETERS else value
 
     return (
         [read(name, value) for name, value in zip(positional_names(fn), args, strict=False)],
         {name: read(name, value) for name, value in kwargs.items()},
     )
+
+
+async def fetch_query_sets(args: Sequence[Any], kwargs: dict[str, Any]) -> None:
+    """Let each Django `QuerySet` fetch and keep its rows, on the task's database connection and without
+    blocking the event loop. Any other async iterable could be endless, or lose the items that are read."""
+    query_set = getattr(sys.modules.get("django.db.models.query"), "QuerySet", None)
+    if query_set is None or not hasattr(query_set, "__aiter__"):
+        return
+    for value in (*args, *kwargs.values()):
+        if isinstance(value, query_set):
+            async for _ in value:
+                pass
 
 
 def positional_names(fn: Callable[..., Any]) -> Iterator[str]:
@@ -79,14 +95,23 @@ def _copy(value: Any) -> Any:
     return dict(value) if isinstance(value, Mapping) else list(value)
 
 
-def _read_for_users_recipe(value: Any) -> Any:
-    """A wrapped recipe may need more from an argument than its items, as it does from a file or a model.
-    Only an object that has no other use is therefore replaced."""
-    if not isinstance(value, Iterable) or isinstance(value, (Container, *_ENDLESS_TYPES)) or callable(value):
-        return value
-    if isinstance(value, itertools.chain) or all(name.startswith("_") for name in dir(value)):
-        items = list(value)
-        return iter(items) if isinstance(value, Iterator) else items
-    if isinstance(value, Sized):
-        len(value)  # a lazy result, such as Django's `QuerySet`, fetches its rows and keeps them
-    return value
+def _fill_cache(value: Any) -> None:
+    """Make a lazy result, such as a Django `QuerySet`, fetch and keep its items. A wrapped recipe gets the
+    object itself, because it may use other attributes, read it later, or take only some of endless items."""
+    if isinstance(value, Iterable) and isinstance(value, Sized) and not isinstance(value, Container):
+        operator.length_hint(value)  # unlike `len`, it accepts an object that does not know its length
+
+
+@contextmanager
+def _event_loop_hidden() -> Iterator[None]:
+    """Django refuses to run a query in a running event loop, because other tasks could then share its
+    connection. No task runs during this block, and a synchronous call has no way to await the rows."""
+    events = sys.modules.get("asyncio.events")
+    if events is None or (loop := events._get_running_loop()) is None:
+        yield
+        return
+    try:
+        events._set_running_loop(None)
+        yield
+    finally:
+        events._set_running_loop(loop)

@@ -6,6 +6,7 @@ import io
 import itertools
 import re
 import threading
+import typing
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ import trio
 
 import coord
 from coord import aio, blocking
+from coord.bridge.exports import FUNCTIONS
 from coord.bridge.iterables import ITERABLE_PARAMETERS, NESTED_PARAMETERS
 from coord.bridge.proxied_classes import PROXIED_CLASSES, PUBLIC_NAMES, RECIPES
 from coord.proxy_markers import internal_members_of
@@ -58,6 +60,11 @@ class Query:
         return repr(list(self))
 
 
+class UnknownLength(Lazy):
+    def __len__(self):
+        raise TypeError("the length is unknown")
+
+
 class LazyMapping(Mapping):
     def __getitem__(self, key):
         return in_caller([1])
@@ -96,6 +103,10 @@ def chain(*items):
     return itertools.chain(Lazy(*items))
 
 
+def generate(*items):
+    yield from Lazy(*items)
+
+
 def islice(*items):
     return itertools.islice(Lazy(*items), None)
 
@@ -131,7 +142,7 @@ def test_mappings(zk, assignment):
     assert b'"0":[1]' in zk.get("/brokers/topics/orders")[0]
 
 
-@pytest.mark.parametrize("kind", [Lazy, Query, chain, islice])
+@pytest.mark.parametrize("kind", [Query, generate])
 def test_a_wrapped_recipe(zk, kind):
     recipe = blocking.wrap_recipe(Recipe)(zk, kind(1, 2))
     assert recipe.items == recipe.read(kind(1, 2)) == [1, 2]
@@ -146,6 +157,45 @@ def test_arguments_with_other_uses_are_not_replaced(zk):
         assert config.value is default
 
 
+def test_a_wrapped_recipe_takes_only_the_items_that_it_needs(zk):
+    """Each of these could be endless, or be used again by the caller."""
+    recipe = blocking.wrap_recipe(Recipe)(zk)
+    for iterator in (iter([0, 1]), itertools.chain([0], [1]), itertools.islice(itertools.count(), 2)):
+        assert [recipe.first(iterator), next(iterator)] == [0, 1]
+    for value in (Lazy(1), UnknownLength(), enumerate("ab")):
+        assert recipe.echo(value)[0] is value
+
+
+@pytest.mark.slow
+def test_django_runs_a_query_although_the_caller_is_an_event_loop(world):
+    from django.db.models import QuerySet
+    from django.utils.asyncio import async_unsafe
+
+    class Rows(QuerySet):
+        @async_unsafe
+        def _select(self):
+            self.thread = threading.current_thread()
+            return ["a"]
+
+        def _fetch_all(self):
+            self._result_cache = self._result_cache or self._select()
+
+    async def main():
+        async with aio.connect(world.hosts) as zk:
+            partitioner = aio.Partitioner(zk, "/parts", Rows())
+            partitioner.set_items(itertools.chain(Rows(), ["b"]))
+            assert sorted(partitioner.items) == ["a", "b"]
+            recipe = aio.wrap_recipe(Recipe)(zk, Rows())
+            assert recipe.items == await recipe.read(Rows()) == ["a"]
+            rows = Rows()
+            assert len(await aio.Queue(zk, "/queue").put_all(rows)) == 1
+            return rows.thread
+
+    thread = asyncio.run(main())
+    assert thread is not threading.current_thread(), "an async method has blocked the event loop"
+    assert thread.name != "coord portal"
+
+
 def test_text_is_not_taken_for_a_collection(zk):
     with pytest.raises(TypeError):
         blocking.Queue(zk, "/queue").put_all("text")
@@ -158,13 +208,32 @@ def test_the_result_of_a_callback_is_not_read(zk):
     assert query.rows is None
 
 
+ITERABLE_TYPES = r"Iterable|Iterator|Generator|Sequence|Collection|Mapping|Set|list|tuple|set|frozenset|dict"
+
+
+def iterable_types_in(annotation, namespace):
+    """Return the iterable types that an annotation names, also through aliases, but not for a callback."""
+    text = re.sub(r"Callable\[.*\]", "", str(annotation))
+    found = []
+    for word in re.findall(r"\w+", text):
+        if re.fullmatch(rf"(Mutable|Abstract)?({ITERABLE_TYPES})", word):
+            found.append(word)
+        elif typing.get_args(alias := namespace.get(word)):
+            found += iterable_types_in(alias, {})
+    return found
+
+
 def test_every_parameter_that_takes_an_iterable_is_listed():
-    functions = [PUBLIC_NAMES["connect"], PUBLIC_NAMES["watch_config"], *(cls.__init__ for cls in RECIPES)]
+    functions = [*(PUBLIC_NAMES[name] for name in FUNCTIONS), *(cls.__init__ for cls in RECIPES)]
     for cls in PROXIED_CLASSES:
         methods = inspect.getmembers(cls, inspect.isfunction)
         functions += [fn for name, fn in methods if name[0] != "_" and name not in internal_members_of(cls)]
+    iterable, nested = set(), set()
     for function in functions:
         for name, parameter in inspect.signature(function).parameters.items():
-            kinds = re.findall(r"Iterable|Sequence|Collection|Mapping|Hosts", str(parameter.annotation))
-            assert not kinds or name in ITERABLE_PARAMETERS, f"{function.__qualname__}({name})"
-            assert kinds[:2] != ["Mapping", "Sequence"] or name in NESTED_PARAMETERS
+            kinds = iterable_types_in(parameter.annotation, inspect.unwrap(function).__globals__)
+            if kinds:
+                iterable.add(name)
+            if kinds[1:] and kinds[0] in ("Mapping", "dict"):
+                nested.add(name)
+    assert (iterable, nested) == (ITERABLE_PARAMETERS, NESTED_PARAMETERS)

@@ -42,7 +42,14 @@ from coord.bridge.generator_task import GeneratorTask
 from coord.bridge.iterables import positional_names, read_iterables
 from coord.bridge.portal import Portal
 from coord.bridge.proxied_names import PROXIED
-from coord.bridge.rebinding import Binding, PortalClient, make_rebindable, refresh_bindings, shared_portal
+from coord.bridge.rebinding import (
+    Binding,
+    Placement,
+    PortalClient,
+    make_rebindable,
+    portal_of,
+    refresh_bindings,
+)
 from coord.callbacks import check_synchronous
 from coord.errors import NOT_PICKLABLE, ClientClosed
 from coord.fork_check import detect_fork
@@ -204,7 +211,8 @@ class Proxy:
 
     def __getattr__(self, name: str) -> Any:
         if name in ("_portal", "_real") and self._binding is not None:
-            setattr(self, name, value := self._binding.real() if name == "_real" else shared_portal())
+            value = self._binding.real() if name == "_real" else portal_of(self._binding.placements)
+            setattr(self, name, value)
             return value
         if name.startswith("_") or name in self._hidden_names:
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
@@ -215,9 +223,20 @@ class Proxy:
             attribute = self._factory.wrap(self._portal, real)
             if isinstance(attribute, Proxy):
                 if self._binding is not None:
-                    make_rebindable(attribute, lambda: getattr(self._real, name))
+                    make_rebindable(
+                        attribute, functools.partial(_real_attribute, self, name), self._binding.placements
+                    )
                 self._attribute_proxies[name] = attribute
         return attribute
+
+
+def _real_for(portal: Portal, value: object) -> object:
+    """Return the object that a proxy for `value` forwards to."""
+    return GeneratorTask(portal, value) if type(value) is AsyncGeneratorType else value
+
+
+def _real_attribute(owner: Proxy, name: str) -> object:
+    return _real_for(owner._portal, getattr(owner._real, name))
 
 
 def _original_of(proxy: Proxy) -> object:
@@ -265,7 +284,7 @@ class ProxyFactory:
         if cls is None:
             return tuple(self.wrap(portal, item) for item in value) if type(value) is tuple else value
         proxy = object.__new__(cls)
-        proxy._set_real(portal, GeneratorTask(portal, value) if type(value) is AsyncGeneratorType else value)
+        proxy._set_real(portal, _real_for(portal, value))
         return proxy
 
     def _class_of(self, value: Any) -> type[Proxy] | None:
@@ -442,7 +461,9 @@ class ProxyFactory:
 
         def construct(self: Proxy, *args: Any, **kwargs: Any) -> None:
             if original is LazyClient:
-                make_rebindable(self, functools.partial(PortalClient, LazyClient(*args, **kwargs)))
+                placement = Placement()
+                build = functools.partial(PortalClient, LazyClient(*args, **kwargs), placement)
+                make_rebindable(self, build, frozenset((placement,)))
                 return
             proxies = [arg for arg in (*args, *kwargs.values()) if isinstance(arg, Proxy)]
             if not proxies:
@@ -453,7 +474,8 @@ class ProxyFactory:
             proxies[0]._refresh_binding()
             if proxies[0]._binding and all(arg._binding and arg._factory is factory for arg in proxies):
                 arguments = read_iterables(init, args, kwargs, except_for=Proxy)
-                make_rebindable(self, factory._builder(original, *arguments))
+                placements = frozenset().union(*(arg._binding.placements for arg in proxies if arg._binding))
+                make_rebindable(self, factory._builder(original, *arguments, placements), placements)
                 return
             portal = proxies[0]._portal
             real_args, real_kwargs = factory.unwrap_arguments(portal, init, args, kwargs)
@@ -464,28 +486,30 @@ class ProxyFactory:
 
         return self._with_signature("__init__", init, construct)
 
-    def _builder(self, original: type, args: Sequence[Any], kwargs: dict[str, Any]) -> Callable[[], object]:
+    def _builder(
+        self, original: type, args: Sequence[Any], kwargs: dict[str, Any], placements: frozenset[Placement]
+    ) -> Callable[[], object]:
         """Return a function that constructs a recipe in the caller's thread, and can be called again."""
 
         def real(arg: Any) -> Any:  # only a callback starts the portal
             if isinstance(arg, Proxy):
                 return arg._real
-            return self.unwrap(shared_portal(), arg) if callable(arg) else arg
+            return self.unwrap(portal_of(placements), arg) if callable(arg) else arg
 
         args = [list(arg) if isinstance(arg, Iterator) else arg for arg in args]
         kwargs = {name: list(arg) if isinstance(arg, Iterator) else arg for name, arg in kwargs.items()}
         return lambda: original(*map(real, args), **{name: real(arg) for name, arg in kwargs.items()})
 
-    def wrap_function(self, original: Callable[..., Any], portal_of: Callable[[], Portal]) -> Any:
+    def wrap_function(self, original: Callable[..., Any], default: Callable[[], Portal]) -> Any:
         """Wrap a function that creates an object in the trio thread, such as `connect`. The wrapper uses the
-        portal of a proxy among its arguments, or else `portal_of()`."""
+        portal of a proxy among its arguments, or else `default()`."""
 
         def function(*args: Any, **kwargs: Any) -> Any:
             refresh_bindings()
             argument_portal = next(
                 (arg._portal for arg in (*args, *kwargs.values()) if isinstance(arg, Proxy)), None
             )
-            portal = argument_portal or portal_of()
+            portal = argument_portal or default()
             real_args, real_kwargs = self.unwrap_arguments(portal, original, args, kwargs)
             make = functools.partial(original, *real_args, **real_kwargs)
             proxy = self.wrap(portal, portal.call_sync(make))

@@ -3,6 +3,7 @@
 Such a proxy is *rebindable*: its slots `_portal` and `_real` may be empty, and `Proxy.__getattr__` then fills
 them from its `Binding`. All rebindable proxies share one portal, which starts when the first of them is used.
 Their slots are emptied in a forked child, and when that portal closes, as those of `coord.testing` do.
+`coord.testing.redirect` moves one client and its recipes to another portal, through their `Placement`.
 A proxy calls `refresh_bindings` before each call, because not every fork or exit is announced in time.
 """
 
@@ -10,8 +11,8 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from contextvars import Context
 from typing import Any, Final
 from weakref import WeakSet, WeakValueDictionary
@@ -43,17 +44,6 @@ def _on_closed(portal: Portal) -> None:
         _abandon_portal()
 
 
-def restart_lazy_clients() -> None:
-    """Close the sessions of all lazy clients, and bind them to the default portal at their next use."""
-    detect_fork()
-    portal = _shared.get("portal")
-    if portal is not None and portal.is_usable:
-        for proxy in _live_proxies():
-            if isinstance(client := proxy._binding.built.get("real"), PortalClient):
-                portal.call(client.retire)
-    _unbind_all()
-
-
 def refresh_bindings() -> None:
     """Empty the proxies if their portal belongs to the parent process, or if an exit handler needs them after
     the portal has closed. Daemon threads must not take new locks then, so they do not cause that."""
@@ -67,11 +57,58 @@ def _runs_exit_handlers() -> bool:
     return threading.current_thread() is threading.main_thread() and not sys.is_finalizing()
 
 
+class Placement:
+    """Says in which portal one lazy client and its recipes live."""
+
+    def __init__(self) -> None:
+        self.own_portal: Portal | None = None
+
+    @property
+    def has_own_portal(self) -> bool:
+        return self.own_portal is not None and self.own_portal.is_usable
+
+    def portal(self) -> Portal:
+        return self.own_portal if self.own_portal and self.has_own_portal else shared_portal()
+
+    @contextmanager
+    def moved_to(self, portal: Portal) -> Iterator[None]:
+        """Use `portal` during the block. The client and its recipes start afresh at both of its ends."""
+        previous = self.own_portal
+        try:
+            self._restart_in(portal)
+            yield
+        finally:
+            self._restart_in(previous)
+
+    def _restart_in(self, portal: Portal | None) -> None:
+        detect_fork()
+        proxies = [proxy for proxy in _live_proxies() if self in proxy._binding.placements]
+        try:
+            for proxy in proxies:
+                if isinstance(client := proxy._binding.built.get("real"), PortalClient):
+                    client.retire()
+        finally:
+            self.own_portal = portal
+            _unbind_each(proxies)
+
+
+def portal_of(placements: Iterable[Placement]) -> Portal:
+    """Return the portal for an object that uses the clients of `placements`."""
+    portal, *others = {placement.portal() for placement in placements}
+    if others:
+        raise ValueError(
+            "this recipe has several clients, and only some are redirected: redirect all of them"
+        )
+    return portal
+
+
 class Binding:
     """The real object of one proxy in this process, which `build` constructs."""
 
-    def __init__(self, build: Callable[[], object]) -> None:
+    def __init__(self, build: Callable[[], object], placements: frozenset[Placement]) -> None:
         self._build = build
+        self.placements: Final = placements
+        """One for each lazy client that the object uses."""
         self.built: Final[dict[str, object]] = {}
 
     def real(self) -> object:
@@ -81,12 +118,14 @@ class Binding:
 class PortalClient(LazyClient):
     """A lazy client for one portal. Any thread can reach its connection, as the fast path requires."""
 
-    def __init__(self, template: LazyClient) -> None:
+    def __init__(self, template: LazyClient, placement: Placement) -> None:
         vars(self).update(vars(template))
         self._running = trio.lowlevel.RunVar("client", None)  # a restart can stay in the same trio run
         self.template: Final = template
         """Keeps the settings for later portals. It shares `_options` with this client."""
+        self.placement: Final = placement
         self._client: Client | None = None
+        self._portal: Portal | None = None
         self._block: Block[Client] | None = None
 
     def set_hosts(self, hosts: Hosts) -> None:
@@ -94,7 +133,7 @@ class PortalClient(LazyClient):
         self.template.hosts = self.hosts
 
     def _current(self) -> Client:
-        return self._client or shared_portal().call_sync(self._start)
+        return self._client or self.placement.portal().call_sync(self._start)
 
     def _start(self) -> Client:
         if self._client is None:  # another thread may have been faster
@@ -104,18 +143,19 @@ class PortalClient(LazyClient):
 
     def _enter_block(self, client: Client) -> None:
         """When the portal closes, it marks the grants of the clients in its blocks as lost."""
-        self._block = Block(shared_portal(), lambda: nullcontext(client))
+        self._portal = self.placement.portal()
+        self._block = Block(self._portal, lambda: nullcontext(client))
         self._block.enter()
 
-    async def retire(self) -> None:
+    def retire(self) -> None:
         """Close the client, and remove it from a portal that keeps running."""
-        await self.aclose()
-        if self._block is not None:
+        if self._block is not None and self._portal is not None and self._portal.is_usable:
+            self._portal.call(self.aclose)
             self._block.exit(None)
 
 
-def make_rebindable(proxy: Any, build: Callable[[], object]) -> None:
-    _unbind(proxy, Binding(build))
+def make_rebindable(proxy: Any, build: Callable[[], object], placements: frozenset[Placement]) -> None:
+    _unbind(proxy, Binding(build, placements))
     proxy._real = proxy._binding.real()  # at once, so that invalid arguments raise in the constructor
     _proxies[id(proxy)] = proxy
 
@@ -132,17 +172,28 @@ def _live_proxies() -> list[Any]:
 
 
 def _abandon_portal() -> None:
-    """Empty the proxies, because their portal has closed or belongs to the parent process."""
-    if (portal := _shared.get("portal")) is not None:
-        for block in portal.blocks:
-            if isinstance(block, Block):
-                block.caller.has_ended = True  # it no longer counts for reentrancy
-    _unbind_all()
-
-
-def _unbind_all() -> None:
+    """Empty the proxies of the shared portal, because it has closed or belongs to the parent process."""
+    proxies = [proxy for proxy in _live_proxies() if not _has_own_portal(proxy._binding)]
+    own_portals = {placement.own_portal for proxy in proxies for placement in proxy._binding.placements}
+    for portal in {_shared.get("portal"), *own_portals}:
+        if portal is not None and not portal.is_usable:
+            _forget_blocks(portal)
     _shared.pop("portal", None)
-    for proxy in _live_proxies():
+    _unbind_each(proxies)
+
+
+def _forget_blocks(portal: Portal) -> None:
+    for block in portal.blocks:
+        if isinstance(block, Block):
+            block.caller.has_ended = True  # it no longer counts for reentrancy
+
+
+def _has_own_portal(binding: Binding) -> bool:
+    return all(placement.has_own_portal for placement in binding.placements)
+
+
+def _unbind_each(proxies: list[Any]) -> None:
+    for proxy in proxies:
         blocks, attributes = proxy._blocks, proxy._attribute_proxies
         _unbind(proxy, proxy._binding)
         # A child may still leave its parent's blocks, and must not mistake one of its own for them.

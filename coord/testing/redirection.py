@@ -7,8 +7,9 @@ from contextlib import contextmanager
 from typing import Any
 
 from coord import LazyClient
+from coord.bridge.portal import default_portal
 from coord.bridge.proxy import Proxy
-from coord.bridge.rebinding import PortalClient, restart_lazy_clients
+from coord.bridge.rebinding import PortalClient
 from coord.client.connection.hosts import Hosts
 
 
@@ -19,17 +20,13 @@ def redirect(zk: object, hosts: Hosts, **options: Any) -> Iterator[None]:
     `hosts` replaces the whole connect string, including its chroot. `options` replace those of the
     constructor, as in ``tls=None``. The block has a session of its own, which is closed at its end.
 
-    With `coord.blocking` and `coord.aio`, every `LazyClient` of the process starts afresh when the block
-    begins and when it ends, as it does after a fork: it loses its session, and its recipes are reset.
+    With `coord.blocking` and `coord.aio`, `zk` starts afresh when the block begins and when it ends, as it
+    does after a fork: it loses its session, and its recipes are reset. Other clients are not affected.
     """
     real = zk._real if isinstance(zk, Proxy) else zk
     if isinstance(real, PortalClient):
-        try:
-            with real.template._redirected(hosts, options):
-                restart_lazy_clients()
-                yield
-        finally:
-            restart_lazy_clients()
+        with real.template._redirected(hosts, options), real.placement.moved_to(default_portal()):
+            yield
     elif isinstance(real, LazyClient):
         with real._redirected(hosts, options):
             yield

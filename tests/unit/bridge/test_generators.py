@@ -66,6 +66,13 @@ def test_an_attribute_keeps_its_position(table):
     assert [next(table.stream) for _ in range(3)] == [0, 1, 2]
 
 
+def test_an_attribute_of_a_lazy_clients_recipe_releases_its_lock(world):
+    with blocking.LazyClient(world.hosts) as zk:
+        table = blocking.wrap_recipe(Table)(zk)
+        assert [next(table.stream), *table.stream] == [0, 1, 2]
+        assert zk.ephemerals() == []
+
+
 def test_closing_or_dropping_it_releases_the_lock(zk, table):
     with closing(table.rows()) as rows:
         next(rows)

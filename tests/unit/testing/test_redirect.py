@@ -97,3 +97,45 @@ def test_mistakes_change_nothing(coord_server):
     with pytest.raises(coord.BadArguments, match="hosts must be"), redirect(zk, coord_server):
         pytest.fail("it is no connect string")
     assert zk.hosts == UNUSED
+
+
+def test_other_lazy_clients_keep_their_sessions_and_locks(coord_server):
+    other = blocking.LazyClient(coord_server.connect_string)
+    with blocking.Lock(other, "/lock") as grant:
+        with redirect(zk, coord_server.connect_string):
+            pay(13)
+        with server_in_thread() as server, redirect(zk, server.connect_string):
+            pay(13)
+            assert other.ephemerals() == [grant.path]
+        assert coord_server.sessions() == (other.session.id,)
+        assert not grant.lost
+
+
+class Pair:
+    def __init__(self, first, second):
+        self._clients = first, second
+
+    async def sessions(self):
+        for client in self._clients:
+            await client.exists("/")
+        return {client.session.id for client in self._clients}
+
+
+def test_a_recipe_of_two_clients_needs_both_on_one_portal(coord_server):
+    first, second = (blocking.LazyClient(coord_server.connect_string) for _ in range(2))
+    pair = blocking.wrap_recipe(Pair)(first, second)
+    assert pair.sessions() == set(coord_server.sessions())
+    with server_in_thread() as server, redirect(second, server.connect_string):
+        with pytest.raises(ValueError, match="redirect all"):
+            pair.sessions()
+        with redirect(first, server.connect_string):
+            assert pair.sessions() == set(server.sessions())
+    assert pair.sessions() == set(coord_server.sessions())
+
+
+def test_the_end_of_another_clients_server_leaves_the_session_open(coord_server):
+    with redirect(zk, coord_server.connect_string):
+        zk.create("/mine", ephemeral=True)
+        with server_in_thread() as server:
+            assert blocking.LazyClient(server.connect_string).exists("/mine") is None
+        assert zk.ephemerals() == ["/mine"]

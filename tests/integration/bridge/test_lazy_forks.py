@@ -147,6 +147,11 @@ async def async_block():
 def attribute():
     assert timetable.identifier.endswith(f":{os.getpid()}")
 
+def session():
+    live = zk.session
+    zk.exists("/")  # a process that exits during its handshake cannot close the session
+    assert live.id != parent
+
 def racing_threads():
     create = lambda: zk.create("/node", ephemeral=True, sequential=True)
     threads = [threading.Thread(target=create) for _ in range(4)]
@@ -164,7 +169,7 @@ def plain_client_first():
 block_in_asyncio = lambda: asyncio.run(async_block())
 for first_use in (
     *(lambda: pay(13), block, block_in_asyncio, attribute, racing_threads, plain_client_first),
-    *(lambda: zk.session, lambda: lock.acquire().release(), lambda: trio.run(trio_zk.exists, "/")),
+    *(session, lambda: lock.acquire().release(), lambda: trio.run(trio_zk.exists, "/")),
 ):
     with lock as grant:
         parent = grant.session_id

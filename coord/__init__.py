@@ -36,7 +36,7 @@ def __getattr__(name: str) -> Any:
     if "__all__" in names:  # otherwise that module is still being imported, and needs a submodule
         globals().update({key: value for key, value in names.items() if key == "__all__" or key[:2] != "__"})
     if name not in globals():
-        raise import_module("coord.usage_hints").missing_name_error(__name__, name, "coord.recipes")
+        raise import_module("coord.internal.usage_hints").missing_name_error(__name__, name, "coord.recipes")
     return globals()[name]
 
 

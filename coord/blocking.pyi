@@ -22,7 +22,7 @@ from coord.recipes.base.grant import OwnZnode
 from coord.recipes.kafka.records import Replicas
 from coord.recipes.lock import OnLoss
 from coord.recipes.caches.tree import Change
-from coord.values import Duration
+from coord.internal.values import Duration
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])

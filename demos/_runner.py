@@ -45,7 +45,7 @@ from typing import IO, Final, NamedTuple
 import trio
 from trio_util import AsyncValue
 
-from coord.child_python import child_environment, module_command
+from coord.internal.child_python import child_environment, module_command
 
 ACTOR: Final = "actor"
 """The first argument of a process that is an actor."""

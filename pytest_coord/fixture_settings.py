@@ -60,7 +60,7 @@ def capture_logs() -> Iterator[None]:
     """Add the log of servers and clients, with all fields, to the report of a failed test."""
     import logging
 
-    from coord.logs import InlineFieldsHandler
+    from coord.internal.logs import InlineFieldsHandler
 
     loggers = [logging.getLogger(name) for name in ("coord", "recipes")]
     handler = InlineFieldsHandler()

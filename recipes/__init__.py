@@ -44,7 +44,7 @@ from coord.recipes import (
     # Primitives for your own recipes
     Retry, EphemeralNode, ContenderQueue,
 )
-from coord.usage_hints import missing_name_error as _missing_name_error
+from coord.internal.usage_hints import missing_name_error as _missing_name_error
 
 __all__ = [
     # Locks, semaphores and leases

@@ -48,9 +48,9 @@ from coord.bridge.proxy import (
     return_self,
     take_unread,
 )
-from coord.callbacks import call_async, check_async
+from coord.internal.callbacks import call_async, check_async
+from coord.internal.usage_hints import WITH_HINT
 from coord.recipes.base.acquire import Acquirable, AcquireContext
-from coord.usage_hints import WITH_HINT
 
 T = TypeVar("T")
 

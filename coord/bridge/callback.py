@@ -21,8 +21,8 @@ import trio
 from coord.bridge.block import ensure_grants
 from coord.bridge.calls import INTERRUPT_GRACE_SECONDS, STOP_WARNING_SECONDS, current_call
 from coord.bridge.portal import Portal
+from coord.internal.urgent_warning import warn
 from coord.recipes.base.reentrancy import called_by
-from coord.urgent_warning import warn
 
 logger = logging.getLogger("coord.bridge")
 

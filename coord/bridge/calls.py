@@ -24,7 +24,7 @@ from typing import Any, Final, Generic, Protocol, Self, TypeVar
 import trio
 
 from coord.errors import ClientClosed, CoordError
-from coord.urgent_warning import warn
+from coord.internal.urgent_warning import warn
 
 logger = logging.getLogger("coord.bridge")
 

@@ -20,7 +20,7 @@ import trio
 from coord.bridge.calls import TaskCall
 from coord.bridge.portal import Portal
 from coord.errors import ClientClosed
-from coord.proxy_markers import internal_members
+from coord.internal.proxy_markers import internal_members
 
 
 @internal_members("abandon", "ended", "generator", "lose_grants", "task")

@@ -45,9 +45,9 @@ from coord.bridge import fast_path
 from coord.bridge.calls import CallFuture, CancellableCall, TaskCall
 from coord.bridge.fast_path import FastCall
 from coord.errors import ClientClosed, ForkedClient
-from coord.fork_check import call_after_fork, detect_fork
-from coord.signal_safe import Inbox, call_locked
-from coord.urgent_warning import warn
+from coord.internal.fork_check import call_after_fork, detect_fork
+from coord.internal.signal_safe import Inbox, call_locked
+from coord.internal.urgent_warning import warn
 
 logger = logging.getLogger("coord.bridge")
 

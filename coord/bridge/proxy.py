@@ -11,7 +11,7 @@ follows:
   of a held lock or leadership) does. Plain values are returned unchanged. Arguments are unwrapped,
   iterables are read, and user callbacks are adapted.
 
-The decorators in `coord.proxy_markers` say which members are hidden, and which callbacks are awaited.
+The decorators in `coord.internal.proxy_markers` say which members are hidden and which callbacks are awaited.
 
 Synopsis::
 
@@ -50,13 +50,13 @@ from coord.bridge.rebinding import (
     portal_of,
     refresh_bindings,
 )
-from coord.callbacks import check_synchronous
 from coord.errors import NOT_PICKLABLE, ClientClosed
-from coord.fork_check import detect_fork
-from coord.proxy_markers import async_callbacks_of, internal_members_of
+from coord.internal.callbacks import check_synchronous
+from coord.internal.fork_check import detect_fork
+from coord.internal.proxy_markers import async_callbacks_of, internal_members_of
+from coord.internal.usage_hints import invalid_watch_error
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.fence import FencedTransaction
-from coord.usage_hints import invalid_watch_error
 
 TRIO_PACKAGES: Final = frozenset(("coord", "recipes", "trio", "trio_util", "contextlib", "builtins"))
 """Context managers and iterators from these packages need a proxy. All others belong to the user."""

@@ -23,7 +23,7 @@ from coord import Client, LazyClient
 from coord.bridge.block import Block
 from coord.bridge.portal import Portal, default_portal
 from coord.client.connection.hosts import Hosts
-from coord.fork_check import call_after_fork, detect_fork
+from coord.internal.fork_check import call_after_fork, detect_fork
 
 _proxies: Final[WeakValueDictionary[int, Any]] = WeakValueDictionary()  # the rebindable proxies, by id
 _shared: Final[dict[str, Portal]] = {}  # their portal; `setdefault` gives racing threads the same value

@@ -22,7 +22,7 @@ from coord import recipes
 from coord.bridge.proxied_classes import PROXIED_CLASSES, PUBLIC_NAMES, RECIPES
 from coord.bridge.proxy import MAPPING_METHODS
 from coord.bridge.thread_grants import gives_grants
-from coord.proxy_markers import internal_members_of
+from coord.internal.proxy_markers import internal_members_of
 
 TARGET: Final = Path(__file__).parent.parent / "blocking.pyi"
 
@@ -51,7 +51,7 @@ from coord.recipes.base.grant import OwnZnode
 from coord.recipes.kafka.records import Replicas
 from coord.recipes.lock import OnLoss
 from coord.recipes.caches.tree import Change
-from coord.values import Duration
+from coord.internal.values import Duration
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])

@@ -28,7 +28,7 @@ from coord.bridge.portal import Portal
 from coord.bridge.proxied_names import is_instance
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_deadlines import Cancelled
-from coord.callbacks import not_synchronous
+from coord.internal.callbacks import not_synchronous
 from coord.recipes.base.exit_status import in_job
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ import trio
 
 from coord.bridge.calls import TooSlowError
 from coord.bridge.portal import Portal, default_portal
-from coord.values import Duration, seconds_of
+from coord.internal.values import Duration, seconds_of
 
 
 class Cancelled(BaseException):

@@ -37,7 +37,7 @@ from coord.bridge.proxied_names import RECIPE_MODULES
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_innermost_block
 from coord.errors import ClientClosed
-from coord.proxy_markers import is_grant_method
+from coord.internal.proxy_markers import is_grant_method
 from coord.recipes.base.timeouts import timeout_seconds
 from coord.recipes.errors import GrantLost
 

@@ -62,15 +62,15 @@ from coord.bridge.proxy import (
 )
 from coord.bridge.thread_callback import ThreadCallback, thread_state
 from coord.bridge.thread_deadlines import Cancelled, Timeout, earliest_deadline, has_deadline
-from coord.callbacks import check_synchronous
+from coord.internal.callbacks import check_synchronous
+from coord.internal.tasks import background_task
+from coord.internal.urgent_warning import warn
+from coord.internal.usage_hints import ASYNC_WITH_HINT
+from coord.internal.values import Duration
 from coord.recipes.base.attempts import CONTENTION_SECONDS, contention_of, one_attempt
-from coord.recipes.base.background_task import background_task
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.reentrancy import runs_event_loop
 from coord.recipes.base.timeouts import timeout_seconds
-from coord.urgent_warning import warn
-from coord.usage_hints import ASYNC_WITH_HINT
-from coord.values import Duration
 
 T = TypeVar("T")
 

@@ -28,7 +28,7 @@ from coord.cli.completion import complete_path
 from coord.cli.job import Job
 from coord.cli.runner import Target, run_job
 from coord.cli.static_help import EPILOG, version_line
-from coord.text_files import is_placeholder
+from coord.internal.text_files import is_placeholder
 from coord.tools import formats
 from coord.tools.command_io import Content
 from coord.tools.tls import tls_settings_from

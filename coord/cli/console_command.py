@@ -77,7 +77,7 @@ async def _serve(
 ) -> None:
     try:
         from coord.console.app import open_console
-        from coord.listening import listen
+        from coord.internal.listening import listen
         from coord.web.http_server import serve_http
     except ModuleNotFoundError as error:
         if (error.name or "").startswith("coord"):

@@ -17,7 +17,7 @@ from coord.cli.command_line import cli, path_argument
 from coord.cli.completion import complete_path
 from coord.cli.job import Job, long_running, with_client
 from coord.cli.output_file import OWNER_ONLY, output_file
-from coord.formatting import format_size
+from coord.internal.formatting import format_size
 from coord.tools.command_io import Output
 from coord.tools.results import Message, Note
 from coord.tools.server_queries import count_watches

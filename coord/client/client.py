@@ -56,10 +56,10 @@ from coord.client.protocol.requests import (
 from coord.client.protocol.session import Session
 from coord.client.watching import Events, Node, States, Watch
 from coord.errors import AuthFailed, BadArguments
-from coord.fork_check import detect_fork
+from coord.internal.fork_check import detect_fork
+from coord.internal.usage_hints import AsyncWithOnly
+from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.security.tls_settings import TlsSettings
-from coord.usage_hints import AsyncWithOnly
-from coord.values import Duration, bytes_of, seconds_of
 from coord.wire.records import (
     ACL,
     GetACLReply,

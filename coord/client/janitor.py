@@ -25,7 +25,7 @@ from coord.client.connection.session_guard import LiveSession
 from coord.client.protocol.calls import SessionState
 from coord.client.protocol.requests import check_path
 from coord.errors import ClientClosed, ConnectionLost, CoordError, NoNode, NotReadOnly, SessionExpired
-from coord.proxy_markers import internal_members
+from coord.internal.proxy_markers import internal_members
 from coord.wire.paths import join
 from coord.wire.records import Stat
 

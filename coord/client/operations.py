@@ -39,8 +39,8 @@ from coord.errors import (
     NotReadOnly,
     error_of,
 )
-from coord.usage_hints import invalid_watch_error
-from coord.values import Duration
+from coord.internal.usage_hints import invalid_watch_error
+from coord.internal.values import Duration
 from coord.wire.fast_client import pack_delete, pack_path_watch, pack_set_data, read_data_stat, read_stat
 from coord.wire.jute import Reader, pack_buffer, pack_int
 from coord.wire.paths import join, parent_of

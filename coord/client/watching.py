@@ -39,8 +39,8 @@ from coord.client.protocol.calls import Call
 from coord.client.protocol.requests import Chroot
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import BadArguments, SessionExpired
-from coord.proxy_markers import internal_members
-from coord.usage_hints import AsyncWithOnly
+from coord.internal.proxy_markers import internal_members
+from coord.internal.usage_hints import AsyncWithOnly
 from coord.wire.records import REPLY_HEADER_BYTES, AddWatchMode, AddWatchRequest, Op, Stat, WatcherEvent
 
 E = TypeVar("E")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from coord.config.key_parser import Notes
 from coord.errors import ConfigError
-from coord.text_files import SAVE_AS_UTF_8, decode_text
+from coord.internal.text_files import SAVE_AS_UTF_8, decode_text
 
 
 def read_text(path: Path) -> str:

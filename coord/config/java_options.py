@@ -36,7 +36,7 @@ from coord.config.security_keys import (
 from coord.config.settings import Config
 from coord.config.zookeeper_keys import KAFKA_CLIENT_KEYS, PREFIX, UNENFORCED, WITHOUT_EFFECT
 from coord.errors import ConfigError
-from coord.text_files import is_placeholder, is_utf_16
+from coord.internal.text_files import is_placeholder, is_utf_16
 
 _OPTION = re.compile(
     r"""(?:(?<![^\s"'=])[-\u2010-\u2015\u2212]+[Dd]\s*|-D(?=[\w.]+=))([\w.-]+)(?:=["']?([^\s"'\\]*))?"""

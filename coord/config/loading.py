@@ -29,8 +29,8 @@ from coord.config.security_keys import IGNORED, strictest
 from coord.config.settings import Config
 from coord.config.values import stray_characters
 from coord.errors import ConfigError
+from coord.internal.text_files import has_invalid_utf_8, is_placeholder, is_utf_16
 from coord.limits import MEMBER_SECRET_BYTES_MIN
-from coord.text_files import has_invalid_utf_8, is_placeholder, is_utf_16
 
 _LOG = logging.getLogger("coord.config")
 

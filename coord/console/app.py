@@ -49,7 +49,7 @@ from coord.console.subtrees import export, import_endpoint
 from coord.console.writes import set_acl_endpoint
 from coord.console.znode_history import history_endpoint
 from coord.console.znodes import ChildListCache, count_descendants, read_children, read_table, read_znode
-from coord.recipes.base.background_task import background_task
+from coord.internal.tasks import background_task
 
 INDEX_PAGE: Final = "index.html"
 CACHE_FOREVER: Final = {"cache-control": "public, max-age=31536000, immutable"}

@@ -17,7 +17,7 @@ from starlette.types import Receive, Scope, Send
 
 from coord import Watch
 from coord.console.errors import to_api_error
-from coord.recipes.base.background_task import background_task
+from coord.internal.tasks import background_task
 from coord.tools.results import Note, Result
 from coord.web.disconnects import cancel_on_disconnect
 

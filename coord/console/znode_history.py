@@ -17,13 +17,13 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from coord import NoNode
-from coord.child_python import child_environment, module_command
 from coord.client.connection.hosts import parse_connect_string
 from coord.console.arguments import get_str
 from coord.console.endpoints import REQUEST_TIMEOUT_SECONDS, Console, Endpoint
 from coord.console.errors import ApiError
 from coord.console.streaming import Emit, StreamedResponse
 from coord.console.writes import identities_of
+from coord.internal.child_python import child_environment, module_command
 
 HISTORY_MODULE: Final = "coord.operating.backups.znode_history"
 

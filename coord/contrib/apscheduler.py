@@ -45,10 +45,10 @@ from coord.contrib.job_runs import (
     skipped_record,
     tolerance_ms,
 )
+from coord.internal.retry import idempotent, is_transient
 from coord.internal.run_history import SHORT_DELAY_SECONDS, Record
 from coord.internal.run_outcomes import INTERRUPTED
-from coord.retry import idempotent, is_transient
-from coord.values import Duration, seconds_of
+from coord.internal.values import Duration, seconds_of
 
 DAY_SECONDS: Final = 86400.0
 BACKLOG_MAX: Final = 100

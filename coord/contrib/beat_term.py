@@ -20,6 +20,7 @@ from typing import Final, Self
 from coord import CoordError, NodeExists, NoNode, Stat
 from coord.blocking import Client, Grant, fail_after
 from coord.internal.beat_record import BeatRecord
+from coord.internal.retry import Retry
 from coord.internal.run_history import (
     HISTORY,
     History,
@@ -31,8 +32,7 @@ from coord.internal.run_history import (
     worker_name,
 )
 from coord.internal.run_outcomes import DONE, FAILED, INTERRUPTED, RUNNING, SKIPPED, WAITING
-from coord.retry import Retry
-from coord.znode_names import znode_name
+from coord.internal.znode_names import znode_name
 
 logger = logging.getLogger("coord.contrib")
 

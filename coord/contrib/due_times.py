@@ -22,7 +22,7 @@ from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
-from coord.znode_names import znode_name
+from coord.internal.znode_names import znode_name
 
 try:
     from apscheduler.triggers.calendarinterval import CalendarIntervalTrigger

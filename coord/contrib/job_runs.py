@@ -23,6 +23,7 @@ from apscheduler.executors.base import run_job
 
 from coord import BadVersion, NodeExists, NoNode, aio
 from coord.contrib.due_times import DATES, DueTime, times_before
+from coord.internal.retry import Retry
 from coord.internal.run_history import (
     HISTORY,
     History,
@@ -34,8 +35,7 @@ from coord.internal.run_history import (
     worker_name,
 )
 from coord.internal.run_outcomes import DONE, FAILED, INTERRUPTED, RUNNING, SKIPPED
-from coord.retry import Retry
-from coord.znode_names import znode_name
+from coord.internal.znode_names import znode_name
 
 try:
     from apscheduler.executors.base import run_coroutine_job

@@ -33,7 +33,7 @@ from starlette.requests import HTTPConnection
 from coord import aio, blocking
 from coord.client.connection.hosts import Hosts, connect_string
 from coord.contrib.configured_server import configured_server
-from coord.values import Duration, seconds_of
+from coord.internal.values import Duration, seconds_of
 
 THREAD_SECONDS: Final = 10.0
 """How long the first threaded endpoint waits for its own client, once the asyncio client is connected."""

@@ -31,8 +31,8 @@ from torch.distributed.elastic.rendezvous.dynamic_rendezvous import RendezvousBa
 from coord import BadVersion, NodeExists, NoNode
 from coord.blocking import Client, Lock, Party, TooSlowError, connect, fail_after
 from coord.contrib.configured_server import configured_server
-from coord.retry import Retry
-from coord.znode_names import znode_name
+from coord.internal.retry import Retry
+from coord.internal.znode_names import znode_name
 
 T = TypeVar("T")
 

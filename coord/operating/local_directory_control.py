@@ -15,8 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.local_directory import AUTOSTART_MARKER, STARTING, unmark_local
-from coord.logs import fields
+from coord.internal.local_directory import AUTOSTART_MARKER, STARTING, unmark_local
+from coord.internal.logs import fields
 from coord.storage.files import DirectoryInUse, lock_directory
 from coord.storage.permissions import inherit_owner, open_private
 

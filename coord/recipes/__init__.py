@@ -66,7 +66,8 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from coord import CoordError
-from coord.lazy_imports import import_on_first_use
+from coord.internal.lazy_imports import import_on_first_use
+from coord.internal.usage_hints import missing_name_error
 from coord.recipes.errors import (
     BadEntry,
     BarrierLost,
@@ -86,9 +87,10 @@ from coord.recipes.errors import (
 )
 from coord.recipes.errors import BadRecord as BadRecord
 from coord.recipes.lazy_names import MODULES, NAMES_BY_MODULE, load
-from coord.usage_hints import missing_name_error
 
 if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
+    from coord.internal.retry import Retry
+    from coord.internal.znode_names import znode_name
     from coord.recipes.barrier import Barrier
     from coord.recipes.base.contender_names import CURATOR, CURATOR_LATCH, KAZOO, KAZOO_SHALLOW, Kind, Layout
     from coord.recipes.base.contender_queue import Contender
@@ -125,8 +127,6 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.timetables.layout import RunRecord
     from coord.recipes.timetables.run import Run
     from coord.recipes.timetables.timetable import JobStatus, Timetable
-    from coord.retry import Retry
-    from coord.znode_names import znode_name
 
 RECIPE_ERRORS: Final = (
     *(CoordError, BadEntry, BadRecord),

@@ -23,10 +23,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from coord import ACL, Client, NoAuth, NodeExists, NoNode, NotReadOnly
+from coord.internal.retry import Retry, idempotent
 from coord.recipes.base.attempts import allows_attempts
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
-from coord.retry import Retry, idempotent
 
 
 class Barrier:

@@ -29,14 +29,14 @@ import trio
 from trio_util import AsyncValue
 
 from coord import Client, Node, NoNode, Stat
-from coord.callbacks import check_synchronous
 from coord.errors import NOT_PICKLABLE
-from coord.proxy_markers import internal_members
+from coord.internal.callbacks import check_synchronous
+from coord.internal.proxy_markers import internal_members
+from coord.internal.tasks import background_task
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
-from coord.recipes.base.background_task import background_task
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
-from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 

@@ -30,12 +30,12 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 import trio
 
 from coord import BadVersion, Client, NodeExists, NoNode, SessionExpired, Stat, States, Watch
-from coord.callbacks import check_synchronous
 from coord.client.compound_operations import read_or_watch
+from coord.internal.callbacks import check_synchronous
+from coord.internal.retry import Retry, idempotent
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LayoutConflict, OutcomeUnknown
-from coord.retry import Retry, idempotent
 
 N = TypeVar("N", int, float)
 

@@ -16,14 +16,14 @@ from typing import Any, TypeVar, cast
 from uuid import UUID
 
 from coord import Client
-from coord.callbacks import check_synchronous
+from coord.internal.callbacks import check_synchronous
+from coord.internal.znode_names import znode_name
 from coord.recipes.base.call_binding import ADVICE, Call, CallBinder
 from coord.recipes.base.names import checked_path
 from coord.recipes.lock import Lock
 from coord.recipes.semaphore.declared_limit import DeclaredLimit
 from coord.recipes.semaphore.layout import whole_number
 from coord.recipes.semaphore.semaphore import Semaphore
-from coord.znode_names import znode_name
 
 F = TypeVar("F", bound=Callable[..., Any])
 

@@ -62,7 +62,9 @@ from coord import (
 )
 from coord.client.compound_operations import get_many, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
-from coord.proxy_markers import returns_grant
+from coord.internal.proxy_markers import returns_grant
+from coord.internal.retry import Retry
+from coord.internal.values import Duration, bytes_of
 from coord.recipes.base.acquire import SharedContextManager, acquire_method
 from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant
@@ -70,8 +72,6 @@ from coord.recipes.base.names import checked_name, stripped_path
 from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BarrierLost, MemberNameTaken
-from coord.retry import Retry
-from coord.values import Duration, bytes_of
 
 READY: Final = "ready"
 

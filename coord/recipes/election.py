@@ -39,16 +39,16 @@ from typing import Final, TypeVar
 import trio
 
 from coord import ACL, Client, CoordError, Loss, SessionExpired, States, Watch
-from coord.callbacks import AsyncFunction
-from coord.proxy_markers import async_callbacks, returns_grant
+from coord.internal.callbacks import AsyncFunction
+from coord.internal.proxy_markers import async_callbacks, returns_grant
+from coord.internal.retry import is_transient
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import allows_attempts, end_attempt
 from coord.recipes.base.contender_names import KAZOO, ContenderName, Layout
 from coord.recipes.base.contender_queue import Contender, ContenderQueue
 from coord.recipes.base.grant import REVOKE, Grant
 from coord.recipes.errors import GrantLost, LeadershipLost
 from coord.recipes.lock import Lock, OnLoss
-from coord.retry import is_transient
-from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 

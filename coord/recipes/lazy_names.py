@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from coord.lazy_imports import import_on_first_use
+from coord.internal.lazy_imports import import_on_first_use
 
 NAMES_BY_MODULE: Final = {
     "coord.recipes.barrier": "Barrier",
@@ -47,8 +47,8 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.timetables.layout": "RunRecord",
     "coord.recipes.timetables.run": "Run",
     "coord.recipes.timetables.timetable": "JobStatus Timetable",
-    "coord.retry": "Retry",
-    "coord.znode_names": "znode_name",
+    "coord.internal.retry": "Retry",
+    "coord.internal.znode_names": "znode_name",
 }
 
 MODULES: Final = {name: module for module, names in NAMES_BY_MODULE.items() for name in names.split()}

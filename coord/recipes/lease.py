@@ -27,14 +27,14 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple, TypeVar
 
 from coord import BadVersion, Client, NodeExists, NoNode, Stat
+from coord.internal.retry import idempotent
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.json_data import parse_json
 from coord.recipes.base.names import stripped_path
 from coord.recipes.errors import BadRecord, LockLost
 from coord.recipes.lock import Lock
-from coord.retry import idempotent
-from coord.values import Duration, seconds_of
 
 VERSION: Final = 1
 HOLDER: Final = "lease_holder"

@@ -35,7 +35,8 @@ from typing import Final, Literal
 import trio
 
 from coord import ACL, Client, Loss, States, Watch
-from coord.proxy_markers import returns_grant
+from coord.internal.proxy_markers import returns_grant
+from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.acquire import Acquirable, acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
 from coord.recipes.base.contender_queue import Contender, ContenderQueue, describe_holders
@@ -44,7 +45,6 @@ from coord.recipes.base.overload import enforce_in_queue
 from coord.recipes.base.reentrancy import Claim, is_grant_deadline, qualified_path
 from coord.recipes.base.timeouts import LongWait, WaitLimit, checked_timeout
 from coord.recipes.errors import GrantLost, LockLost
-from coord.values import Duration, bytes_of, seconds_of
 
 OnLoss = Literal["raise", "move_on"]
 

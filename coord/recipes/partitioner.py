@@ -41,10 +41,11 @@ from uuid import uuid4
 import trio
 
 from coord import Client, GetChildren, Loss, SessionExpired, SessionState, States
-from coord.callbacks import AsyncFunction
 from coord.client.compound_operations import read_many
-from coord.proxy_markers import async_callbacks
-from coord.recipes.base.background_task import unwrap_group
+from coord.internal.callbacks import AsyncFunction
+from coord.internal.proxy_markers import async_callbacks
+from coord.internal.tasks import unwrap_group
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.contender_names import KAZOO, KAZOO_SHALLOW
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.names import checked_name, invalid_name, stripped_path
@@ -53,7 +54,6 @@ from coord.recipes.lock import Lock
 from coord.recipes.member_tracker import MemberTracker
 from coord.recipes.party.layout import is_named_shallow_member
 from coord.recipes.party.party import Party
-from coord.values import Duration, seconds_of
 from coord.wire.paths import is_valid_name
 
 logger = logging.getLogger("recipes")

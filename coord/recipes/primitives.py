@@ -9,13 +9,13 @@ from typing import Self
 from trio_util import AsyncBool
 
 from coord import ACL, Client, CoordError, NodeExists
-from coord.proxy_markers import returns_grant
+from coord.internal.proxy_markers import returns_grant
+from coord.internal.values import Duration, bytes_of
 from coord.recipes.base import ephemeral_node
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_queue import Contender
 from coord.recipes.base.grant import Grant
 from coord.recipes.read_write_lock import ReadWriteLock
-from coord.values import Duration, bytes_of
 
 
 class _Node(ephemeral_node.EphemeralNode):

@@ -12,12 +12,12 @@ import time
 import trio
 
 from coord import Client
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import check_client, check_permits_not_false
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import WaitLimit
 from coord.recipes.rates.dispatcher import Dispatcher
 from coord.recipes.rates.permit_log import Settings
-from coord.values import Duration, seconds_of
 
 
 class RateLimiter:

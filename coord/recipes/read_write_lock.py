@@ -28,7 +28,9 @@ from typing import Any, Final
 from uuid import uuid4
 
 from coord import ACL, Client, Loss, NodeExists, NoNode, SessionExpired
-from coord.proxy_markers import returns_grant
+from coord.internal.proxy_markers import returns_grant
+from coord.internal.retry import Retry
+from coord.internal.values import Duration
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout, downgraded_name
 from coord.recipes.base.contender_queue import Contender
@@ -36,8 +38,6 @@ from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import WaitLimit
 from coord.recipes.lock import Lock, OnLoss, check_options
-from coord.retry import Retry
-from coord.values import Duration
 
 
 class ReadLock(Lock):

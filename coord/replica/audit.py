@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from coord.errors import ErrorCode, ProtocolError
-from coord.logs import one_line
+from coord.internal.logs import one_line
 from coord.state.writes import Change
 from coord.wire.log_entry import Identities, Request
 from coord.wire.records import (

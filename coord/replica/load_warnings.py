@@ -7,7 +7,7 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.request_parts import parts_of
 from coord.state.quotas import Quota
 from coord.wire.log_entry import Batch

@@ -14,7 +14,7 @@ from collections.abc import Container, Hashable
 from dataclasses import dataclass
 from typing import Final
 
-from coord.logs import fields
+from coord.internal.logs import fields
 
 REPEAT_INTERVAL_MS: Final = 60_000
 """The interval at which a message that still applies is logged again."""

@@ -37,6 +37,7 @@ from typing import TYPE_CHECKING, Literal
 
 from coord.config import Config
 from coord.errors import ProtocolError
+from coord.internal.logs import fields
 from coord.limits import (
     APPLIED_BYTES_PER_CHANGE,
     APPLIED_BYTES_PER_ITERATION,
@@ -44,7 +45,6 @@ from coord.limits import (
     LARGE_ENTRY_BYTES,
     REPORT_INTERVAL_TICKS,
 )
-from coord.logs import fields
 from coord.replica.audit import Audit
 from coord.replica.clients.connected_clients import ConnectedClients
 from coord.replica.clients.connection import Connection

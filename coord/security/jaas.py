@@ -13,7 +13,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple, NoReturn
 
 from coord.errors import ConfigError
-from coord.text_files import is_placeholder
+from coord.internal.text_files import is_placeholder
 
 USER_PREFIX: Final = "user_"
 _FLAGS: Final = ("required", "requisite", "sufficient", "optional")

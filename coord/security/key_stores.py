@@ -23,6 +23,7 @@ from tempfile import NamedTemporaryFile
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord.errors import ConfigError, how_to_install
+from coord.internal.text_files import SAVE_AS_UTF_8, decode_text, is_utf_16
 from coord.security.certificates import (
     der_sequence,
     format_distinguished_name,
@@ -35,7 +36,6 @@ from coord.security.certificates import (
 )
 from coord.security.tls_settings import Store, StoreKind, TlsSettings
 from coord.security.tls_settings import kind_of as kind_of
-from coord.text_files import SAVE_AS_UTF_8, decode_text, is_utf_16
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes

@@ -19,8 +19,8 @@ from typing import Final
 
 import trio
 
-from coord.local_directory import PROCESSES, ProcessFileName, pid_namespace
-from coord.logs import fields
+from coord.internal.local_directory import PROCESSES, ProcessFileName, pid_namespace
+from coord.internal.logs import fields
 from coord.replica.interfaces import UNIX_SOCKET_HOST
 from coord.replica.replica import Replica
 from coord.server.network.selector import READ, SocketSelector

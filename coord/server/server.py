@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from coord.config import Config
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica import iteration
 from coord.replica.audit import Audit
 from coord.replica.members.deployment import addresses_in, former_at_start

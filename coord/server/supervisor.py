@@ -26,8 +26,8 @@ from typing import Final
 import trio
 
 from coord.config import Config
+from coord.internal.logs import fields
 from coord.internal.tasks import leaf_exceptions
-from coord.logs import fields
 from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.server.backoff import Backoff
 from coord.server.disk.free_space import free_bytes, reclaim_space

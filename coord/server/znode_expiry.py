@@ -13,7 +13,7 @@ import math
 from dataclasses import dataclass
 from typing import Final
 
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.log_throttle import LogThrottle
 from coord.replica.replica import Replica
 from coord.server.log_ages import LogAges

@@ -21,9 +21,9 @@ from pathlib import Path
 from struct import Struct
 from typing import Final, NamedTuple
 
-from coord.formatting import utc_time
+from coord.internal.formatting import utc_time
+from coord.internal.text_files import compression_format
 from coord.storage.files import SYNC_CHUNK_BYTES, StorageDamaged, UnknownFormat, wrap_read_errors
-from coord.text_files import compression_format
 
 MAGIC: Final = b"coord backup "
 VERSION: Final = 1

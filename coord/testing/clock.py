@@ -12,7 +12,7 @@ from math import inf
 import trio
 from trio.testing import MockClock
 
-from coord.values import Duration, seconds_of
+from coord.internal.values import Duration, seconds_of
 
 
 async def advance(seconds: Duration) -> None:

@@ -28,6 +28,7 @@ import trio
 from coord import LiveSession
 from coord.bridge.proxy import Proxy
 from coord.config import Config
+from coord.internal.values import Duration, seconds_of
 from coord.operating.hooks import server_with_hooks
 from coord.server.disk.writer import MemoryDisk
 from coord.server.environment import Environment
@@ -36,7 +37,6 @@ from coord.server.server import Server
 from coord.storage.log import MemoryLog
 from coord.testing.clock import WallClock, advance
 from coord.testing.faults import HOST, Gate, GatedSocket, Partition, Port
-from coord.values import Duration, seconds_of
 from coord.wire.records import in_hex
 
 EXPIRY_TICKS_LATE = 2

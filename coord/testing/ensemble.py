@@ -18,6 +18,7 @@ import trio
 
 from coord.config import Config
 from coord.config.values import Member
+from coord.internal.values import Duration
 from coord.server.network.selector import SocketSelector
 from coord.testing.clock import advance
 from coord.testing.embedded import (
@@ -29,7 +30,6 @@ from coord.testing.embedded import (
     session_id_of,
 )
 from coord.testing.faults import HOST, Gate, GatedStream, Partition, Port
-from coord.values import Duration
 
 POLL_SECONDS = 0.005
 TICK_SECONDS = 0.5

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import trio
 
+from coord.internal.values import Duration, seconds_of
 from coord.operating.commands.ensemble import (
     LocalMember,
     Status,
@@ -21,7 +22,6 @@ from coord.operating.commands.ensemble import (
     status_of,
     stop_process,
 )
-from coord.values import Duration, seconds_of
 
 ENSEMBLE_START_SECONDS = 60.0
 POLL_SECONDS = 0.05

@@ -19,10 +19,10 @@ from trio.testing import MockClock
 import coord
 from coord.bridge.calls import CallFuture
 from coord.bridge.portal import Portal, as_default
+from coord.internal.values import Duration, seconds_of
 from coord.testing.embedded import EmbeddedServer, embedded_server, lose_grants, session_id_of
 from coord.testing.ensemble import EmbeddedEnsemble, EmbeddedMember, embedded_ensemble
 from coord.testing.faults import HOST, Partition
-from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 

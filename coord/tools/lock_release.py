@@ -19,11 +19,11 @@ from typing import Any, Final
 import trio
 
 from coord import Client, CoordError, NoNode
+from coord.internal.retry import Retry, idempotent
 from coord.recipes import CURATOR, Kind
 from coord.recipes.base.contender_names import parse_contender
 from coord.recipes.base.grant import REVOKE
 from coord.recipes.semaphore.layout import is_named_like_permit
-from coord.retry import Retry, idempotent
 from coord.tools.command_io import Output
 from coord.tools.lock_search import read_lock_status, why_not_a_lock
 from coord.tools.lock_status import ContenderStatus, LockStatus

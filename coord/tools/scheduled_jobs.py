@@ -20,11 +20,11 @@ from urllib.parse import unquote
 
 from coord import Client, GetChildren, GetData, NoNode, Stat
 from coord.client.compound_operations import read_many
-from coord.formatting import local_time
 from coord.internal.beat_record import BeatRecord
+from coord.internal.formatting import local_time
+from coord.internal.logs import one_line
 from coord.internal.run_history import HISTORY, History, milliseconds
 from coord.internal.run_outcomes import DONE, FAILED, RUNNING, WAITING
-from coord.logs import one_line
 from coord.recipes import JobStatus, RunRecord, Timetable
 from coord.recipes.base.contender_names import at_front, parse_contenders
 from coord.recipes.base.json_data import parse_json_object

@@ -33,8 +33,8 @@ from hypercorn.trio.tcp_server import TCPServer
 from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import ConnectionState
 
+from coord.internal.listening import unmap_ipv4
 from coord.limits import FILES_RESERVED
-from coord.listening import unmap_ipv4
 
 log = logging.getLogger("coord.web")
 

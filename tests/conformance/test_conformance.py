@@ -20,7 +20,7 @@ import pytest
 
 import recipes
 from coord.bridge import proxied_classes
-from coord.proxy_markers import internal_members_of
+from coord.internal.proxy_markers import internal_members_of
 from coord.recipes.base.attempts import contention_of
 from tests.conformance import adapters
 from tests.conformance.checks import Rule

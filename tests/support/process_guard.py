@@ -19,7 +19,7 @@ from multiprocessing.process import BaseProcess
 
 import pytest
 
-from coord.child_python import module_command
+from coord.internal.child_python import module_command
 from coord.server.disk import background_process
 from tests.support.forking.forked_process import ForkedProcess
 from tests.support.servers import Flavour, chosen_flavour

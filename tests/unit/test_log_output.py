@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from coord import log_output
-from coord.log_output import QueuedOutput, wait_while_progressing
+from coord.internal import log_output
+from coord.internal.log_output import QueuedOutput, wait_while_progressing
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 CAPACITY = 100_000

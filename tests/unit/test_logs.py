@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from coord.logs import InlineFieldsHandler, JsonFormatter, TextFormatter, fields
+from coord.internal.logs import InlineFieldsHandler, JsonFormatter, TextFormatter, fields
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 import pytest
 
 from coord import BadVersion, ClientClosed, ConnectionLost, NoNode, RequestTooLarge, SessionExpired
-from coord.retry import Retry, idempotent
+from coord.internal.retry import Retry, idempotent
 from recipes import OutcomeUnknown
 
 

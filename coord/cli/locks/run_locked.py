@@ -40,6 +40,7 @@ from coord.cli.locks.supervisor import (
     print_error,
 )
 from coord.client.protocol.requests import check_path
+from coord.internal.tasks import background_task
 from coord.recipes import (
     KAZOO,
     Election,
@@ -50,7 +51,6 @@ from coord.recipes import (
     LockLost,
     ReadWriteLock,
 )
-from coord.recipes.base.background_task import background_task
 from coord.recipes.election import PAUSE_SECONDS
 from coord.tools import tls
 from coord.tools.command_io import Output

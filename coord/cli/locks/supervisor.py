@@ -30,10 +30,10 @@ from typing import Any, Final, NamedTuple, Self
 import click
 import trio
 
-from coord.child_python import script_command
 from coord.cli.job import ExitWith
 from coord.cli.locks import watchdog
 from coord.cli.locks.deadline import Deadlines
+from coord.internal.child_python import script_command
 
 NOT_EXECUTABLE: Final = 126
 NOT_FOUND: Final = 127

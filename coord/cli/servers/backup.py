@@ -13,7 +13,7 @@ import trio
 from coord import Client, ConnectionLost, CoordError, NoAuth, OperationTimeout, ThrottledOp, Unimplemented
 from coord.cli.output_file import OWNER_ONLY, output_file
 from coord.client.backup import BackupPull
-from coord.formatting import format_size, local_time, utc_time
+from coord.internal.formatting import format_size, local_time, utc_time
 from coord.state.snapshot_codec import SnapshotScanner
 from coord.storage.backup_file import BackupReader
 from coord.tools.command_io import Output

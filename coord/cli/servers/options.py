@@ -27,7 +27,7 @@ from coord import (
 from coord.cli.command_line import cli, content_from, stat_option, wants_json, watch_option
 from coord.cli.job import Job, long_running, with_client, with_root_client, with_servers
 from coord.cli.static_help import version_line
-from coord.text_files import decode_text
+from coord.internal.text_files import decode_text
 from coord.tools import server_queries
 from coord.tools.command_io import Content, Output
 from coord.tools.results import DataResult, Message, Note

@@ -21,7 +21,7 @@ import click
 import trio
 
 from coord.cli.output import write_bytes
-from coord.text_files import NOT_UTF_8, decode_text, has_invalid_utf_8
+from coord.internal.text_files import NOT_UTF_8, decode_text, has_invalid_utf_8
 from coord.tools.command_io import InputUnreadable
 
 

@@ -32,13 +32,13 @@ from coord.cli.locks.supervisor import (
 )
 from coord.client.compound_operations import owner_names
 from coord.client.protocol.requests import check_path
+from coord.internal.retry import Retry
+from coord.internal.tasks import background_task
 from coord.recipes import Run
-from coord.recipes.base.background_task import background_task
 from coord.recipes.timetables.layout import JobState
 from coord.recipes.timetables.planning import Job, is_settled
 from coord.recipes.timetables.schedules import Schedule, latest_due_times
 from coord.recipes.timetables.worker import ClockSkewError, JobWorker, Worker, WorkerClock, time_limit_error
-from coord.retry import Retry
 from coord.tools.command_io import Output
 from coord.tools.formats import printable
 

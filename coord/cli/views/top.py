@@ -19,7 +19,7 @@ from rich.text import Text
 
 from coord.cli.views.screen import Screen
 from coord.client.connection.hosts import Host, servers_in
-from coord.recipes.base.background_task import background_task
+from coord.internal.tasks import background_task
 from coord.tools.command_io import Output
 from coord.tools.results import Message, Note
 from coord.tools.server_queries import query_status

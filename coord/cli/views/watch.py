@@ -27,8 +27,7 @@ from coord import (
     SessionState,
     WatchEvent,
 )
-from coord.internal.tasks import gather
-from coord.recipes.base.background_task import background_task, unwrap_group
+from coord.internal.tasks import background_task, gather, unwrap_group
 from coord.tools.command_io import Output
 from coord.tools.formats import printable
 from coord.tools.results import data_json

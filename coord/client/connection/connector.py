@@ -56,10 +56,10 @@ from coord.errors import (
     SessionExpired,
     error_of,
 )
-from coord.fork_check import this_process
+from coord.internal.fork_check import this_process
+from coord.internal.signal_safe import Scheduler, current_scheduler
 from coord.internal.tasks import sole_exception
-from coord.signal_safe import Scheduler, current_scheduler
-from coord.urgent_warning import warn
+from coord.internal.urgent_warning import warn
 from coord.wire.client_names import name_of_process
 from coord.wire.records import Op, in_hex
 

@@ -33,7 +33,7 @@ from weakref import WeakSet
 
 import trio
 
-from coord.fork_check import this_process
+from coord.internal.fork_check import this_process
 
 PEEK_BYTES: Final = 64 * 1024
 """Longer replies are always read by the trio thread."""

@@ -27,7 +27,7 @@ import trio
 
 from coord.client.local import local_server
 from coord.errors import BadArguments, LocalServerFailed, how_to_install
-from coord.local_directory import CannotServe
+from coord.internal.local_directory import CannotServe
 
 logger = logging.getLogger("coord.client")
 

@@ -44,9 +44,9 @@ from trio_util import AsyncValue
 from coord.client.protocol.calls import SessionHandle, SessionState
 from coord.client.protocol.session import Session
 from coord.errors import ForkedClient, SessionExpired
-from coord.fork_check import this_process
-from coord.proxy_markers import internal_members
-from coord.signal_safe import Scheduler, call_locked, current_scheduler
+from coord.internal.fork_check import this_process
+from coord.internal.proxy_markers import internal_members
+from coord.internal.signal_safe import Scheduler, call_locked, current_scheduler
 from coord.wire.records import in_hex
 
 _CLOCK_PAIRS: Final = (("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"), ("CLOCK_MONOTONIC_RAW", "CLOCK_UPTIME_RAW"))

@@ -23,8 +23,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
-from coord.child_python import child_environment, module_command
-from coord.local_directory import (
+from coord.internal.child_python import child_environment, module_command
+from coord.internal.local_directory import (
     AUTOSTART_MARKER,
     BUSY,
     SERVING,

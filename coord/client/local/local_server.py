@@ -12,7 +12,7 @@ from typing import Final
 import trio
 
 from coord.errors import BadArguments
-from coord.local_directory import connect_in, peer_credentials
+from coord.internal.local_directory import connect_in, peer_credentials
 
 PREFIX: Final = "local:"
 POLL_SECONDS: Final = 0.02  # between connection attempts while another program starts the server

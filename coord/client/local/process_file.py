@@ -12,8 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 from threading import RLock
 
-from coord.local_directory import PROCESSES, ProcessFileName, pid_namespace
-from coord.signal_safe import call_locked
+from coord.internal.local_directory import PROCESSES, ProcessFileName, pid_namespace
+from coord.internal.signal_safe import call_locked
 
 
 class ProcessFile:

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from coord.errors import BadArguments
+from coord.internal.values import Duration, seconds_of
 from coord.limits import TTL_MS_MAX
-from coord.values import Duration, seconds_of
 from coord.wire.paths import is_valid, validation_error
 from coord.wire.records import (
     ACL,

@@ -19,8 +19,8 @@ import trio
 from coord.config import Config
 from coord.config.settings import AdminSettings
 from coord.errors import ConfigError, how_to_install
-from coord.listening import listen
-from coord.logs import fields
+from coord.internal.listening import listen
+from coord.internal.logs import fields
 from coord.operating.monitoring.server_view import ServerView
 from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.server.backoff import Backoff

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from coord.errors import CoordError
-from coord.formatting import local_time
+from coord.internal.formatting import local_time
 from coord.state.machine import Machine
 from coord.storage import snapshots
 from coord.storage.damaged_log import read_segments

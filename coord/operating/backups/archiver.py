@@ -16,7 +16,7 @@ from typing import Final
 import trio
 
 from coord.config import Config
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.replica import Replica
 from coord.server.disk import background_process
 from coord.server.disk.writer import Disk

@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 import trio
 
 from coord.errors import CoordError, ErrorCode
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.interfaces import ConnectionPhase
 from coord.replica.replica import Replica
 from coord.server.disk.background_process import ForkedStream

@@ -24,9 +24,9 @@ from typing import NamedTuple
 
 import trio
 
-from coord.child_python import child_environment, module_command
 from coord.config.loading import load_config
 from coord.errors import ConfigError
+from coord.internal.child_python import child_environment, module_command
 from coord.limits import TICK_TIME_MS
 from coord.wire.server_status import UNREACHABLE, mode_label, parse_status
 

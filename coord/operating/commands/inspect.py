@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from coord.errors import CoordError, ProtocolError
-from coord.formatting import format_size, utc_time
-from coord.logs import one_line
+from coord.internal.formatting import format_size, utc_time
+from coord.internal.logs import one_line
 from coord.operating.backups.archive_reader import DataNotFound, coord_directory_in, find_files, read_batches
 from coord.replica.audit import digest_names, names_of
 from coord.replica.request_parts import parts_of

@@ -25,12 +25,12 @@ from typing import Final
 
 import trio
 
-from coord.child_python import archive
 from coord.config import Config
 from coord.errors import CoordError
+from coord.internal.child_python import archive
+from coord.internal.local_directory import AUTOSTART_MARKER, BUSY, SERVING, SOCKET, mark_local
+from coord.internal.logs import TextFormatter, fields
 from coord.internal.tasks import leaf_exceptions
-from coord.local_directory import AUTOSTART_MARKER, BUSY, SERVING, SOCKET, mark_local
-from coord.logs import TextFormatter, fields
 from coord.operating.admin.readiness import why_not_ready
 from coord.operating.commands.serve import SWITCH_SECONDS, allow_open_files, serve
 from coord.operating.hooks import OperatorHooks, view_of

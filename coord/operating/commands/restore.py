@@ -22,8 +22,8 @@ from typing import Final, NamedTuple
 from coord.config import Config
 from coord.config.loading import load_config
 from coord.errors import ConfigError, CoordError
-from coord.formatting import local_time
-from coord.local_directory import DEFAULT_DATA_DIR
+from coord.internal.formatting import local_time
+from coord.internal.local_directory import DEFAULT_DATA_DIR
 from coord.operating.backups import archive_reader
 from coord.operating.backups.new_ensemble import (
     clear_directories,

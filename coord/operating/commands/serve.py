@@ -30,9 +30,9 @@ from coord.config.ignored_settings import check_ignored, where_to_add_lines
 from coord.config.java_options import ignored_without_file
 from coord.config.loading import load_config
 from coord.errors import ConfigError, CoordError
+from coord.internal.local_directory import DEFAULT_DATA_DIR
+from coord.internal.logs import FORMATS, LEVELS, fields, set_up
 from coord.internal.tasks import leaf_exceptions
-from coord.local_directory import DEFAULT_DATA_DIR
-from coord.logs import FORMATS, LEVELS, fields, set_up
 from coord.operating.hooks import OperatorHooks, view_of
 from coord.operating.local_directory_control import replace_local_server
 from coord.operating.readers.processes import ReadReplicas

@@ -23,8 +23,8 @@ import trio
 from coord.config import Config, Member
 from coord.config.values import InvalidValue, parse_member
 from coord.errors import ConfigError, CoordError
-from coord.listening import endpoint_ip, is_ip_address
-from coord.logs import fields
+from coord.internal.listening import endpoint_ip, is_ip_address
+from coord.internal.logs import fields
 from coord.operating.joining.discovery import (
     ELECTION_PORT,
     Discovery,

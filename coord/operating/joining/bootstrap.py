@@ -22,8 +22,8 @@ import trio
 
 from coord.config import Config
 from coord.errors import CoordError
-from coord.listening import listen
-from coord.logs import fields
+from coord.internal.listening import listen
+from coord.internal.logs import fields
 from coord.operating.joining.control_socket import ALREADY_BOOTSTRAPPED
 from coord.operating.joining.discovery import (
     Discovery,

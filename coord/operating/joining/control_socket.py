@@ -21,8 +21,8 @@ import trio
 
 from coord.config.loading import load_config
 from coord.errors import ConfigError, CoordError
-from coord.local_directory import COMMANDS, DEFAULT_DATA_DIR, connect_in, listen_in
-from coord.logs import fields
+from coord.internal.local_directory import COMMANDS, DEFAULT_DATA_DIR, connect_in, listen_in
+from coord.internal.logs import fields
 
 log = logging.getLogger("coord.server")
 

@@ -24,7 +24,7 @@ from coord.config.loading import read_secret
 from coord.config.membership import Membership
 from coord.config.security_features import members_need_certificates
 from coord.errors import ConfigError, CoordError, NewConfigNoQuorum
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.operating.hooks import OperatorHooks
 from coord.operating.joining.advertised_address import AdvertisedAddress, parse_advertised_address
 from coord.operating.joining.bootstrap import REMINDER_SECONDS, CannotBootstrap, answering_probes

@@ -25,7 +25,7 @@ import trio
 from coord.config import Member
 from coord.config.membership import Membership
 from coord.errors import ConfigError, CoordError
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.operating.joining.bootstrap import BOOTSTRAPPING, HAS_DATA
 from coord.operating.joining.discovery import Discovery, JoinTimings, ProbeResponse, ProbeResults
 from coord.replica.log_throttle import LogThrottle

@@ -19,7 +19,7 @@ from coord.config import Config, Member
 from coord.config.membership import Membership
 from coord.config.values import InvalidValue, parse_member
 from coord.errors import CoordError
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.operating.joining.advertised_address import AdvertisedAddress
 from coord.operating.joining.discovery import RETRYABLE_ERRORS, Discovery, JoinTimings, ProbeResults
 from coord.operating.joining.member_disk import DiskRecords, MemberDisk

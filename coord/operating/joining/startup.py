@@ -19,7 +19,7 @@ import trio
 from coord.config import Config, Member
 from coord.config.membership import MEMBER_ID_MAX, READ_REPLICA_ID_STEP, Membership
 from coord.errors import CoordError, ReconfigInProgress
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.operating.joining.advertised_address import AdvertisedAddress
 from coord.operating.joining.bootstrap import CannotBootstrap, WaitingServer
 from coord.operating.joining.control_socket import ALREADY_BOOTSTRAPPED

@@ -22,7 +22,7 @@ from threading import Condition
 from typing import Final
 
 from coord.config import Config
-from coord.log_output import wait_while_progressing
+from coord.internal.log_output import wait_while_progressing
 from coord.replica.audit import Audit
 from coord.storage.permissions import inherit_owner
 

@@ -18,7 +18,7 @@ import trio
 
 from coord.config import Config
 from coord.errors import ConfigError
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.log_throttle import LogThrottle
 from coord.security.key_stores import Validity, in_utc, revokes_any, validities_of
 from coord.security.tls_context import StoreFiles, create_server_context

@@ -17,8 +17,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from coord.config.membership import Membership
+from coord.internal.logs import fields
 from coord.limits import BATCH_REQUESTS_MAX
-from coord.logs import fields
 from coord.replica.log_throttle import REPEAT_INTERVAL_MS
 from coord.replica.members.membership_changes import (
     is_outdated,

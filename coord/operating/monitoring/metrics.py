@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
-from coord.log_output import dropped_line_count
+from coord.internal.log_output import dropped_line_count
 from coord.operating.monitoring.metric_formats import Metric, MetricKind, gauge
 from coord.replica.stats import Distribution, ServerStats
 from coord.state.quotas import Quota

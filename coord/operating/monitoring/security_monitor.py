@@ -7,7 +7,7 @@ from typing import Final
 
 import trio
 
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.log_throttle import LogThrottle
 from coord.replica.members.membership import Members
 

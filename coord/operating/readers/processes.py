@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from coord.child_python import child_environment, module_command
 from coord.config import Config
 from coord.config.membership import READ_REPLICA_ID_STEP
+from coord.internal.child_python import child_environment, module_command
+from coord.internal.logs import fields
 from coord.internal.tasks import leaf_exceptions
-from coord.logs import fields
 from coord.operating.hooks import view_of
 from coord.server.backoff import Backoff
 from coord.server.disk.background_process import ProcessFailed, require_spare_descriptors

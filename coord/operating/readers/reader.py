@@ -19,7 +19,7 @@ from typing import Final
 import trio
 
 from coord.config import Config
-from coord.logs import log_to_stderr, set_up
+from coord.internal.logs import log_to_stderr, set_up
 from coord.operating.commands.serve import EXIT_FAILED, allow_open_files, run, serve
 from coord.operating.hooks import OperatorHooks, view_of
 from coord.operating.readers.processes import POLL_SECONDS

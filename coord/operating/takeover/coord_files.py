@@ -24,8 +24,8 @@ from typing import Final
 
 from coord.config import Config
 from coord.errors import CoordError
+from coord.internal.logs import fields
 from coord.limits import EPOCHS_SKIPPED
-from coord.logs import fields
 from coord.operating.backups.new_ensemble import (
     DirectoryNotEmpty,
     clear_directories,

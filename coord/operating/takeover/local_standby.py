@@ -20,8 +20,8 @@ from typing import Final
 
 from coord.config import Config
 from coord.config.java_options import advice_for_missing_option
-from coord.listening import is_wildcard
-from coord.logs import fields
+from coord.internal.listening import is_wildcard
+from coord.internal.logs import fields
 from coord.operating.takeover.coord_files import CannotTakeOver, StagedDirectories, is_already_taken_over
 from coord.operating.takeover.zookeeper_files import open_history
 from coord.server.garbage_collector import tuned_collector

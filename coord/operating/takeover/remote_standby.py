@@ -27,9 +27,9 @@ import trio
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import ProtocolError
+from coord.internal.logs import fields
 from coord.internal.tasks import leaf_exceptions
 from coord.limits import PEER_HANDSHAKE_SECONDS
-from coord.logs import fields
 from coord.operating.takeover.coord_files import CannotTakeOver, StagedDirectories, is_already_taken_over
 from coord.operating.takeover.learner import Learner, StaleLeader
 from coord.operating.takeover.local_standby import is_port_in_use

@@ -14,8 +14,8 @@ import trio
 
 from coord.config.membership import Membership
 from coord.config.values import Member
+from coord.internal.logs import fields
 from coord.limits import RECEIVE_BYTES_MAX
-from coord.logs import fields
 from coord.operating.takeover.learner import PacketBuffer, election_handshake
 from coord.operating.takeover.replay import Replay, ZooKeeperHistory
 from coord.storage.zookeeper.snapshot import Snapshot

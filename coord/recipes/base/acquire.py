@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, ParamSpec, Type
 
 import trio
 
-from coord.callbacks import check_async
 from coord.client.observer import Acquisition
-from coord.usage_hints import ASYNC_WITH_ADVICE
+from coord.internal.callbacks import check_async
+from coord.internal.usage_hints import ASYNC_WITH_ADVICE
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -20,7 +20,7 @@ from typing import Any, Final, TypeVar
 
 import trio
 
-from coord.recipes.base.background_task import background_task
+from coord.internal.tasks import background_task
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])

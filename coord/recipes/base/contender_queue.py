@@ -41,6 +41,7 @@ from coord.client.compound_operations import (
     siblings_at_deletion,
 )
 from coord.client.contender_creation import create_and_list, should_create_early
+from coord.internal.retry import Retry
 from coord.recipes.base.contender_names import (
     ContenderName,
     Kind,
@@ -59,7 +60,6 @@ from coord.recipes.base.grant import REVOKE, OwnZnode
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LayoutConflict
-from coord.retry import Retry
 from coord.wire.records import ChildSelector, in_hex
 
 T = TypeVar("T")

@@ -40,7 +40,8 @@ from coord import (
     SessionState,
     Stat,
 )
-from coord.recipes.base.background_task import background_task
+from coord.internal.retry import Retry
+from coord.internal.tasks import background_task
 from coord.recipes.base.grant import (
     OwnZnode,
     abandoned_attempt_id,
@@ -51,7 +52,6 @@ from coord.recipes.base.grant import (
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import MemberNameTaken
-from coord.retry import Retry
 from coord.wire.records import in_hex
 
 logger = logging.getLogger("recipes")

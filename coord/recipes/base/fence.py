@@ -13,9 +13,9 @@ from types import TracebackType
 from typing import Any, Self
 
 from coord import BadVersion, NoNode, Stat, Transaction
+from coord.internal.usage_hints import AsyncWithOnly
 from coord.recipes.base.exit_status import is_successful_exit
 from coord.recipes.errors import GrantLost
-from coord.usage_hints import AsyncWithOnly
 
 Write = Callable[["Transaction | CollectedWrites"], None]
 

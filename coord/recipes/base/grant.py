@@ -40,10 +40,9 @@ import trio
 from coord import Client, CoordError, Guard, Loss, NoAuth, NoNode, SessionExpired, SessionState
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.observer import Acquisition
-from coord.internal.tasks import leaf_exceptions
-from coord.proxy_markers import internal_members
+from coord.internal.proxy_markers import internal_members
+from coord.internal.tasks import background_task, leaf_exceptions
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
-from coord.recipes.base.background_task import background_task
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
 from coord.recipes.base.nested_guard import NestedGuard
 from coord.recipes.errors import GrantLost

@@ -22,10 +22,10 @@ from weakref import WeakKeyDictionary
 from trio.lowlevel import Task, current_task
 
 from coord import Client
+from coord.internal.urgent_warning import warn
 from coord.recipes.base.caller_deadline import has_deadline
 from coord.recipes.base.contender_names import Kind, blocks
 from coord.recipes.base.grant import Grant
-from coord.urgent_warning import warn
 
 logger = logging.getLogger("recipes")
 

@@ -29,9 +29,9 @@ from typing import Final, Self, TypeVar
 import trio
 
 from coord import Client, ConnectionLost, CoordError, SessionState
+from coord.internal.urgent_warning import warn
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import one_attempt, wait_for_others
-from coord.urgent_warning import warn
-from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 

@@ -56,17 +56,17 @@ from coord import (
     WatchEvent,
 )
 from coord import Events as WatchEvents
-from coord.callbacks import check_synchronous
 from coord.client.compound_operations import read_many
-from coord.proxy_markers import internal_members
+from coord.internal.callbacks import check_synchronous
+from coord.internal.proxy_markers import internal_members
+from coord.internal.retry import idempotent
+from coord.internal.tasks import background_task
+from coord.internal.usage_hints import AsyncWithOnly
 from coord.recipes.base.acquire import SharedContextManager
 from coord.recipes.base.attempts import allows_attempts
-from coord.recipes.base.background_task import background_task
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.caches.tree import Change, TreeCopy, apply_changes, difference
-from coord.retry import idempotent
-from coord.usage_hints import AsyncWithOnly
 from coord.wire.paths import join
 
 logger = logging.getLogger("recipes.cache")

@@ -34,8 +34,10 @@ from typing import Final, NoReturn, TypeVar
 from trio_util import AsyncBool, AsyncValue
 
 from coord import Client, CoordError, Loss, NoAuth, NodeExists, NoNode, SessionExpired, Stat, States, Watch
-from coord.callbacks import AsyncFunction
-from coord.proxy_markers import async_callbacks
+from coord.internal.callbacks import AsyncFunction
+from coord.internal.proxy_markers import async_callbacks
+from coord.internal.retry import Retry
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt
 from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import OwnZnode, new_attempt_id, release_znode
@@ -61,8 +63,6 @@ from coord.recipes.kafka.records import (
     encode_shutdown,
 )
 from coord.recipes.kafka.views import Broker, BrokerView, read_brokers, read_replicated
-from coord.retry import Retry
-from coord.values import Duration, seconds_of
 
 T = TypeVar("T")
 

@@ -30,7 +30,8 @@ import trio
 
 from coord import Client, Node, NoNode, Resynced, Watch, WatchEvent
 from coord.client.compound_operations import get_many, read_or_watch
-from coord.recipes.base.background_task import background_task
+from coord.internal.retry import Retry
+from coord.internal.tasks import background_task
 from coord.recipes.base.names import stripped_path
 from coord.recipes.kafka.controller_requests import IsrNotifications, PreferredElection, Shutdowns
 from coord.recipes.kafka.controller_term import Term, check_chroot
@@ -50,7 +51,6 @@ from coord.recipes.kafka.records import (
 from coord.recipes.kafka.topic_cache import TopicCache, watch_topics
 from coord.recipes.kafka.topic_deletion import TopicDeletions
 from coord.recipes.kafka.views import decode_or_none, read_all_registrations
-from coord.retry import Retry
 
 WATCHED_PARENTS: Final = (BROKERS, TOPICS, DELETE_TOPICS, SHUTDOWNS, ISR_CHANGES)
 """The znodes whose children the controller watches. It creates them if they are missing."""

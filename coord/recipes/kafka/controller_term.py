@@ -18,7 +18,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord import BadVersion, Client, Guard, Loss, NodeExists, NoNode, SessionExpired, Stat
-from coord.recipes.base.background_task import background_task
+from coord.internal.retry import Retry
+from coord.internal.tasks import background_task
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.base.grant import (
     Grant,
@@ -32,7 +33,6 @@ from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import ControllerMoved
 from coord.recipes.kafka.records import CONTROLLER, CONTROLLER_EPOCH, decode_epoch, encode_controller
-from coord.retry import Retry
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ import trio
 
 from coord import BadVersion, Client, NoNode, Stat
 from coord.client.compound_operations import read_or_watch
+from coord.internal.retry import Retry
 from coord.recipes.errors import NotLeader
 from coord.recipes.kafka.partition_rules import restarted_replicas, with_isr
 from coord.recipes.kafka.records import (
@@ -37,7 +38,6 @@ from coord.recipes.kafka.records import (
     topic_path,
 )
 from coord.recipes.kafka.views import read_registrations
-from coord.retry import Retry
 
 RECORDS_MAX: Final = 1000
 """How many topics' records are kept. The limit removes the records of deleted topics eventually."""

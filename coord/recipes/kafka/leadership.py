@@ -21,7 +21,8 @@ import trio
 from trio_util import AsyncBool
 
 from coord import Client, Guard, Loss, NotReadOnly, SessionExpired
-from coord.recipes.base.background_task import unwrap_group
+from coord.internal.retry import Retry
+from coord.internal.tasks import unwrap_group
 from coord.recipes.base.grant import SHUTDOWN, OwnZnode, confirmed_guard
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LeadershipLost, NotLeader
@@ -30,7 +31,6 @@ from coord.recipes.kafka.isr_changes import IsrWriter
 from coord.recipes.kafka.partition_grant import GuardedBroker, PartitionGrant
 from coord.recipes.kafka.records import TopicPartition, broker_path
 from coord.recipes.kafka.topic_cache import StoredState, TopicCache, watch_topics
-from coord.retry import Retry
 
 logger = logging.getLogger("recipes")
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from coord import BadVersion, Client, Guard, NoNode, Stat
 from coord.client.compound_operations import read_or_watch
-from coord.proxy_markers import internal_members
+from coord.internal.proxy_markers import internal_members
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.nested_guard import NestedGuard

@@ -19,6 +19,7 @@ from typing import Final
 
 from coord import BadVersion, Client, NodeExists, NoNode, NotEmpty, Stat
 from coord.client.compound_operations import get_many
+from coord.internal.retry import Retry
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller_term import Term
@@ -36,7 +37,6 @@ from coord.recipes.kafka.records import (
 )
 from coord.recipes.kafka.topic_cache import StoredState, TopicCache
 from coord.recipes.kafka.views import Registrations, read_all_registrations
-from coord.retry import Retry
 
 CONFLICTS: Final = (BadVersion, NodeExists, NoNode, NotEmpty)
 

@@ -27,6 +27,7 @@ import trio
 
 from coord import BadArguments, Client, Events, EventType, Node, Resynced, WatchEvent
 from coord.client.compound_operations import get_many, read_or_watch
+from coord.internal.retry import Retry
 from coord.recipes.caches.cache import RereadTimer
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.records import (
@@ -41,7 +42,6 @@ from coord.recipes.kafka.records import (
     topic_path,
 )
 from coord.recipes.kafka.views import decode_or_none
-from coord.retry import Retry
 
 WATCHED_ROOT: Final = "/brokers"
 """Apache ZooKeeper before 3.9 keeps one kind of watch per client and path. Programs watch `/brokers/topics`

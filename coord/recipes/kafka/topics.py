@@ -42,6 +42,8 @@ import trio
 
 from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestFailed, RequestTooLarge, Watch
 from coord.client.compound_operations import read_or_watch
+from coord.internal.retry import Retry, idempotent
+from coord.internal.urgent_warning import warn
 from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait
@@ -88,8 +90,6 @@ from coord.recipes.kafka.records import (
 from coord.recipes.kafka.topic_cache import watch_topics
 from coord.recipes.kafka.topic_views import TopicViews
 from coord.recipes.kafka.views import BrokerView, TopicsView
-from coord.retry import Retry, idempotent
-from coord.urgent_warning import warn
 
 T = TypeVar("T")
 

@@ -47,9 +47,11 @@ from coord import (
     NotEmpty,
     SessionExpired,
 )
-from coord.callbacks import AsyncFunction
 from coord.client.compound_operations import get_many
-from coord.proxy_markers import async_callbacks
+from coord.internal.callbacks import AsyncFunction
+from coord.internal.proxy_markers import async_callbacks
+from coord.internal.retry import Retry
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt
 from coord.recipes.base.contender_names import KAZOO, Kind, at_front, in_order, parse_contenders
@@ -77,8 +79,6 @@ from coord.recipes.once.layout import (
     turn_name,
 )
 from coord.recipes.read_write_lock import ReadWriteLock
-from coord.retry import Retry
-from coord.values import Duration, seconds_of
 
 logger = logging.getLogger("recipes")
 

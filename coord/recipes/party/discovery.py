@@ -38,12 +38,12 @@ from trio_util import AsyncBool
 
 from coord import ACL, BadArguments, Client
 from coord.client.compound_operations import read_or_watch
+from coord.internal.retry import idempotent
+from coord.internal.usage_hints import AsyncWithOnly
 from coord.recipes.base.json_data import parse_json
 from coord.recipes.base.names import checked_name, stripped_path
 from coord.recipes.party.layout import SERVICES, Member
 from coord.recipes.party.party import Membership, Party, PartyChanges
-from coord.retry import idempotent
-from coord.usage_hints import AsyncWithOnly
 
 logger = logging.getLogger("recipes.discovery")
 

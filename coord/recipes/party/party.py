@@ -31,6 +31,8 @@ from trio_util import AsyncBool
 
 from coord import ACL, BadArguments, Client, GetData, NoAuth, Resynced, Stat, States, Watch, WatchEvent
 from coord.client.compound_operations import read_many, read_or_watch
+from coord.internal.retry import idempotent
+from coord.internal.values import bytes_of
 from coord.recipes.base.contender_names import CURATOR, KAZOO, KAZOO_SHALLOW, Layout
 from coord.recipes.base.contender_queue import make_parent
 from coord.recipes.base.ephemeral_node import EphemeralNode
@@ -47,8 +49,6 @@ from coord.recipes.party.layout import (
     member_of,
     member_znode_name,
 )
-from coord.retry import idempotent
-from coord.values import bytes_of
 
 logger = logging.getLogger("recipes.party")
 

@@ -17,10 +17,10 @@ from typing import Final
 import trio
 
 from coord import Client, LiveSession, SessionState
+from coord.internal.tasks import background_task
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import SharedContextManager
-from coord.recipes.base.background_task import background_task
 from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInstance
-from coord.values import Duration, seconds_of
 
 AVOID_SECONDS: Final = 30.0
 OUTAGE_SECONDS: Final = 2.0

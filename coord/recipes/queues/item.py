@@ -18,12 +18,12 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from coord import BadVersion, Client, NoNode, SessionExpired, Stat, Transaction
+from coord.internal.retry import Retry
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.errors import BadEntry, OutcomeUnknown
 from coord.recipes.queues.layout import QueueLayout, child_path
 from coord.recipes.queues.retries import DeadLetters
-from coord.retry import Retry
 
 CONSUMED: Final = b" consumed"
 """Appended to the lock znode's data when the item is consumed together with other writes."""

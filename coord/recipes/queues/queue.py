@@ -61,6 +61,8 @@ from coord import (
     Watch,
 )
 from coord.client.compound_operations import first_children, read_or_watch
+from coord.internal.retry import Retry, idempotent
+from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_names import KAZOO, Layout
 from coord.recipes.base.contender_queue import ContenderQueue
@@ -80,8 +82,6 @@ from coord.recipes.queues.layout import (
     unclaimed_entries,
 )
 from coord.recipes.queues.retries import DeadLetters, RetryBackoff, tries_of
-from coord.retry import Retry, idempotent
-from coord.values import Duration, bytes_of, seconds_of
 
 logger = logging.getLogger("recipes")
 

@@ -21,8 +21,8 @@ import trio
 
 from coord import ACL, BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestTooLarge, Stat
 from coord.client.compound_operations import get_many
+from coord.internal.retry import Retry, idempotent
 from coord.recipes.queues.layout import QueueLayout, child_path, rank_of
-from coord.retry import Retry, idempotent
 
 logger = logging.getLogger("recipes")
 

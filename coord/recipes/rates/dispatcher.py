@@ -21,7 +21,8 @@ from typing import Final
 import trio
 
 from coord import BadVersion, Client, NoNode
-from coord.recipes.base.background_task import unwrap_group
+from coord.internal.retry import Retry, idempotent
+from coord.internal.tasks import unwrap_group
 from coord.recipes.base.contender_names import KAZOO
 from coord.recipes.base.contender_queue import ContenderQueue
 from coord.recipes.base.grant import OwnZnode, release_znode
@@ -29,7 +30,6 @@ from coord.recipes.base.run_dict import RunDict
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.rates.pending_calls import Call, PendingCalls
 from coord.recipes.rates.permit_log import BUCKETS, PermitLog, Settings, Snapshot
-from coord.retry import Retry, idempotent
 
 TICKETS_MAX: Final = 4
 """The number of tickets of one process. Further calls join the last one, so a backlog makes turns longer."""

@@ -42,7 +42,9 @@ import trio
 from coord import ACL, BadVersion, Client, GetChildren, Loss, NodeExists, NoNode, Watch
 from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
-from coord.proxy_markers import returns_grant
+from coord.internal.proxy_markers import returns_grant
+from coord.internal.retry import Retry
+from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.acquire import acquire_method, check_permits_not_false
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
 from coord.recipes.base.contender_queue import (
@@ -61,8 +63,6 @@ from coord.recipes.lock import DEFAULT_TIMEOUT, OnLoss, QueuedRecipe, check_opti
 from coord.recipes.semaphore.declared_limit import DeclaredLimit
 from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths, whole_number
 from coord.recipes.semaphore.queue_wait import QueueWait
-from coord.retry import Retry
-from coord.values import Duration, bytes_of, seconds_of
 
 BRIEF_WAIT_SECONDS: Final = 0.05
 """How long the head of the queue waits before it watches the limit and checks that permits are ephemeral."""

@@ -12,13 +12,13 @@ from datetime import datetime
 from typing import Final
 
 from coord import ACL, BadVersion, Client, ConnectionLost, NodeExists, NoNode, Stat
+from coord.internal.retry import Retry, is_reply_lost
 from coord.internal.run_outcomes import DONE
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
 from coord.recipes.base.grant import Grant
 from coord.recipes.errors import LockLost
 from coord.recipes.timetables.layout import CLAIM, RECORDS, RUNS, STATE, TROUBLES, JobState, RunRecord
 from coord.recipes.timetables.planning import Job, mark_written
-from coord.retry import Retry, is_reply_lost
 
 _STATE_INDEX: Final = 1
 """The index of the state's write in a transaction. The fencing check precedes it."""

@@ -38,11 +38,13 @@ from uuid import uuid4
 import trio
 
 from coord import ACL, BadArguments, Client, Loss, NoNode, NotEmpty, SessionExpired
-from coord.callbacks import AsyncFunction
 from coord.client.compound_operations import get_many
-from coord.proxy_markers import async_callbacks
+from coord.internal.callbacks import AsyncFunction
+from coord.internal.proxy_markers import async_callbacks
+from coord.internal.retry import Retry
+from coord.internal.tasks import unwrap_group
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import check_client
-from coord.recipes.base.background_task import unwrap_group
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.base.names import invalid_name, stripped_path
 from coord.recipes.timetables.layout import (
@@ -69,8 +71,6 @@ from coord.recipes.timetables.planning import (
 from coord.recipes.timetables.run import JobZnode, Run, StateChanged
 from coord.recipes.timetables.schedules import schedule_from
 from coord.recipes.timetables.worker import JobWorker, Worker, WorkerClock, time_of_day
-from coord.retry import Retry
-from coord.values import Duration, seconds_of
 from coord.wire.paths import is_valid_name
 
 

@@ -29,9 +29,10 @@ import trio
 
 from coord import ACL, Client, CoordError, Loss, NodeExists, NoNode, RequestFailed, SessionExpired
 from coord.client.observer import Acquisition
+from coord.internal.retry import Retry
 from coord.internal.run_outcomes import INTERRUPTED, RUNNING, SKIPPED
+from coord.internal.tasks import background_task
 from coord.recipes.base.acquire import AcquireContext
-from coord.recipes.base.background_task import background_task
 from coord.recipes.base.exit_status import RECORD_SECONDS, call_job, is_deliberate_exit, is_successful_exit
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.base.grant import (
@@ -48,7 +49,6 @@ from coord.recipes.errors import LockLost
 from coord.recipes.timetables.layout import JobState, RunRecord
 from coord.recipes.timetables.planning import Idle, Job, Step, begin_run, end_run, next_step, waits_for_clock
 from coord.recipes.timetables.run import JobZnode, Run, StateChanged
-from coord.retry import Retry
 
 logger = logging.getLogger("recipes")
 

@@ -11,8 +11,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
+from coord.internal.logs import fields
 from coord.limits import CLIENTS_BYTES_MAX, HANDSHAKE_SECONDS
-from coord.logs import fields
 from coord.replica.clients.connection import Connection
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.clients.handshake import Handshakes

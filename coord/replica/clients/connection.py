@@ -31,6 +31,7 @@ import struct
 from collections.abc import Set
 
 from coord.errors import ErrorCode, ProtocolError
+from coord.internal.logs import fields
 from coord.limits import (
     ACL_ENTRIES_PER_COST,
     CHEAP_COST_MAX,
@@ -48,7 +49,6 @@ from coord.limits import (
     WAITING_BYTES_PER_COST,
     WAITING_READ_WEIGHT,
 )
-from coord.logs import fields
 from coord.replica.clients.authentication import Authenticator
 from coord.replica.clients.context import ConnectionContext, SessionKind, Writes
 from coord.replica.clients.long_reads import (

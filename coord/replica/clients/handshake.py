@@ -21,8 +21,8 @@ import logging
 from collections.abc import Iterable
 
 from coord.config.settings import ThrottleSettings
+from coord.internal.logs import fields
 from coord.limits import CATCH_UP_SECONDS, FORCED_RECONNECTS_PER_TICK, HANDSHAKE_SECONDS
-from coord.logs import fields
 from coord.replica.clients.connection import Connection
 from coord.replica.clients.context import ConnectionContext, SessionKind
 from coord.replica.clients.passwords import (

@@ -9,8 +9,8 @@ import logging
 from collections.abc import Collection, Iterator
 from typing import Final
 
+from coord.internal.logs import fields
 from coord.limits import LOCAL_IDS_PER_BLOCK, READ_ONLY_AFTER_MS
-from coord.logs import fields
 from coord.replica.clients.connection import Connection
 from coord.replica.clients.context import ConnectionContext, SessionKind, Writes
 from coord.replica.clients.passwords import is_password_of, password_of

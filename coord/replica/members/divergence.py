@@ -23,7 +23,7 @@ from typing import Final
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import ConfigError
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.log_throttle import LogThrottle
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo
 from coord.wire.peer_messages import Lineage

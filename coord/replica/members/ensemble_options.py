@@ -14,8 +14,8 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from coord.config import Config
+from coord.internal.logs import fields
 from coord.limits import EPOCHS_SKIPPED
-from coord.logs import fields
 from coord.replica.clients.write_queues import SubmittedRequests
 from coord.replica.members.membership import INITIAL_CONFIG, Members
 from coord.state.acl import OPTIONAL_SCHEMES

@@ -18,7 +18,7 @@ from coord.config import Config
 from coord.config.membership import Membership, have_same_quorums
 from coord.config.security_features import missing_security_features, security_summary
 from coord.errors import ConfigError, ErrorCode
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.clients.session_tracker import is_local
 from coord.replica.interfaces import KnownStarts
 from coord.replica.members.deployment import Deployment

@@ -29,8 +29,8 @@ from typing import Any, Final
 
 import trio
 
-from coord.child_python import child_environment, module_command
 from coord.errors import CoordError
+from coord.internal.child_python import child_environment, module_command
 from coord.server.disk.code_version import code_hash
 from coord.server.threads import in_thread, start_in_thread
 

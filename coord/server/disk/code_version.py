@@ -14,7 +14,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from coord.child_python import archive
+from coord.internal.child_python import archive
 from coord.version import __version__
 
 _PARTS: Final = (

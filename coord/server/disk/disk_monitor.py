@@ -16,8 +16,8 @@ from typing import Final, TypeVar
 
 import trio
 
+from coord.internal.logs import fields
 from coord.limits import HUNG_DISK_SECONDS
-from coord.logs import fields
 
 log = logging.getLogger("coord.storage")
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.errors import CoordError
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.state.machine import SECRET_BYTES, ensemble_of
 from coord.storage.files import (
     StorageDamaged,

@@ -16,7 +16,7 @@ from urllib.parse import quote, unquote
 import trio
 
 from coord.config import Config
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.members.deployment import Addresses, Deployment, format_addresses, parse_addresses
 from coord.server.threads import in_thread
 from coord.storage.files import StorageDamaged, StorageFailed

@@ -19,8 +19,8 @@ from time import monotonic
 from typing import Final
 
 from coord.config import Config
+from coord.internal.logs import fields
 from coord.limits import SEGMENT_BYTES_TARGET
-from coord.logs import fields
 from coord.replica.log_throttle import LogThrottle
 from coord.server.disk.disk_owner import lock_directories
 from coord.storage import snapshots as snapshot_files

@@ -22,7 +22,7 @@ from typing import Final, TypeAlias
 
 import trio
 
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.members.digest_check import StateDiverged
 from coord.replica.replica import Replica
 from coord.replica.stats import ServerStats

@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from coord.config import Config
 from coord.errors import CoordError
+from coord.internal.logs import fields
 from coord.limits import EPOCHS_SKIPPED
-from coord.logs import fields
 from coord.replica.members.membership import MigrationZxids
 from coord.storage import metadata_files
 from coord.storage.files import has_data

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from coord.config import Config
 from coord.config.membership import Membership
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.members.membership_changes import membership_in
 from coord.state.machine import Machine
 from coord.storage import damaged_log, snapshots

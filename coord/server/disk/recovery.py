@@ -24,8 +24,8 @@ from typing import Final
 
 from coord.config import Config
 from coord.config.membership import Membership
+from coord.internal.logs import fields
 from coord.limits import PEER_TIMEOUT_ZAB_TICKS
-from coord.logs import fields
 from coord.replica.members.membership import MigrationZxids
 from coord.replica.members.membership_changes import changes_in, configuration_in, configuration_of
 from coord.replica.stats import ServerStats

@@ -28,7 +28,7 @@ import trio
 
 from coord.config.membership import Membership
 from coord.errors import ConfigError
-from coord.logs import fields
+from coord.internal.logs import fields
 from coord.replica.members.peer_info import PeerInfo
 from coord.server.disk.recovering_voter import VoteLoss, record_vote_loss
 from coord.server.threads import in_thread

@@ -23,6 +23,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 import trio
 
+from coord.internal.listening import endpoint_ip, listen, set_option, unmap_ipv4
+from coord.internal.local_directory import listen_in, peer_credentials
+from coord.internal.logs import fields
 from coord.limits import (
     ACCEPTS_PER_ITERATION,
     CONNECT_COST,
@@ -32,9 +35,6 @@ from coord.limits import (
     HANDSHAKE_STEPS_PER_ITERATION,
     RECEIVE_BYTES_MAX,
 )
-from coord.listening import endpoint_ip, listen, set_option, unmap_ipv4
-from coord.local_directory import listen_in, peer_credentials
-from coord.logs import fields
 from coord.replica.clients.connection import Connection
 from coord.replica.interfaces import UNIX_SOCKET_HOST, ConnectionPhase
 from coord.replica.replica import Replica

@@ -11,8 +11,8 @@ from typing import Final
 
 import trio
 
-from coord.listening import endpoint_ip
-from coord.logs import fields
+from coord.internal.listening import endpoint_ip
+from coord.internal.logs import fields
 from coord.replica.log_throttle import LogThrottle
 from coord.server.network.handshake import Purpose
 

@@ -28,14 +28,14 @@ import trio
 from coord.config import Config
 from coord.config.security_features import members_need_certificates
 from coord.errors import ProtocolError
+from coord.internal.listening import is_ip_address, warn_if_loopback
+from coord.internal.logs import fields
 from coord.limits import (
     MEMBER_CONNECT_SECONDS,
     PEER_HANDSHAKE_BYTES_MAX,
     RECEIVE_BYTES_MAX,
     UNAUTHENTICATED_PEERS_MAX,
 )
-from coord.listening import is_ip_address, warn_if_loopback
-from coord.logs import fields
 from coord.replica.interfaces import IterationRunner
 from coord.replica.members.deployment import Deployment
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected

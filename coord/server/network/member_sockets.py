@@ -12,10 +12,10 @@ from typing import Final, TypeAlias
 
 import trio
 
+from coord.internal.listening import is_ip_address, set_option
+from coord.internal.listening import listen as open_port
+from coord.internal.logs import fields
 from coord.limits import MEMBER_CONNECT_SECONDS, MEMBER_TCP_TIMEOUT_SECONDS
-from coord.listening import is_ip_address, set_option
-from coord.listening import listen as open_port
-from coord.logs import fields
 
 log = logging.getLogger("coord.peers")
 

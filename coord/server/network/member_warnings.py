@@ -7,7 +7,7 @@ from ipaddress import ip_address
 
 from coord.config import Config
 from coord.config.security_features import clients_must_authenticate, members_need_certificates
-from coord.logs import fields
+from coord.internal.logs import fields
 
 log = logging.getLogger("coord.peers")
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 import trio
 
 from coord.console.app import open_console
-from coord.listening import listen
+from coord.internal.listening import listen
 from coord.web.http_server import serve_http
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS

@@ -8,7 +8,7 @@ from typing import Any
 
 from coord import blocking
 from coord.internal.run_history import History, Record
-from coord.znode_names import znode_name
+from coord.internal.znode_names import znode_name
 from tests.integration.browser.console_thread import NARROW, expect
 from tests.support.waiting import WAIT_SECONDS, wait_until
 

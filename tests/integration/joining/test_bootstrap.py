@@ -16,7 +16,7 @@ import trio
 from coord.config import Config
 from coord.config.settings import AdminSettings
 from coord.errors import CoordError
-from coord.local_directory import COMMANDS, listen_in
+from coord.internal.local_directory import COMMANDS, listen_in
 from coord.operating.commands import healthcheck, init, leave, serve
 from coord.operating.joining.advertised_address import AddressUnknown
 from coord.operating.joining.bootstrap import BOOTSTRAPPING, CannotBootstrap, answering_probes

@@ -12,7 +12,7 @@ import trio
 
 from coord.__main__ import main
 from coord.config.membership import MEMBER_ID_MAX
-from coord.local_directory import DEFAULT_DATA_DIR
+from coord.internal.local_directory import DEFAULT_DATA_DIR
 from coord.operating.joining.bootstrap import CannotBootstrap
 from coord.operating.joining.discovery import non_member_info
 from coord.operating.joining.member_disk import DiskRecords, open_member_disk

@@ -17,7 +17,7 @@ import pytest
 import coord
 from coord.client.local.launcher import check_owner
 from coord.client.local.local_server import open_stream
-from coord.local_directory import AUTOSTART_MARKER, LOCAL_EPOCHS, SOCKET, is_marked_local, mark_local
+from coord.internal.local_directory import AUTOSTART_MARKER, LOCAL_EPOCHS, SOCKET, is_marked_local, mark_local
 from recipes import Lock
 from tests.integration.local.conftest import ask_until_answered, kill_servers, refused, servers_of
 from tests.support.waiting import WAIT_SECONDS, until, wait_until

@@ -24,7 +24,7 @@ SITE = Path(trio.__file__).parents[1]
 
 CHILD_PATH = """
 import os, subprocess, sys
-from coord.child_python import child_environment, module_command
+from coord.internal.child_python import child_environment, module_command
 {}
 command = [*module_command("")[:-2], "-c", "import json, sys; print(json.dumps(sys.path))"]
 subprocess.run(command, env=child_environment(), check=True)
@@ -98,8 +98,9 @@ def test_a_replaced_zipapp_counts_as_a_different_version(tmp_path) -> None:
         with zipfile.ZipFile(tmp_path / "app.pyz", "w") as app:
             app.writestr("__main__.py", "from coord.code_version import code_hash; print(code_hash())")
             app.writestr("coord/__init__.py", "")
+            app.writestr("coord/internal/__init__.py", "")
             app.writestr("coord/limits.py", version)
-            app.write(ROOT / "coord/child_python.py", "coord/child_python.py")
+            app.write(ROOT / "coord/internal/child_python.py", "coord/internal/child_python.py")
             app.write(ROOT / "coord/version.py", "coord/version.py")
             app.write(ROOT / "coord/server/disk/code_version.py", "coord/code_version.py")
         hashes.add(output(sys.executable, "app.pyz", cwd=tmp_path))

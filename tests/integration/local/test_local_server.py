@@ -14,7 +14,7 @@ import pytest
 import trio
 
 import coord
-from coord.local_directory import AUTOSTART_MARKER, STARTING, connect_in
+from coord.internal.local_directory import AUTOSTART_MARKER, STARTING, connect_in
 from coord.operating.commands.local_server import MODULE
 from coord.storage import metadata_files
 from recipes import Lock

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from benchmarks.harness.wire import serves
-from coord.child_python import child_environment
-from coord.log_output import BUFFER_BYTES
+from coord.internal.child_python import child_environment
+from coord.internal.log_output import BUFFER_BYTES
 from tests.support.rawclient import RawClient, four_letters
 from tests.support.servers import HOST, free_ports
 from tests.support.waiting import WAIT_SECONDS, wait_until
@@ -98,7 +98,8 @@ def test_a_server_serves_and_stops(pipe: FullPipe, tmp_path: Path, setting: str)
 def test_a_metric_counts_the_dropped_lines(pipe: FullPipe, tmp_path: Path) -> None:
     config, port = write_config(tmp_path)
     program = (
-        "import sys; from coord.logs import set_up; from coord.operating.commands.serve import main; "
+        "import sys; from coord.internal.logs import set_up; "
+        "from coord.operating.commands.serve import main; "
         f"set_up(); print('x' * {BUFFER_BYTES}); sys.exit(main(sys.argv[1:]))"
     )
     with running(pipe, sys.executable, "-c", program, config) as server:
@@ -153,7 +154,7 @@ def test_the_final_error_does_not_prevent_the_exit(
 
 EVERY_KIND_OF_OUTPUT = """
 import logging, sys, threading, warnings
-from coord.logs import set_up
+from coord.internal.logs import set_up
 set_up("json")
 logging.info("log")
 print("stdout")
@@ -182,8 +183,8 @@ def test_every_kind_of_output_arrives_in_order(pipe: FullPipe) -> None:
 
 BURST = """
 import logging, sys
-from coord.log_output import dropped_line_count
-from coord.logs import set_up
+from coord.internal.log_output import dropped_line_count
+from coord.internal.logs import set_up
 set_up("json", "ERROR")
 for number in range(3000):
     logging.error("%d %s", number, "x" * 5000)

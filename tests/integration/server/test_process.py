@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.child_python import child_environment
+from coord.internal.child_python import child_environment
 from coord.server.disk.code_version import code_hash
 from coord.server.network.client_sockets import ACCEPT_RETRY_SECONDS
 from coord.wire.frames import pack_frame

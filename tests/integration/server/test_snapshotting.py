@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.child_python import child_environment
+from coord.internal.child_python import child_environment
 from coord.server.disk.background_process import ProcessFailed, run_module
 from coord.server.disk.code_version import code_hash
 from coord.server.disk.maintenance import _build_snapshot

@@ -55,7 +55,7 @@ from coord.__main__ import main as run_coord
 from coord.config import Config
 from coord.config.deferred_keys import DeferredValue
 from coord.config.key_parser import read_settings
-from coord.local_directory import AUTOSTART_MARKER
+from coord.internal.local_directory import AUTOSTART_MARKER
 from tests.support.servers import free_ports
 from tests.support.terminals import Terminal, UnexpectedOutput
 from tests.support.waiting import WAIT_SECONDS

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from coord.cli.static_help import HELP
-from coord.local_directory import AUTOSTART_MARKER
+from coord.internal.local_directory import AUTOSTART_MARKER
 from tests.repository.docs.documents import blocks, run_python
 
 ROOT = Path(__file__).parents[3]

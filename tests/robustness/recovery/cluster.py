@@ -33,8 +33,8 @@ from trio.testing import MockClock
 import coord
 from coord.config.membership import Membership
 from coord.errors import CoordError
+from coord.internal.logs import TextFormatter
 from coord.internal.tasks import leaf_exceptions
-from coord.logs import TextFormatter
 from coord.operating.commands.serve import read_config
 from coord.operating.hooks import OperatorHooks
 from coord.operating.joining.joined_member import create_joined_member

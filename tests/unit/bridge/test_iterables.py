@@ -19,7 +19,7 @@ from coord import aio, blocking
 from coord.bridge.exports import FUNCTIONS
 from coord.bridge.iterables import ITERABLE_PARAMETERS, NESTED_PARAMETERS
 from coord.bridge.proxied_classes import PROXIED_CLASSES, PUBLIC_NAMES, RECIPES
-from coord.proxy_markers import internal_members_of
+from coord.internal.proxy_markers import internal_members_of
 
 
 def in_caller(item):

@@ -1,4 +1,4 @@
-"""The markers of `coord.proxy_markers` decide what a proxy does, and every proxied class has the right
+"""The markers of `proxy_markers` decide what a proxy does, and every proxied class has the right
 ones."""
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from coord.bridge.asyncio_side import AsyncioSide
 from coord.bridge.proxied_classes import PROXIED_CLASSES, RECIPES
 from coord.bridge.proxy import ProxyFactory, Side
 from coord.bridge.thread_grants import ReleasableGrant, ReleasableRecipe, ThreadSideWithGrants, gives_grants
-from coord.proxy_markers import (
+from coord.internal.proxy_markers import (
     async_callbacks,
     async_callbacks_of,
     internal_members,

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 import coord
-from coord.formatting import local_time
 from coord.internal.beat_record import BeatRecord
+from coord.internal.formatting import local_time
 from coord.internal.run_history import History, Record
+from coord.internal.znode_names import znode_name
 from coord.recipes.timetables.layout import Cursor, JobState
 from coord.testing import embedded_server
 from coord.tools import scheduled_jobs
-from coord.znode_names import znode_name
 from recipes import Lock, Once, Queue
 
 DUE_MS = 1_798_000_000_000

@@ -7,7 +7,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from coord.recipes.base.background_task import background_task
+from coord.internal.tasks import background_task
 
 
 async def nothing() -> None:

@@ -10,6 +10,7 @@ import trio.testing
 
 import coord
 from coord import ACL, Client, Id, Perms
+from coord.internal.tasks import background_task
 from coord.recipes import (
     BrokerRegistry,
     Controller,
@@ -20,7 +21,6 @@ from coord.recipes import (
     Topics,
     assign,
 )
-from coord.recipes.base.background_task import background_task
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller import WATCHED_PARENTS
 from coord.recipes.kafka.records import NO_LEADER, encode_reassignment

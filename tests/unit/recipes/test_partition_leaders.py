@@ -12,6 +12,7 @@ import pytest
 
 import coord
 from coord import Client, NoNode
+from coord.internal.tasks import background_task
 from coord.recipes import (
     BrokerRegistry,
     Controller,
@@ -22,7 +23,6 @@ from coord.recipes import (
     TopicsView,
     assign,
 )
-from coord.recipes.base.background_task import background_task
 from coord.wire.records import Op
 from tests.support.proxy import Proxy, open_proxy
 from tests.unit.recipes.kafka_cluster import broker, controlled, until_led, until_view

@@ -13,7 +13,7 @@ import trio
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 
-from coord.listening import listen, warn_if_loopback
+from coord.internal.listening import listen, warn_if_loopback
 from coord.web.http_server import serve_http
 from tests.integration.deployment.test_new_addresses import Names
 from tests.unit.server.members import TestMember, configs_of

@@ -22,8 +22,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.config import Config, Member
+from coord.internal.logs import TextFormatter
 from coord.limits import UNAUTHENTICATED_PEERS_MAX
-from coord.logs import TextFormatter
 from coord.replica.members.peer_info import PeerInfo
 from coord.server.backoff import Backoff
 from coord.server.environment import Environment

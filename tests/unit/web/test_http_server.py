@@ -22,8 +22,8 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, StreamingResponse
 from starlette.routing import Route
 
+from coord.internal.listening import listen
 from coord.limits import FILES_RESERVED
-from coord.listening import listen
 from coord.security.tls_context import create_server_context
 from coord.security.tls_settings import ClientAuth
 from coord.web import http_server

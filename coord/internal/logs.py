@@ -32,7 +32,7 @@ def set_up(log_format: str = "text", level: str = "INFO") -> None:
 def log_to_stderr(formatter: logging.Formatter, level: int | str, **common_fields: object) -> None:
     """Send all log messages to standard error, and add the `common_fields` to each. From now on, the process
     drops lines instead of blocking if nobody reads its standard streams."""
-    from coord.log_output import queue_standard_streams  # only servers need it
+    from coord.internal.log_output import queue_standard_streams  # only servers need it
 
     def add_common_fields(record: logging.LogRecord) -> bool:
         record.fields = {**common_fields, **getattr(record, "fields", {})}

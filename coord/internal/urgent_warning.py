@@ -1,7 +1,7 @@
 """Logs warnings that must not be lost, because they are the only sign of why a program hangs or has failed.
 
 By default, `logging.config.dictConfig` and `fileConfig` disable every existing logger. A program that
-configures logging after importing coord would then wait silently. This module is separate from `coord.logs`
+configures logging after importing coord would then wait silently. This module is separate from `logs`
 so that clients do not have to import `json`.
 """
 

@@ -17,7 +17,7 @@ from typing import Final
 
 import trio
 
-from coord.signal_safe import call_locked
+from coord.internal.signal_safe import call_locked
 
 _process = object()
 _pid = os.getpid()

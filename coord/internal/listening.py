@@ -14,8 +14,8 @@ from collections.abc import Callable
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final
 
+from coord.internal.logs import fields
 from coord.limits import LISTEN_BACKLOG
-from coord.logs import fields
 
 if TYPE_CHECKING:
     import trio

@@ -12,7 +12,7 @@ from importlib import import_module
 from threading import RLock
 from types import ModuleType
 
-from coord.signal_safe import call_locked
+from coord.internal.signal_safe import call_locked
 
 _lock = RLock()
 

@@ -43,7 +43,7 @@ def test_background_fork():
 
 def test_background_module():
     with pytest.raises(ProcessFailed, match="KeyError"):
-        trio.run(run_module, "coord.server.disk.scrub_process", {})
+        trio.run(run_module, "coord.server.disk.reread_files", {})
 """
 OTHER_TESTS = """
 import subprocess

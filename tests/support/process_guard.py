@@ -32,7 +32,7 @@ _STARTERS = (
 )
 _BACKGROUND_COMMANDS = [
     module_command("coord.server.disk.snapshot_from_log"),
-    module_command("coord.server.disk.scrub_process"),
+    module_command("coord.server.disk.reread_files"),
     module_command("coord.operating.backups.archive_files"),
 ]
 

@@ -194,7 +194,7 @@ class Scrubber:
             "keep": self._keep,
         }
         try:
-            result = await background_process.run_module("coord.server.disk.scrub_process", request)
+            result = await background_process.run_module("coord.server.disk.reread_files", request)
         except background_process.ProcessFailed as failure:
             log.error("cannot verify the snapshots and the log: %s", failure)
             return set(), 0

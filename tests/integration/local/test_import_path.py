@@ -36,7 +36,7 @@ from coord.__main__ import run
 from coord.server.disk import background_process
 
 request = {"snapshots": sys.argv[1], "segments": [], "keep": 3}
-result = trio.run(background_process.run_module, "coord.server.disk.scrub_process", request)
+result = trio.run(background_process.run_module, "coord.server.disk.reread_files", request)
 print(result["damaged"], flush=True)
 # Code in a zip file is compiled at every start. On a busy machine, that exceeds the default timeout.
 options = ["--timeout", "100", "--server", "local:" + sys.argv[1]]

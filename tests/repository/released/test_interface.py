@@ -6,6 +6,7 @@ them from the released code.
 
 from __future__ import annotations
 
+import importlib.util
 import re
 import subprocess
 import sys
@@ -96,3 +97,19 @@ def test_a_module_of_the_client_can_be_imported_first() -> None:
 def test_undocumented_names_of_earlier_releases_can_still_be_imported() -> None:
     names = ("Acquisition", "connect_string", "get_many", "in_hex", "read_many", "read_or_watch")
     assert [name for name in names if not hasattr(coord, name)] == []
+
+
+@pytest.mark.parametrize(
+    "module",
+    [
+        "coord.operating.backups.znode_history",
+        "coord.operating.commands.local_server",
+        "coord.operating.readers.reader",
+        "coord.server.disk.code_version",
+        "coord.server.disk.reread_files",
+        "coord.server.disk.snapshot_from_log",
+    ],
+)
+def test_a_module_that_a_released_version_runs_has_not_moved(module: str) -> None:
+    """A process that was started before an upgrade in place runs the new files."""
+    assert importlib.util.find_spec(module) is not None

@@ -16,7 +16,7 @@ from coord.config import Config
 from coord.operating.hooks import server_with_hooks
 from coord.server.disk.background_process import ForkedProcess, ProcessFailed
 from coord.server.disk.maintenance import save_state
-from coord.server.disk.scrub_process import find_damaged
+from coord.server.disk.reread_files import find_damaged
 from coord.server.server import Server
 from coord.storage import snapshots
 from coord.storage.log import Log

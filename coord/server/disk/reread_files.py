@@ -6,6 +6,8 @@ of the `keep` snapshots that are retained.
 
 A file does not count as damaged if the server deletes it meanwhile, or if this version does not know its
 format.
+
+A server of an earlier version runs this module by name after an upgrade in place, so it must not move.
 """
 
 from __future__ import annotations

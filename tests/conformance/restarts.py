@@ -10,7 +10,9 @@ from tests.conformance import adapters
 from tests.conformance.checks import BRIDGED, Rule, check
 from tests.unit.recipes.wall_clocks import virtual_wall_clocks
 
-MEMBERS, ITEMS, SETTLE_SECONDS = 4, range(12), 5.0
+MEMBERS = 4
+ITEMS = range(12)
+SETTLE_SECONDS = 5.0
 
 
 def restart_server(scene, down_seconds=0.0):

@@ -99,7 +99,7 @@ def main() -> int:
         violations = trio.run(lambda: run(Path(directory), options.kills, seed=options.seed))
         kill_servers(Path(directory, "app"))
     print(f"{options.kills} kills, --seed {options.seed}, {time.monotonic() - began:.0f} s")
-    print(*(f"WRONG: {violation}" for violation in violations), sep="\n") if violations else print("passed")
+    print("\n".join(f"WRONG: {violation}" for violation in violations) or "passed")
     return 1 if violations else 0
 
 

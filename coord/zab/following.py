@@ -118,8 +118,17 @@ class Following:
         """Accept a link from an observer. Return False if this follower cannot serve it now."""
         if self.observer_master is None or link.member in self._peer.quorum.voters:
             return False
+        if not self._peer.disk_responsive:
+            return False
         self.observer_master.link_opened(link)
         return True
+
+    def disconnect_observers(self) -> None:
+        """Make the observers look for another follower. A follower whose disk hangs gets no more proposals,
+        but it forwards the leader's pings, so its observers would not time out."""
+        if self.observer_master is not None:
+            for link in list(self.observer_master.learners):
+                self.observer_master.link_closed(link)
 
     def link_opened(self, link: Link, *, to_observer_master: bool = False) -> bool:
         if (link.member != self.leader and not to_observer_master) or self.link is not None:

@@ -281,11 +281,14 @@ class Peer:
         self.role.tick()
 
     def report_disk_health(self, responsive: bool) -> None:
-        """Report at each tick whether the disk responds. If it does not, another member should lead."""
+        """Report at each tick whether the disk responds. If it does not, another member should lead, or
+        serve this member's observers."""
         core = self._core
         changed, core.disk_responsive = responsive != core.disk_responsive, responsive
         if isinstance(self.role, Leading) and not responsive:
             self.role.try_leadership_transfer()
+        elif isinstance(self.role, Following) and not responsive:
+            self.role.disconnect_observers()
         elif isinstance(self.role, Looking) and changed:
             core.start_election()  # the disk's health changes this member's vote
 

@@ -70,6 +70,24 @@ def test_an_observer_finds_another_master() -> None:
     assert cluster.log(11)[-1] == b"a"
 
 
+def test_a_follower_serves_no_observers_while_its_disk_hangs() -> None:
+    cluster = serving(1)
+    cluster.peer(2).report_disk_health(False)
+    assert list(cluster.peer(2).role.links) == [link_of(cluster, 2)]
+    cluster.break_links(11, 2)  # The network layer closes a link that the role has dropped.
+    cluster.run()
+    assert not cluster.peer(11).has_live_leader  # Its next attempts were refused.
+    cluster.masters[11] = 1
+    cluster.run_until(cluster.serves)
+    assert link_of(cluster, 11).member == 1
+
+    cluster.peer(2).report_disk_health(True)
+    cluster.masters[11] = 2
+    cluster.break_links(11, 1)
+    cluster.run_until(cluster.serves)
+    assert link_of(cluster, 11).member == 2
+
+
 def test_an_observer_joins_once_its_observer_master_has_caught_up() -> None:
     """The leader sends no more to 1, which does not acknowledge what it has."""
     cluster = serving(1, in_flight_bytes=1)

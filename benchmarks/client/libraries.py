@@ -7,6 +7,7 @@ import threading
 import time
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from importlib.util import find_spec
@@ -214,11 +215,10 @@ class ThreadLibrary(Library):
             call()
 
     async def concurrent(self, operation: str, per_caller: int) -> None:
-        threads = [threading.Thread(target=self._calls, args=(operation, per_caller)) for _ in range(CALLERS)]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
+        with ThreadPoolExecutor(CALLERS) as executor:
+            futures = [executor.submit(self._calls, operation, per_caller) for _ in range(CALLERS)]
+        for future in futures:
+            future.result()  # raises if a call has failed
 
 
 class CoordBlocking(ThreadLibrary):
@@ -226,21 +226,17 @@ class CoordBlocking(ThreadLibrary):
         return stack.enter_context(blocking.connect(self._hosts, timeout=SESSION_SECONDS))
 
     async def watch_latency(self) -> float | None:
-        ended = 0.0
-        with self.zk.watch() as watch:
+        with ThreadPoolExecutor(1) as executor, self.zk.watch() as watch:
             self.zk.get(ROOT, watch=watch)
 
-            def on_event() -> None:
-                nonlocal ended
+            def time_of_event() -> float:
                 watch.wait()
-                ended = time.perf_counter()
+                return time.perf_counter()
 
-            thread = threading.Thread(target=on_event)
-            thread.start()
+            ended = executor.submit(time_of_event)
             began = time.perf_counter()
             self.zk.set(ROOT, DATA)
-            thread.join()
-        return ended - began
+            return ended.result() - began
 
     async def fire_watches(self, paths: list[str]) -> float | None:
         with self.zk.watch() as watch:

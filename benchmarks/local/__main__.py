@@ -42,7 +42,7 @@ EXPLANATION: Final = """\
 coord.blocking is for threads, coord for trio: both connect to local:. Postgres row: SELECT … FOR UPDATE in a
 transaction; advisory: pg_advisory_lock. Both by psycopg, on a Unix socket.
 fastest: the one that other programs disturbed least. On a busy machine, compare these.
-hand-over: from when the holder begins to release the lock until a process that waits has it.
+handover: from when the holder begins to release the lock until a process that waits has it.
 free after kill -9: from the kill of the holder until a process that waits has the lock.
 program: a Python program that connects, takes the lock once, and ends. Without a server, coord starts one.
 """
@@ -163,8 +163,8 @@ def _figures(name: str, address: str, sizes: Sizes) -> Iterator[Figure]:
     yield Figure("acquire and release, p99", "µs", quantiles(seconds, n=100, method="inclusive")[98] * 1e6)
     yield Figure("acquire and release", "/s", len(seconds) / sum(seconds))
     waits = list(_handovers(name, address, sizes.handovers))
-    yield Figure("hand-over, median", "ms", median(waits) * 1e3)
-    yield Figure("hand-over, longest", "ms", max(waits) * 1e3)
+    yield Figure("handover, median", "ms", median(waits) * 1e3)
+    yield Figure("handover, longest", "ms", max(waits) * 1e3)
     if sizes.kills > 0:
         kills = [free_after_kill(name, address) for _ in range(sizes.kills)]
         yield Figure("free after kill -9", "ms", median(kills) * 1e3)

@@ -43,7 +43,7 @@ PARTS: Final[dict[str, tuple[str, Part]]] = {
         lambda flavour, directory, options: clients.watches(flavour, directory, options.watches),
     ),
     "line": (
-        "{0.waiters:,} waiters in line",
+        "{0.waiters:,} waiters for one lock",
         lambda flavour, directory, options: clients.lock_queue(flavour, directory, options.waiters),
     ),
     "children": (

@@ -81,10 +81,10 @@ def watches(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
 def lock_queue(flavour: Flavour, directory: Path, waiters: int) -> Iterator[Figure]:
     with scale_servers(flavour, 1, directory) as (server,):
         joining, passing, cpu = trio.run(_queue_for_lock, server, waiters)
-    yield Figure("all join", "s", joining)
-    yield Figure("the whole line passes", "s", passing)
-    yield Figure("hand-overs", "/s", waiters / passing)
-    yield Figure("CPU of the server", "us/hand-over", cpu / waiters * 1e6)
+    yield Figure("all are queued", "s", joining)
+    yield Figure("the queue drains", "s", passing)
+    yield Figure("handovers", "/s", waiters / passing)
+    yield Figure("CPU of the server", "us/handover", cpu / waiters * 1e6)
 
 
 async def _queue_for_lock(server: Member, waiters: int) -> tuple[float, float, float]:

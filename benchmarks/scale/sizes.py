@@ -8,9 +8,9 @@ other clients. It does not write, because that would measure the disk.
 from __future__ import annotations
 
 import os
-import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -90,11 +90,15 @@ def _list_in_pages(connection: Connection) -> None:
 def _with_reader(server: Member, name: str, work: Callable[[Connection], object]) -> Iterator[Figure]:
     """Yield the duration of `work`, and the maximum read latency of another client during it."""
     # Connect both first, because creating a session is a write that would queue behind the work.
-    with Connection(server.address) as connection, Connection(server.address) as reader:
-        thread = threading.Thread(target=work, args=[connection])
+    with (
+        Connection(server.address) as connection,
+        Connection(server.address) as reader,
+        ThreadPoolExecutor(1) as executor,
+    ):
         began = time.monotonic()
-        thread.start()
-        longest = _longest_read(reader, until=lambda: not thread.is_alive())
+        future = executor.submit(work, connection)
+        longest = _longest_read(reader, until=future.done)
+        future.result()  # raises if the work has failed
         yield Figure(name, "s", time.monotonic() - began)
     yield Figure(f"longest read of another client, {name}", "ms", longest * 1000)
 

@@ -25,7 +25,7 @@ def test_every_lock_is_measured(name: str, capsys: pytest.CaptureFixture[str]) -
     assert all(figure.value > 0 for figure in table[name])
     local.show(table)
     shown = capsys.readouterr().out
-    assert "hand-over, median" in shown
+    assert "handover, median" in shown
     assert ("program, without a server" in shown) is (product == "coord")
     assert "free after kill -9  " in shown
 

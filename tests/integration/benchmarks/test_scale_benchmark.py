@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 import pytest
 
 from benchmarks.harness.output import Figure, print_table
+from benchmarks.harness.servers import Flavour, scale_servers
+from benchmarks.harness.wire import Connection, ServerError, create, get_data
 from benchmarks.scale import __main__ as scale
+from benchmarks.scale import sizes
 from benchmarks.scale.znodes import Latency, p99, worst
 from tests.support.extent import nightly_only
 
@@ -20,7 +24,7 @@ FIGURES = {
     "znodes": {"load, multis of 100", "memory after the load", "read, p99, while one is made"},
     "sessions": {"CPU of the server, timeout 6 s", "memory"},
     "watches": {"write until the last event"},
-    "line": {"the whole line passes", "CPU of the server"},
+    "line": {"the queue drains", "CPU of the server"},
     "children": {"created, the last tenth", "longest read of another client, all names in pages"},
     "ephemerals": {"longest read of another client, the session ends", "changes of the leader"},
     "locks": {"20 locks taken", "20 locks: memory"},
@@ -52,6 +56,16 @@ def test_the_snapshots_of_zookeeper_are_noticed(capsys: pytest.CaptureFixture[st
     captured = capsys.readouterr()
     assert captured.err == ""
     assert "back-to-back snapshots" in captured.out
+
+
+@pytest.mark.slow
+def test_failed_work_has_no_duration(tmp_path: Path) -> None:
+    with scale_servers(Flavour.COORD, 1, tmp_path) as (server,):
+        with Connection(server.address) as connection:
+            connection.call(create("/r"))
+        figures = sizes._with_reader(server, "a read", lambda connection: connection.call(get_data("/none")))
+        with pytest.raises(ServerError, match="error code -101"):
+            next(figures)
 
 
 def test_an_unknown_part_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:

@@ -200,7 +200,7 @@ def _grants(grants: Sequence[Entry], records: Sequence[Record], began: float) ->
     gaps = [(later.at - sooner.at, sooner) for sooner, later in pairwise(grants) if later.at >= began]
     longest, after = max(gaps, default=(math.inf, Entry(began, "nobody", 0)))
     return (
-        f"{over} hand-overs between libraries, longest without a grant {longest:.1f} s, after that of "
+        f"{over} handovers between libraries, longest without a grant {longest:.1f} s, after that of "
         f"{after.who} at {after.at - began:.0f} s"
     )
 

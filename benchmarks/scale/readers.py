@@ -88,7 +88,7 @@ def _reader_pids(server: Member, count: int) -> list[int]:
         if server.has_ended() or time.monotonic() > deadline:
             raise OSError(f"the readers do not serve: {server.last_log_line()}")
         time.sleep(0.05)
-    return [int(pid) for pid in re.findall(r"starting a reader reader=\d+ pid=(\d+)", log)]
+    return [int(pid) for pid in re.findall(r"starting a read replica reader=\d+ pid=(\d+)", log)]
 
 
 def _connect_clients(server: Member, processes: int) -> list[socket.socket]:

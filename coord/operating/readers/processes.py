@@ -85,7 +85,7 @@ class ReadReplicas:
             except* (OSError, RuntimeError, ProcessFailed) as group:  # RuntimeError: no thread is available.
                 reason = "; ".join(str(error) for error in leaf_exceptions(group))
             log.warning(
-                "a reader has exited and will be restarted", extra=fields(reader=number, reason=reason)
+                "a read replica has exited and will be restarted", extra=fields(reader=number, reason=reason)
             )
             if trio.current_time() - started > STABLE_SECONDS:
                 backoff.reset()
@@ -101,7 +101,7 @@ class ReadReplicas:
         start = partial(trio.run_process, command, env=variables, stdin=subprocess.PIPE, check=False)
         async with trio.open_nursery() as nursery:
             process: trio.Process = await nursery.start(start)
-            log.info("starting a reader", extra=fields(reader=number, pid=process.pid))
+            log.info("starting a read replica", extra=fields(reader=number, pid=process.pid))
             nursery.start_soon(self._send_updates, process, encode_settings(config, number))
             status = await process.wait()
             nursery.cancel_scope.cancel()

@@ -107,10 +107,12 @@ async def _follow(supervisor: Supervisor, scope: trio.CancelScope) -> None:
             if server.replica.serving or not leader or not has_served:
                 healthy_at = trio.current_time()
             elif trio.current_time() - healthy_at > LEADERLESS_SECONDS:
-                log.warning("this reader is exiting because it has lost the leader while its server has not")
+                log.warning(
+                    "this read replica is exiting because it has lost the leader while its server has not"
+                )
                 scope.cancel()
                 return
-    log.info("this reader is exiting because its server has exited")
+    log.info("this read replica is exiting because its server has exited")
     scope.cancel()
 
 

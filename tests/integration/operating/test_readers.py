@@ -45,7 +45,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 
 
 def pid_of_reader(server: ServerProcess) -> int:
-    return int(re.findall(r"starting a reader reader=1 pid=(\d+)", server.tail(1000))[-1])
+    return int(re.findall(r"starting a read replica reader=1 pid=(\d+)", server.tail(1000))[-1])
 
 
 def listens(port: int) -> bool:

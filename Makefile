@@ -179,7 +179,7 @@ test-zookeeper: $(VENV)/.ready  ## run the tests of server behavior against Apac
 		tests/unit/client tests/unit/recipes tests/integration/client tests/integration/recipes \
 		tests/integration/server/test_protocol.py tests/interop
 
-docs: $(VENV)/.ready  ## the documentation as a site in docs/_build/html; warnings and broken links are errors (10 s)
+docs: $(VENV)/.ready  ## the documentation as a site in docs/_build/html; warnings and broken links are errors (1 minute)
 	$(BIN)/python -m sphinx --fail-on-warning --nitpicky --keep-going --quiet -b html docs docs/_build/html
 	$(BIN)/python docs/check_links.py docs/_build/html
 

@@ -103,7 +103,7 @@ def _run(check: Check, log: Path, signals: set[signal.Signals]) -> Result:
 
 
 def _spawn(check: Check, log: Path) -> int:
-    """Start the check in a new session, where the terminal's signals do not reach it. Return its pid."""
+    """Start the check in a new process group, which the terminal's signals do not reach. Return its pid."""
     return os.posix_spawn(
         sys.executable,
         [sys.executable, *check.arguments],
@@ -113,7 +113,7 @@ def _spawn(check: Check, log: Path) -> int:
             (os.POSIX_SPAWN_OPEN, 1, str(log), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o666),
             (os.POSIX_SPAWN_DUP2, 1, 2),
         ],
-        setsid=True,
+        setpgroup=0,  # conda's builds of Python do not support `setsid`
         setsigmask=(),
     )
 

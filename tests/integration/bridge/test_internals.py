@@ -21,6 +21,7 @@ import trio
 
 from coord.bridge import fast_path
 from coord.bridge.asyncio_cancel import RepeatedCancel, _idle_wait_of, check_entered_in_body_task
+from coord.bridge.iterables import _event_loop_hidden
 from coord.recipes.base.caller_deadline import _enclosing_scopes
 from coord.recipes.base.exit_status import is_deliberate_exit
 from coord.recipes.base.reentrancy import runs_event_loop
@@ -273,6 +274,16 @@ def test_a_running_event_loop_is_detected():
         return runs_event_loop()
 
     assert (runs_event_loop(), asyncio.run(main())) == (False, True)
+
+
+def test_a_running_event_loop_can_be_hidden():
+    async def main():
+        loop = asyncio.get_running_loop()
+        with _event_loop_hidden(), pytest.raises(RuntimeError, match="no running event loop"):
+            asyncio.get_running_loop()
+        return asyncio.get_running_loop() is loop
+
+    assert asyncio.run(main())
 
 
 # -- other libraries ----------------------------------------------------------------------------------

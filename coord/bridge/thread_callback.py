@@ -4,6 +4,8 @@ The recipe in the background trio thread waits for the callback. A thread cannot
 is stopped in stages when it loses its lock or leadership, or when its caller is cancelled:
 
 - It is notified once. Either it sees that `lost` is true, or the coord call in which it blocks is cancelled.
+- If only another thread has seen that `lost` is true, that thread may or may not have told the callback. The
+  callback's calls therefore get `CLEANUP_SECONDS` before one of them is cancelled.
 - A scheduled job should finish during a shutdown. Unless its run is lost, the call in which it blocks is
   cancelled only after `JOB_CALL_SECONDS`.
 - After a second Ctrl-C in the caller, or when the process exits, the same exception is raised in the
@@ -17,6 +19,7 @@ import ctypes
 import inspect
 import threading
 from collections.abc import Callable
+from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -37,6 +40,9 @@ if TYPE_CHECKING:
 JOB_CALL_SECONDS: Final = 3.0
 """How long a scheduled job's call may block during a shutdown. This is long enough for a leader election."""
 
+CLEANUP_SECONDS: Final = 10.0
+"""How long a function may continue to make calls after only another thread has seen the request to stop."""
+
 
 class ThreadCallback(AwaitedCallback):
     """One call of a user's function, which runs in its own thread while trio waits for it."""
@@ -45,7 +51,7 @@ class ThreadCallback(AwaitedCallback):
         super().__init__(portal, fn)
         self.stop_requested = trio.Event()
         self.notified = False
-        """Whether the function has seen the request to stop."""
+        """Whether the function has seen the request to stop in its own thread."""
         self.may_be_incomplete = False
         """Whether the function may have returned early because of that request."""
         self.cancelled_call: CallFuture[Any] | None = None
@@ -53,6 +59,8 @@ class ThreadCallback(AwaitedCallback):
         self._fn = fn
         self._args = args
         self._interrupted = False
+        self._seen_by_another_thread = False
+        self._cleanup_deadline = inf
         self._pending_call: TaskCall[Any] | EnterFuture[Any] | None = None
         self._result: Any = None
         self._error: BaseException | None = None
@@ -102,15 +110,23 @@ class ThreadCallback(AwaitedCallback):
             self._notify()
 
     def _notify(self) -> None:
-        if self._pending_call is None:
+        call = self._pending_call
+        if call is None or call.done() or self.notified:
             return
-        if self._job_run is None or self._job_run.lost:
-            self._cancel(self._pending_call)
+        now = trio.current_time()
+        deadline = now
+        if self._seen_by_another_thread:
+            self._cleanup_deadline = min(self._cleanup_deadline, now + CLEANUP_SECONDS)
+            deadline = self._cleanup_deadline
+        if self._job_run is not None and not self._job_run.lost:
+            deadline = max(deadline, now + JOB_CALL_SECONDS)
+        if deadline <= now:
+            self._cancel(call)
         else:
-            trio.lowlevel.spawn_system_task(self._cancel_if_blocked, self._pending_call)
+            trio.lowlevel.spawn_system_task(self._cancel_at, deadline, call)
 
-    async def _cancel_if_blocked(self, call: TaskCall[Any] | EnterFuture[Any]) -> None:
-        with trio.move_on_after(JOB_CALL_SECONDS):
+    async def _cancel_at(self, deadline: float, call: TaskCall[Any] | EnterFuture[Any]) -> None:
+        with trio.move_on_at(deadline):
             await self.ended.wait()
         self._cancel(call)
 
@@ -118,6 +134,18 @@ class ThreadCallback(AwaitedCallback):
         if not (self.notified or call.done()):
             self.cancelled_call = call
             call.cancel()  # if this comes too late, the next call is cancelled
+
+    # -- in any thread --------------------------------------------------------------------------------
+
+    def record_notification(self, *, continues: bool = False) -> None:
+        """Record that the current thread has seen the request to stop. Unless `continues` is set, also record
+        that the function may return early."""
+        if thread_state.callback is self:
+            self.notified = True
+        else:
+            self._seen_by_another_thread = True
+        if not continues:
+            self.may_be_incomplete = True
 
     # -- in the function's thread ---------------------------------------------------------------------
 

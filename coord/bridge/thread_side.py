@@ -261,7 +261,7 @@ def _register_wait(portal: Portal, future: TaskCall[Any] | EnterFuture[Any]) -> 
 def _raise_if_stopped(future: CallFuture[Any], deadline_source: Timeout | None, call_name: str) -> None:
     """Raise `Cancelled` for a call that was cancelled to stop a user callback, or because of a deadline."""
     if thread_state.callback is not None and thread_state.callback.cancelled_call is future:
-        thread_state.callback.notified = thread_state.callback.may_be_incomplete = True
+        thread_state.callback.record_notification()
         raise Cancelled(thread_state.callback, call_name) from None
     if deadline_source is not None:
         raise Cancelled(deadline_source, call_name) from None
@@ -536,23 +536,22 @@ class StoppableGrant(Proxy):
                     nursery.start_soon(_cancel_after, wait_for_stop, nursery.cancel_scope)
                 lost = await self._real.wait_lost()
                 nursery.cancel_scope.cancel()
-            return self._record_notification(lost or self._stop_requested)
+            return lost or self._stop_requested
 
         try:
-            return call(self._portal, wait, "wait_lost", timeout_seconds(timeout), result_notifies=True)
+            lost = call(self._portal, wait, "wait_lost", timeout_seconds(timeout), result_notifies=True)
         except TooSlowError:
             return self.lost
+        return self._record_notification(lost)
 
     @property
     def _stop_requested(self) -> bool:
         return self._callback is not None and self._callback.stop_requested.is_set()
 
     def _record_notification(self, stopped: bool, *, continues: bool = False) -> bool:
-        """Return `stopped`. If it is true, record that the callback has seen the request to stop. Unless
-        `continues` is set, also record that the callback may return early."""
+        """Return `stopped`. If it is true, record that this thread has seen the request to stop."""
         if stopped and self._callback is not None:
-            self._callback.notified = True
-            self._callback.may_be_incomplete |= not continues
+            self._callback.record_notification(continues=continues)
         return stopped
 
 

@@ -6,6 +6,7 @@ import inspect
 import logging
 import re
 import threading
+import time
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
@@ -342,6 +343,77 @@ def test_a_function_that_has_been_notified_can_take_its_time(
     world.pass_time(5)
     thread.join(10)
     assert steps == [True]
+
+
+def _fails_ensure(term: Grant) -> bool:
+    try:
+        term.ensure()
+    except blocking.LeadershipLost:
+        return True
+    return False
+
+
+CHECKS: dict[str, Callable[[Grant], bool]] = {
+    "lost": lambda term: wait_until(lambda: term.lost),
+    "wait_lost": lambda term: term.wait_lost(),
+    "ensure": lambda term: wait_until(lambda: _fails_ensure(term)),
+}
+
+
+def _stop_while_another_thread_checks(
+    world: World, zk: Client, in_thread: InThread, check: Callable[[Grant], bool], then: Callable[[], object]
+) -> threading.Thread:
+    """Stop a function that calls `then` after another thread has seen the request. Return its caller."""
+    began = threading.Event()
+
+    def lead(term: Grant) -> None:
+        began.set()
+        with ThreadPoolExecutor(1) as executor:
+            assert executor.submit(check, term).result()
+        then()
+
+    def run() -> None:
+        with pytest.raises(TimeoutError):
+            blocking.Election(zk, "/lead").run(lead, timeout=5)
+
+    thread = in_thread(run)
+    wait_until(began.is_set)
+    world.pass_time(5)
+    return thread
+
+
+def _poll_forever(zk: Client) -> None:
+    while True:
+        zk.exists("/gate")
+        time.sleep(0.05)  # virtual time passes only while the trio thread is idle
+
+
+@pytest.mark.parametrize("check", CHECKS.values(), ids=CHECKS)
+@pytest.mark.parametrize("wait", [WAITS["call"], _poll_forever], ids=["one long call", "many short calls"])
+def test_a_check_in_another_thread_does_not_keep_a_function_from_stopping(
+    world: World,
+    zk: Client,
+    in_thread: InThread,
+    check: Callable[[Grant], bool],
+    wait: Callable[[Client], object],
+) -> None:
+    """The other thread may serve a health check, and tell the function nothing."""
+    blocking.Barrier(zk, "/gate").close()
+    thread = _stop_while_another_thread_checks(world, zk, in_thread, check, lambda: wait(zk))
+    world.pass_time_until(lambda: not thread.is_alive())
+    assert zk.children("/lead") == []
+
+
+def test_a_function_whose_worker_has_seen_the_loss_can_clean_up(
+    world: World, zk: Client, in_thread: InThread
+) -> None:
+    def clean_up() -> None:
+        zk.create("/first")
+        world.pass_time(5)
+        zk.create("/second")
+
+    join(_stop_while_another_thread_checks(world, zk, in_thread, CHECKS["lost"], clean_up))
+    assert zk.exists("/second") is not None
 
 
 # -- timeouts -----------------------------------------------------------------------------------------

@@ -377,15 +377,21 @@ def _is_logged(records, text, level):
     return any(record.levelno >= level and text in record.getMessage() for record in records)
 
 
+def _assert_logged_after_a_long_wait(scene, records, text, level):
+    scene.advance(LONG_WAIT_SECONDS)
+    if scene.flavor.name == "threads":  # the thread may have begun to wait after that time had passed
+        scene.run_until(lambda: _is_logged(records, text, level), f"a log record with {text}")
+    assert _is_logged(records, text, level), [record.getMessage() for record in records]
+
+
 @check(Rule.WAITING, lambda adapter: adapter.waits)
 def a_long_wait_is_logged_with_its_path(scene):
     scene.occupy()
     records = scene.record_log()
     waiter = scene.start_waiting()
-    scene.advance(LONG_WAIT_SECONDS)
-    assert (waiter.done, waiter.entries) == (False, []), waiter
     level = logging.INFO if scene.adapter.stands_by else logging.WARNING
-    assert _is_logged(records, scene.path, level), [record.getMessage() for record in records]
+    _assert_logged_after_a_long_wait(scene, records, scene.path, level)
+    assert (waiter.done, waiter.entries) == (False, []), waiter
 
 
 @check(Rule.WAITING, lambda adapter: adapter.has_timeout, nightly=BRIDGED)
@@ -403,11 +409,8 @@ def a_wait_for_the_server_is_logged_with_its_address(scene):
     scene.disconnect()
     records = scene.record_log()
     actor = scene.start()
-    scene.advance(LONG_WAIT_SECONDS)
+    _assert_logged_after_a_long_wait(scene, records, scene.proxy.hosts, logging.WARNING)
     assert not actor.entries
-    assert _is_logged(records, scene.proxy.hosts, logging.WARNING), [
-        record.getMessage() for record in records
-    ]
 
 
 @check(Rule.WAITING, lambda adapter: adapter.waits, nightly=BRIDGED)

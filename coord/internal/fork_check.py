@@ -15,8 +15,6 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-import trio
-
 from coord.internal.signal_safe import call_locked
 
 _process = object()
@@ -48,10 +46,15 @@ def _handle_unannounced_fork() -> None:
 
 
 def _discard_trio_workers() -> None:
-    """trio's fork handler has not run either, so trio would pass its next jobs, such as host name lookups, to
-    idle worker threads that exist only in the parent. An empty job for each thread uses these workers up."""
-    for _ in range(threading.active_count() - 1):
-        trio.lowlevel.start_thread_soon(lambda: None, lambda _: None)
+    """Call trio's fork handler. Otherwise trio would pass its next jobs, such as host name lookups, to idle
+    worker threads that exist only in the parent.
+
+    trio has no public way to do this. Using up the workers with empty jobs would crash Python 3.13 and later,
+    where releasing a lock writes to the stack of its waiter, which may belong to a new thread by now.
+    """
+    from trio._core._thread_cache import clear_worker_threads  # here, so that nothing else depends on it
+
+    clear_worker_threads()
 
 
 def _handle_fork() -> None:

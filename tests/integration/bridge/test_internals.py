@@ -22,6 +22,7 @@ import trio
 from coord.bridge import fast_path
 from coord.bridge.asyncio_cancel import RepeatedCancel, _idle_wait_of, check_entered_in_body_task
 from coord.bridge.iterables import _event_loop_hidden
+from coord.internal.fork_check import _discard_trio_workers
 from coord.recipes.base.caller_deadline import _enclosing_scopes
 from coord.recipes.base.exit_status import is_deliberate_exit
 from coord.recipes.base.reentrancy import runs_event_loop
@@ -297,6 +298,15 @@ def work():
 multiprocessing.get_context("fork").Process(target=work).start()
 """
     assert output_of(program) == "finalized"
+
+
+def test_the_idle_worker_threads_of_trio_can_be_discarded():
+    def worker():
+        return trio.run(trio.to_thread.run_sync, threading.get_native_id)
+
+    idle = worker()
+    _discard_trio_workers()
+    assert worker() != idle
 
 
 def test_scopes_and_events_of_trio_can_be_prepared_and_read_in_other_threads():

@@ -98,6 +98,12 @@ def run_timetable(hosts: str) -> None:
             wait_until(lambda: observer.history("report") != before, "the job has run")
 
 
+def run_coord_once(hosts: str) -> str:
+    """Run the job "mail" for its latest scheduled time, and return its output."""
+    options = ("--quiet", "--cron", "0 0 1 1 *", "--data", "host7")
+    return coord_command("--server", hosts, "once", "/crontab/mail", *options, "--", "echo", "sent")
+
+
 def queue_of(zk: blocking.Client) -> blocking.Queue:
     return blocking.Queue(zk, "/queue", tries=2)
 
@@ -289,6 +295,7 @@ def write_samples(archive: Path) -> None:
                 assert take_turns(zk, name)
             run_timetable(hosts)
             blocking.Timetable(zk, "/jobs", identifier="operator").pause("paused")
+            assert run_coord_once(hosts) == "sent\n"
             fill_queue(zk)
             put_delayed_items(zk)
             take_permits(zk)

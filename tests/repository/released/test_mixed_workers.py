@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "4a14853c2f5d8186a1fa9d788c7f13aff390df21"
+RELEASE = "0efe68c6099ce679153a8a1c2e2b8e98be3ae545"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

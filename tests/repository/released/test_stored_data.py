@@ -29,7 +29,7 @@ from tests.support.archives import unpack
 from tests.support.servers import free_ports
 from tests.support.waiting import wait_until
 
-RELEASES = ("9dbd3dc9", "4a14853c")
+RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6")
 """The releases that have samples, oldest first."""
 
 CONFIG = b"\xff written by the release"
@@ -110,6 +110,20 @@ def test_a_timetable_continues_its_history(local: Opened) -> None:
     assert old == released
     assert (new.number, new.outcome) == (released.number + 1, "done")
     assert [job.paused_by for job in timetable.jobs()] == ["operator", ""]
+
+
+@since("0efe68c6")
+def test_a_job_of_coord_once_keeps_its_run_and_still_refuses_a_manual_one(own_samples: Path) -> None:
+    """The refusal depends on the field `once_run`."""
+    with (
+        server_in_thread(data_dir=own_samples / "local") as server,
+        blocking.connect(server.connect_string, timeout=40) as zk,
+    ):
+        timetable = blocking.Timetable(zk, "/crontab")
+        (released,) = timetable.history("mail")
+        assert (released.outcome, released.worker) == ("done", "host7")
+        with pytest.raises(blocking.BadArguments, match="`coord once` runs this job"):
+            timetable.start("mail")
 
 
 def test_a_queue_keeps_its_order_and_counts_of_tries(local: Opened) -> None:

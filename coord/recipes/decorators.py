@@ -1,6 +1,7 @@
 """`with_lock` and `with_semaphore`: decorators that run each call of a function under a lock or a permit.
 
 A format string accepts only values whose text is the same in every process, so that all compute one path.
+Equal values have the same text, because an instance of a subclass is formatted as its plain value.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import inspect
 import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime
 from string import Formatter
 from typing import Any, TypeVar, cast
@@ -18,7 +20,7 @@ from uuid import UUID
 from coord import Client
 from coord.internal.callbacks import check_synchronous
 from coord.internal.znode_names import znode_name
-from coord.recipes.base.call_binding import ADVICE, Call, CallBinder
+from coord.recipes.base.call_binding import ADVICE, CallBinder
 from coord.recipes.base.names import checked_path
 from coord.recipes.lock import Lock
 from coord.recipes.semaphore.declared_limit import DeclaredLimit
@@ -66,41 +68,38 @@ def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, 
     def decorate(fn: F) -> F:
         _check_function(fn, api, for_threads=module == "coord.blocking")
         _check_path(path, inspect.signature(fn), api)
-        resolve = _resolver(fn, path)
+        path_of = _resolver(fn, path)
 
         def guarded(*args: Any, **kwargs: Any) -> Any:
-            call_path, call = resolve(args, kwargs)
-            with construct(call_path).acquire(**acquire_options), call:
-                return _checked_result(fn(*call.args, **call.kwargs), api)
+            with construct(path_of(args, kwargs)).acquire(**acquire_options):
+                return _checked_result(fn(*args, **kwargs), api)
 
         async def guarded_async(*args: Any, **kwargs: Any) -> Any:
-            call_path, call = resolve(args, kwargs)
-            async with construct(call_path).acquire(**acquire_options):
-                with call:
-                    return _checked_result(await fn(*call.args, **call.kwargs), api)
+            async with construct(path_of(args, kwargs)).acquire(**acquire_options):
+                return _checked_result(await fn(*args, **kwargs), api)
 
         return cast(F, functools.wraps(fn)(guarded if module == "coord.blocking" else guarded_async))
 
     return decorate
 
 
-def _resolver(fn: Callable[..., Any], path: Any) -> Callable[[Any, Any], tuple[Any, Call]]:
-    """Return a function that turns a caller's arguments into the path and the call of `fn`."""
+def _resolver(fn: Callable[..., Any], path: Any) -> Callable[[Any, Any], Any]:
+    """Return a function that turns a caller's arguments into the path."""
     if isinstance(path, str) and "{" not in path and "}" not in path:  # it needs no arguments
-        return lambda args, kwargs: (path, Call(args, kwargs))
+        return lambda args, kwargs: path
     signature = inspect.signature(fn)
     names = _names_for_function(path, signature) if callable(path) else _names_in(path)
     binder = CallBinder(fn, signature.parameters if callable(path) else _names_in(path))
 
-    def resolve(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Call]:
-        bound, call = binder.bind(args, kwargs)
+    def resolve(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        bound = binder.bind(args, kwargs)
         if names is None:
-            return path(*bound.args, **bound.kwargs), call
+            return path(*bound.args, **bound.kwargs)
         if missing := [name for name in names if name not in bound.arguments]:
             raise TypeError(f"the path needs the argument {missing[0]!r}, which is missing: {ADVICE}")
         if callable(path):
-            return path(**bound.arguments), call
-        return _PathFormatter().vformat(path, (), bound.arguments), call
+            return path(**bound.arguments)
+        return _PathFormatter().vformat(path, (), bound.arguments)
 
     return resolve
 
@@ -170,5 +169,28 @@ class _PathFormatter(Formatter):
             )
         return value, key
 
+    def convert_field(self, value: Any, conversion: str | None) -> Any:
+        return value if conversion is None else super().convert_field(_plain(value), conversion)
+
     def format_field(self, value: Any, format_spec: str) -> str:
-        return znode_name(format(value, format_spec))
+        return znode_name(_formatted(value, format_spec))
+
+
+def _formatted(value: str | int | UUID | date, format_spec: str) -> str:
+    """Format the plain value. A subclass formats itself only with a spec that means nothing to its base."""
+    is_literal_for_date = isinstance(value, date) and format_spec and "%" not in format_spec
+    if not is_literal_for_date:
+        with suppress(TypeError, ValueError):
+            return format(_plain(value), format_spec)
+    return format(value, format_spec)
+
+
+def _plain(value: str | int | UUID | date) -> str | int | UUID | date:
+    """Return the instance of the base class that equals `value`."""
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int):
+        return int.__int__(value)
+    if isinstance(value, UUID):
+        return UUID(int=value.int)
+    return date(value.year, value.month, value.day)

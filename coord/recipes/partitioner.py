@@ -48,7 +48,7 @@ from coord.internal.tasks import unwrap_group
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.contender_names import KAZOO, KAZOO_SHALLOW
 from coord.recipes.base.grant import Grant
-from coord.recipes.base.names import checked_name, invalid_name, stripped_path
+from coord.recipes.base.names import checked_name, invalid_name, key_text, stripped_path
 from coord.recipes.errors import LayoutConflict, LockLost
 from coord.recipes.lock import Lock
 from coord.recipes.member_tracker import MemberTracker
@@ -83,8 +83,9 @@ def sticky_share_of(member: str, members: Iterable[str], items: Iterable[Any]) -
     others = set(members) - {member}
 
     def is_ours(item: object) -> bool:
-        ours = sha256(f"{member}/{item}".encode()).digest()
-        return all(sha256(f"{other}/{item}".encode()).digest() < ours for other in others)
+        text = key_text(item)
+        ours = sha256(f"{member}/{text}".encode()).digest()
+        return all(sha256(f"{other}/{text}".encode()).digest() < ours for other in others)
 
     return frozenset(filter(is_ours, items))
 
@@ -209,7 +210,7 @@ class Partitioner:
         return Lock(self._zk, self._lock_path(item), self.identifier.encode(), policy=self._policy)
 
     def _lock_path(self, item: object) -> str:
-        return f"{self.path}/locks/{item}"
+        return f"{self.path}/locks/{key_text(item)}"
 
     def _can_return(self, member: str) -> bool:
         """Whether a restart of this member can leave the shares of the others as they are."""

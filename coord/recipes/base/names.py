@@ -1,4 +1,8 @@
-"""Validates the paths and names that recipes are given, before any request is sent."""
+"""Validates the paths and names that recipes are given, before any request is sent.
+
+Equal keys must name the same znode, but the text of an enum member differs from that of its value. A key
+therefore passes through `key_text`, or through one of the checks here, before it is formatted into a path.
+"""
 
 from coord import BadArguments
 from coord.wire.paths import is_valid, is_valid_name, validation_error
@@ -12,10 +16,17 @@ def invalid_name(what: str, value: object, why: str) -> InvalidName:
     return InvalidName(f"invalid {what} {value!r}: {why}; znode_name(text) turns any text into a valid name")
 
 
+def key_text(key: object) -> str:
+    """Return the text of `key`. A subclass of `str` or `int` has the text of its plain value."""
+    if isinstance(key, str):
+        return str.__str__(key)
+    return int.__repr__(key) if isinstance(key, int) else str(key)
+
+
 def checked_path(path: str) -> str:
     if not is_valid(path):
         raise invalid_name("znode name or path", path, validation_error(path))
-    return path
+    return key_text(path)
 
 
 def stripped_path(path: str) -> str:
@@ -28,4 +39,4 @@ def checked_name(name: str, what: str, where: str = "") -> str:
     if not name or not is_valid_name(name + "-"):
         why = f"it must be non-empty, without a slash, a control character or an emoji {where}"
         raise invalid_name(what, name, why.rstrip())
-    return name
+    return key_text(name)

@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Self
 
 from coord.recipes.base.json_data import parse_json
+from coord.recipes.base.names import key_text
 from coord.recipes.errors import BadRecord
 
 BROKERS: Final = "/brokers/ids"
@@ -128,19 +129,19 @@ def check_broker(info: BrokerInfo) -> None:
 
 
 def broker_path(broker_id: int) -> str:
-    return f"{BROKERS}/{broker_id}"
+    return f"{BROKERS}/{key_text(broker_id)}"
 
 
 def topic_path(topic: str) -> str:
-    return f"{TOPICS}/{topic}"
+    return f"{TOPICS}/{key_text(topic)}"
 
 
 def partitions_path(topic: str) -> str:
-    return f"{TOPICS}/{topic}/partitions"
+    return f"{topic_path(topic)}/partitions"
 
 
 def partition_path(topic: str, partition: int) -> str:
-    return f"{partitions_path(topic)}/{partition}"
+    return f"{partitions_path(topic)}/{key_text(partition)}"
 
 
 def state_path(topic: str, partition: int) -> str:
@@ -266,7 +267,7 @@ def encode_topic(record: TopicRecord) -> bytes:
 
 
 def _numbered(replicas: Mapping[int, Iterable[int]]) -> dict[str, list[int]]:
-    return {str(number): list(replicas[number]) for number in sorted(replicas) if replicas[number]}
+    return {key_text(number): list(replicas[number]) for number in sorted(replicas) if replicas[number]}
 
 
 def decode_topic(topic: str, data: bytes) -> TopicRecord:
@@ -362,7 +363,7 @@ SHUTDOWNS: Final = "/admin/controlled_shutdown"
 
 
 def deletion_marker_path(topic: str) -> str:
-    return f"{DELETE_TOPICS}/{topic}"
+    return f"{DELETE_TOPICS}/{key_text(topic)}"
 
 
 def encode_reassignment(targets: Mapping[TopicPartition, Iterable[int]]) -> bytes:
@@ -415,7 +416,7 @@ class ShutdownRequest:
     @property
     def path(self) -> str:
         """The request's path. Its broker epoch distinguishes an old request from a new one."""
-        return f"{SHUTDOWNS}/{self.broker_id}-{self.broker_epoch}"
+        return f"{SHUTDOWNS}/{key_text(self.broker_id)}-{self.broker_epoch}"
 
 
 def encode_shutdown(request: ShutdownRequest) -> bytes:

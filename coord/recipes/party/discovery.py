@@ -214,7 +214,7 @@ class Discovery:
         return ServiceChanges(party.path, party.watch())
 
     def _party(self, name: str) -> Party:
-        checked_name(name, "service name")
+        name = checked_name(name, "service name")
         return Party(self._zk, f"{self.path.rstrip('/')}/{name}", layout=SERVICES, acl=self._acl)
 
 

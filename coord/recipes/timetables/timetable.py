@@ -46,7 +46,7 @@ from coord.internal.tasks import unwrap_group
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import check_client
 from coord.recipes.base.fence import FencedTransaction
-from coord.recipes.base.names import invalid_name, stripped_path
+from coord.recipes.base.names import invalid_name, key_text, stripped_path
 from coord.recipes.timetables.layout import (
     COMMANDS,
     RECORDS,
@@ -308,7 +308,7 @@ class Timetable:
         """Raises ValueError if a job cannot have this name."""
         if not is_valid_name(name) or name == COMMANDS:
             raise invalid_name("job name", name, f"it must be a valid znode name other than {COMMANDS!r}")
-        return f"{self._below}/{name}"
+        return f"{self._below}/{key_text(name)}"
 
 
 def _check_signature(name: str, work: Callable[..., object]) -> None:

@@ -215,6 +215,7 @@ NEEDS_NO_ENTRY = {
     "this member was removed from the ensemble and is shutting down",
     # These give their reason, or say what to do.
     "cannot run the job",
+    "cannot tell whether another decorator inserts or removes a positional argument of",
     "contradicts",
     "could not update the data of",
     "every user of this machine can read",

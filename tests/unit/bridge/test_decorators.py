@@ -6,6 +6,7 @@ import asyncio
 import inspect
 from contextlib import contextmanager
 from datetime import UTC, date, datetime
+from enum import Enum, IntEnum, StrEnum
 from functools import lru_cache, partial, wraps
 from types import SimpleNamespace
 from uuid import UUID
@@ -50,6 +51,40 @@ def test_the_path_depends_on_the_arguments_however_they_are_passed(zk, path, val
 
     assert work(value) == work(kind="plain", value=value) == [expected]
     assert held(zk) == []
+
+
+def disguised(kind):
+    """Return a subclass whose text differs from that of an equal instance of `kind`."""
+    methods = dict.fromkeys(["__str__", "__repr__", "__format__"], lambda *_: "disguised")
+    return type("Disguised", (kind,), methods)
+
+
+EQUAL_VALUES = [
+    ("eu", [Enum("E", {"A": "eu"}, type=str).A, StrEnum("E", {"A": "eu"}).A, disguised(str)("eu")], ">5"),
+    (1, [Enum("E", {"A": 1}, type=int).A, IntEnum("E", {"A": 1}).A, True, disguised(int)(1)], "03d"),
+    (date(2026, 1, 2), [disguised(date)(2026, 1, 2)], "%Y"),
+    (UUID(int=1), [disguised(UUID)(int=1)], ""),
+]
+
+
+@pytest.mark.parametrize(("plain", "others", "spec"), EQUAL_VALUES, ids=["str", "int", "date", "UUID"])
+def test_equal_arguments_take_the_same_lock(zk, plain, others, spec):
+    for field in ["{value}", "{value!s}", "{value!r}", "{value!a}", f"{{value:{spec}}}"]:
+        work = blocking.with_lock(zk, f"/a/{field}")(lambda value: (value, held(zk)))
+        expected = [f"/a/{recipes.znode_name(field.format(value=plain))}"]
+        for value in [plain, *others]:
+            received, paths = work(value)
+            assert received is value
+            assert paths == expected
+
+
+def test_a_subclass_keeps_its_attributes_and_its_own_format_specs(zk):
+    for path, value, expected in [
+        ("/a/{value.name}", Enum("E", {"EU": "eu"}, type=str).EU, "/a/EU"),
+        ("/a/{value:slug}", disguised(str)("eu"), "/a/disguised"),
+        ("/a/{value:YYYY}", disguised(date)(2026, 1, 2), "/a/disguised"),
+    ]:
+        assert blocking.with_lock(zk, path)(lambda value: held(zk))(value) == [expected]
 
 
 @pytest.mark.parametrize("value", [object(), {1}, 1.0, None, b"x", datetime(2026, 1, 2, tzinfo=UTC)])
@@ -324,7 +359,7 @@ def indirect(fn, *inserted):
 @pytest.mark.parametrize(
     "path", ["/o/{order}", lambda user, order, note: f"/o/{order}"], ids=["text", "function"]
 )
-def test_a_decorator_that_keeps_the_positions_gets_the_call_unchanged(zk, decorator, path):
+def test_a_decorator_that_keeps_the_positions_gets_the_call_unchanged(zk, decorator, path, caplog):
     @blocking.with_lock(zk, path)
     @decorator
     @transparent
@@ -332,15 +367,39 @@ def test_a_decorator_that_keeps_the_positions_gets_the_call_unchanged(zk, decora
         return held(zk)
 
     assert pay("me", 13) == (13, ["/o/13"])
+    assert not caplog.records
 
 
-def test_a_path_of_the_first_parameter_needs_no_moved_argument(zk):
+def without_source(decorator):
+    namespace = {"wraps": wraps}
+    exec(compile(inspect.getsource(decorator), "missing.py", "exec"), namespace)
+    return namespace[decorator.__name__]
+
+
+@pytest.mark.parametrize(
+    "decorator",
+    [*map(without_source, [logged, positional_only, with_other_names, with_last_argument]), indirect],
+)
+@pytest.mark.parametrize(
+    "path", ["/o/{order}", lambda user, order, note: f"/o/{order}"], ids=["text", "function"]
+)
+def test_a_call_is_unchanged_even_if_no_source_shows_that_it_is_passed_on(zk, decorator, path):
+    @blocking.with_lock(zk, path)
+    @decorator
+    def pay(user, order, note=""):
+        return held(zk)
+
+    assert pay("me", 13) == (13, ["/o/13"])
+
+
+def test_a_path_of_the_first_parameter_causes_no_warning(zk, caplog):
     @blocking.with_lock(zk, "/o/{order}")
     @indirect
     def pay(order, note=""):
         return held(zk)
 
     assert pay(13) == (13, ["/o/13"])
+    assert not caplog.records
 
 
 @pytest.mark.parametrize("path", ["/o/{order}", "/o/{session}"])
@@ -364,15 +423,19 @@ def test_the_arguments_before_an_inserted_one_can_form_the_path(zk):
     assert blocking.with_lock(zk, "/{user}/{order}")(wrapper)("me", 13, "gift") == ["/me/13"]
 
 
-def test_a_shift_that_the_source_does_not_show_keeps_the_function_from_running(zk):
-    def pay(session, order, note=""):
-        pytest.fail("it ran")
+def test_a_shift_that_no_source_shows_causes_one_warning(zk, caplog):
+    def pay(session, order, note=""): ...
 
     @wraps(pay)
     def reassigns(*args, **kwargs):
         args = ("session", *args)
         return pay(*args, **kwargs)
 
-    for wrapper in (indirect(pay, "session"), reassigns):
-        with pytest.raises(TypeError, match="pass the arguments by keyword"):
-            blocking.with_lock(zk, "/o/{order}")(wrapper)(13, "gift")
+    for wrapper in (indirect(pay, "session"), reassigns, without_source(with_session)(pay)):
+        caplog.clear()
+        locked = blocking.with_lock(zk, "/o/{order}")(wrapper)
+        locked(13, "gift")
+        locked(14, "gift")
+        [warning] = caplog.messages
+        assert pay.__qualname__ in warning
+        assert "pass the arguments by keyword" in warning

@@ -112,6 +112,34 @@ def _event_loop_hidden() -> Iterator[None]:
         return
     try:
         events._set_running_loop(None)
-        yield
+        with _closing_database_connections():
+            yield
     finally:
         events._set_running_loop(loop)
+
+
+@contextmanager
+def _closing_database_connections() -> Iterator[None]:
+    """While the loop is hidden, Django uses the thread's connections, which no task can check or close. Close
+    those that the block opens. One that was open before the loop started may have a transaction or other
+    state of the program, so it is checked only after a database error."""
+    earlier = _open_database_connections()
+    try:
+        yield
+    except Exception:
+        for connection in earlier:
+            if connection.errors_occurred and not connection.in_atomic_block:
+                connection.close_if_unusable_or_obsolete()
+        raise
+    finally:
+        for connection in _open_database_connections():
+            if connection not in earlier:
+                connection.close()
+
+
+def _open_database_connections() -> list[Any]:
+    handler = getattr(sys.modules.get("django.db"), "connections", None)
+    if handler is None or not sys.modules["django.conf"].settings.configured:
+        return []
+    initialized = handler.all(initialized_only=True)
+    return [connection for connection in initialized if connection.connection is not None]

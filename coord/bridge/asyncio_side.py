@@ -8,8 +8,9 @@ share. This module forwards calls on their wrappers (*proxies*) and propagates c
 - If an `async with` block loses its *grant* (its lock or leadership), its task is cancelled as by
   `asyncio.timeout`, but repeatedly. At the end of the block, these cancellations are withdrawn, and an error
   such as `LockLost` is raised instead. Cancellations from other sources always propagate.
-- If a coroutine is discarded because its loop was closed, its pending call is cancelled and its grants are
-  released, without waiting. To make that possible, nothing here keeps a task alive.
+- If a coroutine is discarded by the garbage collector or because its loop was closed, its pending call is
+  cancelled and its grants are released, without waiting. To make that possible, nothing here keeps a task
+  alive.
 - A user's async callback, as in `Election.run`, runs as a task in the caller's loop and context. When trio
   cancels it, the task is cancelled, repeatedly if its grant was lost, and trio waits for it to end.
 """
@@ -29,7 +30,15 @@ from coord import Client, Events
 from coord.bridge import asyncio_calls
 from coord.bridge.asyncio_calls import Mailbox, mailbox_of
 from coord.bridge.asyncio_cancel import RepeatedCancel, Stopped, check_entered_in_body_task
-from coord.bridge.block import Block, ContextManager, OpenBlock, ensure_grants, find_exiting_block
+from coord.bridge.block import (
+    Block,
+    ContextManager,
+    FrameKey,
+    OpenBlock,
+    ensure_grants,
+    find_exiting_block,
+    key_of,
+)
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.docstrings import FOR_ASYNCIO
@@ -43,6 +52,8 @@ from coord.bridge.proxy import (
     RECEIVE_METHODS,
     Proxy,
     Side,
+    close_in_background,
+    is_close_method,
     keep_unread,
     next_value,
     return_self,
@@ -59,10 +70,10 @@ def _current_mailbox() -> Mailbox:
     return mailbox_of(asyncio.get_running_loop())
 
 
-def _running_loop() -> asyncio.AbstractEventLoop | None:
+def _running_task() -> asyncio.Task[Any] | None:
     try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
+        return asyncio.current_task()
+    except RuntimeError:  # this thread runs no event loop
         return None
 
 
@@ -212,9 +223,10 @@ class AsyncioBlock(Generic[T]):
         body_error = self._end_body(error)
         if self._portal.is_forked:
             return False  # in a forked child: the block belongs to the parent
+        if self._portal.caller_must_not_wait or _running_task() is None:  # the coroutine is being discarded
+            self._block.exit_in_background(body_error)
+            return False
         task_call = self._block.exit(body_error)
-        if _running_loop() is None:
-            return False  # the coroutine is being discarded
         await wait_until_done(task_call, task_call.cancel, self._cancellation_was_withdrawn)
         handled = _exit_result(task_call, error)
         if body_error is not None and isinstance(error, Stopped) and not handled:
@@ -225,6 +237,7 @@ class AsyncioBlock(Generic[T]):
 
     def __enter__(self) -> T:
         """Enter a synchronous context manager, which never waits."""
+        self._portal.check_may_block("entering a block")
         value = self._block.enter().result()
         self._begin_body()
         return value
@@ -233,7 +246,12 @@ class AsyncioBlock(Generic[T]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:
         body_error = self._end_body(error)
-        return not self._portal.is_forked and _exit_result(self._block.exit(body_error), error)
+        if self._portal.is_forked:
+            return False
+        if self._portal.caller_must_not_wait:
+            self._block.exit_in_background(body_error)
+            return False
+        return _exit_result(self._block.exit(body_error), error)
 
 
 def _exit_result(task_call: TaskCall[bool], error: BaseException | None) -> bool:
@@ -258,8 +276,11 @@ class AsyncioSide(Side):
         # If the method is a single request or a wait for an event, one of these runs it without a trio task.
         make_request, next_event = Client.SINGLES.get(original), NEXT_EVENT_METHODS.get(original)
         accepts_keywords = keyword_checker(make_request)
+        closes = is_close_method(original)
 
         async def method(self: Proxy, *args: Any, **kwargs: Any) -> Any:
+            if closes and close_in_background(self):
+                return None
             self._check_usable()
             channel = self if name in RECEIVE_METHODS else None
             if channel is not None and (unread := take_unread(channel)) is not END:
@@ -300,41 +321,42 @@ async def _aenter(self: Proxy) -> Any:
     if can_be_lost:
         check_entered_in_body_task(sys._getframe(1))
     block: AsyncioBlock[Any] = AsyncioBlock(self._portal, lambda: self._real)
-    frame_id = id(sys._getframe(1))
-    return _register_block(self, block, await block.__aenter__(), frame_id)
+    frame = key_of(sys._getframe(1))
+    return _register_block(self, block, await block.__aenter__(), frame)
 
 
 async def _aexit(
     self: Proxy, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
 ) -> bool:
-    return await _pop_exiting_block(self, id(sys._getframe(1))).__aexit__(kind, error, trace)
+    return await _pop_exiting_block(self, key_of(sys._getframe(1))).__aexit__(kind, error, trace)
 
 
 def _enter(self: Proxy) -> Any:
     self._refresh_binding()
     block: AsyncioBlock[Any] = AsyncioBlock(self._portal, lambda: self._real)
-    return _register_block(self, block, block.__enter__(), id(sys._getframe(1)))
+    return _register_block(self, block, block.__enter__(), key_of(sys._getframe(1)))
 
 
 def _exit(
     self: Proxy, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
 ) -> bool:
-    return _pop_exiting_block(self, id(sys._getframe(1))).__exit__(kind, error, trace)
+    return _pop_exiting_block(self, key_of(sys._getframe(1))).__exit__(kind, error, trace)
 
 
-def _register_block(self: Proxy, block: AsyncioBlock[Any], value: Any, frame_id: int) -> Any:
-    self._blocks.append(OpenBlock(ref(_current_task()), block, frame_id))
+def _register_block(self: Proxy, block: AsyncioBlock[Any], value: Any, frame: FrameKey) -> Any:
+    self._blocks.append(OpenBlock(ref(_current_task()), block, frame))
     self._entered = True
     return self if value is self._real else self._factory.wrap(self._portal, value)
 
 
-def _pop_exiting_block(self: Proxy, frame_id: int) -> AsyncioBlock[Any]:
+def _pop_exiting_block(self: Proxy, frame: FrameKey) -> AsyncioBlock[Any]:
     """Remove and return the proxy's block that is being exited. Another task may have entered it, for example
     if it is in an async generator that this task is closing."""
     if not self._blocks:
         raise RuntimeError(f"{self!r} was not entered")
-    task = None if _running_loop() is None else _current_task()
-    open_block = find_exiting_block(self._blocks, frame_id, lambda candidate: candidate.owner() is task)
+    task = _running_task()
+    blocks = self._blocks[:]  # a finalizer may exit another block at any moment
+    open_block = find_exiting_block(blocks, frame, lambda candidate: candidate.owner() is task)
     self._blocks.remove(open_block)
     block: AsyncioBlock[Any] = open_block.block
     return block

@@ -11,6 +11,7 @@ the *portal*. The task enters the real context manager, waits until the body has
 - The manager receives the body's own exception object, so that a transaction, for example, is not committed.
 - Entering and exiting can be cancelled or have a deadline. In between, only the body can end the block.
 - There is one exception: when the portal closes, `abandon` exits the manager without waiting for the body.
+- A finalizer does not wait for the exit, so an error from the exit is logged instead of raised.
 
 Synopsis::
 
@@ -25,7 +26,9 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from math import inf
+from types import CodeType, FrameType
 from typing import Any, Final, Generic, NamedTuple, TypeVar
+from weakref import ref
 
 import trio
 
@@ -40,6 +43,9 @@ from coord.recipes.base.reentrancy import Caller, acting_for
 T = TypeVar("T")
 
 ContextManager = AbstractAsyncContextManager[T] | AbstractContextManager[T]
+
+_last_in_background: Final = trio.lowlevel.RunVar[Callable[[], "Block[Any] | None"]]("block", lambda: None)
+"""A weak reference to the block whose `exit_in_background` was called last."""
 
 
 def ensure_grants(value: Any) -> None:
@@ -93,6 +99,12 @@ class Block(Generic[T]):
         self._portal.post(self._end_body, error, deadline)
         return self.task
 
+    def exit_in_background(self, error: BaseException | None) -> None:
+        """Like `exit`, for a caller that does not wait for the result."""
+        self.caller.has_ended = True  # at once, so that the thread cannot reenter what is being released
+        self._portal.post(self._end_body_in_order, error)
+        self.task.detach(expected=error)
+
     # -- in the trio thread ---------------------------------------------------------------------------
 
     def lose_grants(self) -> None:
@@ -105,6 +117,16 @@ class Block(Generic[T]):
         """End the block without waiting for its body. Called when the portal closes."""
         self._abandoned = True
         self._end_body(ClientClosed(), inf)
+
+    def _end_body_in_order(self, error: BaseException | None) -> None:
+        """A finalizer ends nested blocks from the inside out. Each must wait for the one before it, or a
+        client could be closed before its transaction is committed."""
+        previous = _last_in_background.get()()
+        _last_in_background.set(ref(self))
+        if previous is not None and self.caller in previous.caller.outer_callers:
+            previous.task.add_done_callback(lambda _: self._end_body(error, inf))
+        else:
+            self._end_body(error, inf)
 
     def _end_body(self, error: BaseException | None, deadline: float) -> None:
         if not self._body_ended.is_set():
@@ -195,28 +217,34 @@ class EnterFuture(CallFuture[T], Generic[T]):
             self.set_error(task.exception() or CancelledError())
 
 
+FrameKey = tuple[int, CodeType]
+
+
+def key_of(frame: FrameType) -> FrameKey:
+    """Identify a stack frame without keeping it alive. The id alone could be reused by another function."""
+    return id(frame), frame.f_code
+
+
 class OpenBlock(NamedTuple):
     """A block that has been entered and not yet exited, as recorded by a blocking or asyncio wrapper."""
 
     owner: Any
     """The thread that entered the block, or a weak reference to the asyncio task."""
     block: Any
-    frame_id: int
-    """The id of the stack frame that entered the block. The frame is not kept alive."""
+    frame: FrameKey
+    """The stack frame that entered the block."""
 
 
 def find_exiting_block(
-    blocks: Sequence[OpenBlock], frame_id: int, *predicates: Callable[[OpenBlock], bool]
+    blocks: Sequence[OpenBlock], frame: FrameKey, *predicates: Callable[[OpenBlock], bool]
 ) -> OpenBlock:
-    """Choose the block that is being exited, if several threads or tasks have entered the same object.
+    """Choose the block that is being exited, if the same object has been entered several times.
 
-    The first predicate identifies the caller's own blocks, which are preferred. Next come the blocks entered
-    in the frame `frame_id`, then those that match a later predicate, then all blocks. The newest match wins.
-    The frame matters because a web framework may enter a block in one thread of a pool and exit it in
-    another, whereas a `with` statement enters and exits in the same frame.
+    A `with` statement enters and exits in the same frame, even if its generator continues in another thread,
+    or is finalized by a thread that has a block of its own. The blocks of `frame` therefore come first. Next
+    come those that match each of the predicates in turn, and then all blocks. The newest match wins.
     """
-    first, *others = predicates
-    for predicate in (first, lambda block: block.frame_id == frame_id, *others):
+    for predicate in (lambda block: block.frame == frame, *predicates):
         matches = [block for block in blocks if predicate(block)]
         if matches:
             return matches[-1]

@@ -24,7 +24,9 @@ from typing import Any, Final, Generic, Protocol, Self, TypeVar
 import trio
 
 from coord.errors import ClientClosed, CoordError
+from coord.internal.signal_safe import call_isolated
 from coord.internal.urgent_warning import warn
+from coord.recipes.errors import GrantLost
 
 logger = logging.getLogger("coord.bridge")
 
@@ -43,6 +45,9 @@ BUSY_WARNING_SECONDS: Final = 3.0
 
 INTERRUPT_GRACE_SECONDS: Final = 1.0
 """How long trio waits for an interrupted callback, so that its `finally` blocks can run."""
+
+_ENDED: Final = (ClientClosed, GrantLost)
+"""The errors of a cleanup that had nothing left to release."""
 
 
 class CallFuture(Generic[T]):
@@ -115,7 +120,7 @@ class CallFuture(Generic[T]):
                 fn: Callable[[Any], object] = self._callbacks.popleft()
             except IndexError:  # another thread took the last callback
                 return
-            fn(self)
+            call_isolated(fn, self)
 
 
 class TooSlowError(trio.TooSlowError, TimeoutError):
@@ -136,6 +141,8 @@ class CallHost(Protocol):
 
     @property
     def is_stuck(self) -> bool: ...  # a user callback blocks the trio thread, so waiting is pointless
+    @property
+    def caller_must_not_wait(self) -> bool: ...
     def post(self, fn: Callable[..., object], *args: Any) -> bool: ...
     def warn_if_busy(self) -> None: ...
     def abandon_call(self, call: CancellableCall[Any], kind: type[BaseException]) -> None: ...
@@ -177,11 +184,14 @@ class CancellableCall(CallFuture[T], ABC):
             raise
 
     def cancel_and_wait(self) -> None:
-        """Cancel the call and wait until it has ended. If this wait is interrupted, abandon the call."""
+        """Cancel the call and, unless the caller must not wait, wait until it has ended. If this wait is
+        interrupted, abandon the call."""
         if self._abandoned:
             return
         try:
-            if self.cancel() and not self.wait(BUSY_WARNING_SECONDS):
+            if not self.cancel() or self._portal.caller_must_not_wait:
+                return
+            if not self.wait(BUSY_WARNING_SECONDS):
                 self._portal.warn_if_busy()
                 self.wait()
         except BaseException as interruption:
@@ -231,6 +241,21 @@ class TaskCall(CancellableCall[T], Generic[T]):
     def set_deadline(self, deadline: float) -> None:
         if deadline != self.scope.deadline:  # an assignment is slow, and most calls have no deadline
             self.scope.deadline = deadline
+
+    def detach(self, *, expected: BaseException | None = None) -> None:
+        """Log the call's error, unless it is `expected`, because no caller is going to receive it."""
+
+        def log_error(_: object) -> None:
+            error = self.exception()
+            if error is not expected and isinstance(error, Exception) and not isinstance(error, _ENDED):
+                warn(
+                    logger,
+                    "a cleanup that a finalizer or a callback began has failed: %r",
+                    error,
+                    error=error,
+                )
+
+        self._portal.post(self.add_done_callback, log_error)  # so that only the trio thread logs
 
     def cancel_in_trio(self) -> None:
         self._portal.cancel_call(self)

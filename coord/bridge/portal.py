@@ -5,6 +5,7 @@
 
 - The trio thread never waits for a caller, so a busy or paused caller does not delay heartbeats. One portal
   per process is therefore enough. `default_portal` starts it on first use.
+- A finalizer never waits for the trio thread to end a block or to close an object (`caller_must_not_wait`).
 - A cancelled call is done only when its task has ended, so nothing continues in the background.
 - A portal belongs to the process that started it, and raises `ForkedClient` in a forked child. The child
   starts its own portal when it connects.
@@ -44,6 +45,7 @@ import trio
 from coord.bridge import fast_path
 from coord.bridge.calls import CallFuture, CancellableCall, TaskCall
 from coord.bridge.fast_path import FastCall
+from coord.bridge.garbage_collection import collector
 from coord.errors import ClientClosed, ForkedClient
 from coord.internal.fork_check import call_after_fork, detect_fork
 from coord.internal.signal_safe import Inbox, call_locked
@@ -177,9 +179,8 @@ class Portal:
     def close(self) -> None:
         """Cancel all calls, which raise `ClientClosed`, end all blocks, and stop the thread."""
         if not (self.is_forked or self._nursery is None or self._has_ended):
-            self.check_may_block("close")
             self.post(self._begin_close)
-            if not self.is_stuck:
+            if not (self.is_stuck or self.caller_must_not_wait):
                 self._thread.join(CLOSE_SECONDS)
 
     def __enter__(self) -> Self:
@@ -263,6 +264,12 @@ class Portal:
     @property
     def is_current_thread(self) -> bool:
         return threading.get_ident() == self._thread_id and not self.is_forked
+
+    @property
+    def caller_must_not_wait(self) -> bool:
+        """Whether the caller is the trio thread, or a finalizer whose thread may hold a lock that the trio
+        thread needs. Such a caller starts its cleanup, and lets the trio thread finish it."""
+        return collector.is_running or self.is_current_thread
 
     @property
     def is_usable(self) -> bool:
@@ -364,8 +371,8 @@ class Portal:
             raise ForkedClient
         if self.is_current_thread:
             raise RuntimeError(
-                f"{call_name} blocks, so it is not allowed in a callback that runs in coord's background "
-                "thread"
+                f"{call_name} blocks, so it is not allowed in a callback or a finalizer that runs in coord's "
+                "background thread: make this call in one of your own threads"
             )
 
     # -- in the trio thread ---------------------------------------------------------------------------

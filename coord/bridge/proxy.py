@@ -38,6 +38,7 @@ from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture
 from coord.bridge.docstrings import reword
 from coord.bridge.fast_path import NextEvent
+from coord.bridge.garbage_collection import collector
 from coord.bridge.generator_task import GeneratorTask
 from coord.bridge.iterables import positional_names, read_iterables
 from coord.bridge.portal import Portal
@@ -46,6 +47,7 @@ from coord.bridge.rebinding import (
     Binding,
     Placement,
     PortalClient,
+    has_portal,
     make_rebindable,
     portal_of,
     refresh_bindings,
@@ -562,9 +564,15 @@ def _property_getter(name: str) -> Callable[[Proxy], Any]:
 
 
 def _wrap_sync_method(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
+    closes = is_close_method(original)
 
     def method(self: Proxy, *args: Any, **kwargs: Any) -> Any:
         self._check_usable()
+        if collector.is_running and original not in CALLER_THREAD_METHODS:
+            if closes:
+                self._portal.post(self._real.close)
+                return None
+            self._portal.check_may_block(name)  # the collector may have interrupted any step of trio
         if name in RECEIVE_METHODS and (unread := take_unread(self)) is not END:
             return unread
         real_args, real_kwargs = self._factory.unwrap_arguments(self._portal, original, args, kwargs)
@@ -574,6 +582,25 @@ def _wrap_sync_method(name: str, original: Callable[..., Any]) -> Callable[..., 
         return None if result is None else self._factory.wrap(self._portal, result)
 
     return method
+
+
+def is_close_method(original: Callable[..., Any]) -> bool:
+    """Return whether a method closes its object, by Python's convention for its name."""
+    name = "aclose" if inspect.iscoroutinefunction(original) else "close"
+    return original.__name__ == name and len(inspect.signature(original).parameters) == 1
+
+
+def close_in_background(self: Proxy) -> bool:
+    """If the caller must not wait, start the real object's `aclose`, and return True."""
+    self._follow_fork()
+    if collector.is_running and self._binding is not None and not has_portal(self._binding.placements):
+        return True  # nothing is open, and starting a portal would take locks
+    self._check_usable()
+    if not self._portal.caller_must_not_wait:
+        return False
+    with suppress(ClientClosed):
+        self._portal.submit(self._real.aclose).detach()
+    return True
 
 
 def _translated_docstring(text: str | None, side: Side) -> str | None:

@@ -92,6 +92,11 @@ class Placement:
             _unbind_each(proxies)
 
 
+def has_portal(placements: Iterable[Placement]) -> bool:
+    """Return whether `portal_of` would return a portal that has already been started."""
+    return "portal" in _shared or all(placement.has_own_portal for placement in placements)
+
+
 def portal_of(placements: Iterable[Placement]) -> Portal:
     """Return the portal for an object that uses the clients of `placements`."""
     portal, *others = {placement.portal() for placement in placements}

@@ -60,13 +60,14 @@ class Timeout:
 
     def __enter__(self) -> Self:
         self.deadline(default_portal())
-        _timeouts().append(self)
+        self._stack = _timeouts()  # a generator's block may end in another thread
+        self._stack.append(self)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:
-        _timeouts().remove(self)
+        self._stack.remove(self)
         if not isinstance(error, Cancelled) or error.source is not self:
             return False
         self.cancelled_caught = True
@@ -111,7 +112,7 @@ def has_deadline() -> bool:
 def earliest_deadline(portal: Portal) -> tuple[float, Timeout | None]:
     """Return this thread's earliest deadline and its `Timeout`. In a tie, the outermost block wins."""
     earliest: tuple[float, Timeout | None] = (inf, None)
-    for timeout in _timeouts():
+    for timeout in _timeouts()[:]:  # a finalizer may remove one
         deadline = timeout.deadline(portal)
         if deadline < earliest[0]:
             earliest = (deadline, timeout)

@@ -9,6 +9,7 @@ marked with `returns_grant`:
 - The grant is also a context manager that releases it. ``with lock.acquire(timeout=5) as grant:`` therefore
   behaves as it does in trio, and raises the same errors.
 - If `timeout` or ``wait=False`` prevents the acquisition, the method returns a falsy `NotAcquired`.
+- A finalizer may run in any thread, so the recipe's `release` there looks for the finalized object's grant.
 - A grant that is garbage-collected stays held until its client closes, because a program may rely on a lock
   for its whole run. It emits a ResourceWarning. A thread that exits does not release its grants either; a
   warning is logged at the recipe's next acquisition.
@@ -30,14 +31,16 @@ from weakref import ref
 
 import trio
 
-from coord.bridge.block import Block, ContextManager, OpenBlock, ensure_grants
-from coord.bridge.calls import CallFuture, TooSlowError
+from coord.bridge.block import Block, ContextManager, FrameKey, OpenBlock, ensure_grants, key_of
+from coord.bridge.calls import TooSlowError
+from coord.bridge.garbage_collection import collector
 from coord.bridge.portal import Portal, monotonic_seconds
 from coord.bridge.proxied_names import RECIPE_MODULES
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_innermost_block
 from coord.errors import ClientClosed
 from coord.internal.proxy_markers import is_grant_method
+from coord.internal.urgent_warning import warn
 from coord.recipes.base.timeouts import timeout_seconds
 from coord.recipes.errors import GrantLost
 
@@ -45,6 +48,9 @@ logger = logging.getLogger("coord.bridge")
 
 FRESH_GRANT_SECONDS: Final = 0.001
 """A grant that is entered this soon after its acquisition is checked without the trio thread."""
+
+THREAD_RETRY_SECONDS: Final = 0.5
+"""The pause after a failure to start the thread for `on_lost`."""
 
 ACQUIRE_DOCSTRING_SUFFIX: Final = """
 
@@ -89,7 +95,7 @@ class ThreadSideWithGrants(ThreadSide):
                 real_kwargs |= {"timeout": None, "wait": False}
             open_manager = functools.partial(getattr(self._real, name), *real_args, **real_kwargs)
             try:
-                return self._acquire(open_manager, on_lost)
+                return self._acquire(open_manager, on_lost, key_of(sys._getframe(1)))
             except (trio.WouldBlock, TooSlowError) as error:
                 # The traceback is dropped, because it would keep the result of this call alive.
                 reason = TooSlowError(*error.args) if is_nonblocking else error.with_traceback(None)
@@ -123,9 +129,11 @@ def _from_threading_style(args: Any, kwargs: dict[str, Any]) -> tuple[Any, dict[
 class ReleasableRecipe(Proxy):
     """A recipe whose grants a thread can hold without a block."""
 
-    __slots__ = ("_held",)
+    __slots__ = ("_held", "_reference")
     _held: dict[Block[Any], ReleasableGrant]
     """The grants that have been acquired and not yet released, oldest first."""
+    _reference: ref[ReleasableRecipe]
+    """A weak reference to this object. The garbage collector clears it before it runs any finalizer."""
 
     def release(self) -> None:
         """Release the grant that this thread acquired last.
@@ -134,10 +142,10 @@ class ReleasableRecipe(Proxy):
         exception is propagating.
         """
         held = [grant for grant in reversed(list(self._held.values())) if grant.holder]
-        for grant in held:
-            if grant._acquired_by_caller:
-                grant.release()
-                return
+        abandoned = self._abandoned(held, key_of(sys._getframe(1))) if collector.is_running else []
+        if own := abandoned or [grant for grant in held if grant._acquired_by_caller]:
+            own[0].release()
+            return
         message = f"cannot release {self!r}: this thread does not hold it"
         if held:
             name = held[0].holder and held[0].holder.name
@@ -146,11 +154,21 @@ class ReleasableRecipe(Proxy):
             )
         raise RuntimeError(message)
 
+    def _abandoned(self, held: list[ReleasableGrant], frame: FrameKey) -> list[ReleasableGrant]:
+        """Return the grants that a finalizer in `frame` may release in any thread: all of them if the recipe
+        is garbage too, and otherwise those that the finalized generator has acquired."""
+        if self._reference() is None:
+            return held
+        return [grant for grant in held if any(entry.frame == frame for entry in grant._blocks)]
+
     def _set_real(self, portal: Portal, real: Any) -> None:
         super()._set_real(portal, real)
         self._held = {}
+        self._reference = ref(self)
 
-    def _acquire(self, open_manager: Callable[[], ContextManager[Any]], on_lost: OnLost | None) -> Any:
+    def _acquire(
+        self, open_manager: Callable[[], ContextManager[Any]], on_lost: OnLost | None, frame: FrameKey
+    ) -> Any:
         if on_lost is not None:
             _check_listener(on_lost)
         self._warn_of_ended_threads()
@@ -161,8 +179,8 @@ class ReleasableRecipe(Proxy):
             grants = ReleasableGrants(granted if isinstance(granted, tuple) else [granted])
             grant = self._held[block] = grants[0]
             grants._set_unbound(True)
-            grant._attach_block(block)
-            block.task.add_done_callback(functools.partial(_remove_ended, ref(self), block))
+            grant._attach_block(block, frame)
+            block.task.add_done_callback(functools.partial(_remove_ended, self._reference, block))
             if on_lost is not None:
                 _listen(grants, on_lost)
         except BaseException:  # Ctrl-C can arrive between any two steps
@@ -244,9 +262,9 @@ class ReleasableGrant(StoppableGrant):
             entry.owner is thread and entry.block.caller.encloses_current_context for entry in self._blocks
         )
 
-    def _attach_block(self, block: Block[Any]) -> None:
+    def _attach_block(self, block: Block[Any], frame: FrameKey) -> None:
         self._acquired_at = monotonic_seconds()
-        self._blocks.append(OpenBlock(threading.current_thread(), block, 0))  # 0: no stack frame
+        self._blocks.append(OpenBlock(threading.current_thread(), block, frame))
         self._entered = False
         self._outer_exception_id = id(sys.exception())
 
@@ -361,17 +379,27 @@ def _listen(grants: ReleasableGrants, on_lost: OnLost) -> None:
     """Call `on_lost` for the first of the grants that is lost."""
     factory = grants[0]._factory
     portal = grants[0]._portal
-    notified = threading.Event()
+    notified = False
 
-    def listen(real: Any) -> None:
-        def notify(future: CallFuture[bool]) -> None:
-            if future.exception() is None and future.result() and not notified.is_set():
-                notified.set()
-                arguments = (factory.wrap(portal, real),)
-                threading.Thread(target=on_lost, args=arguments, name="coord on_lost", daemon=True).start()
-
-        # `notify` takes `threading` locks, so it must run in the trio thread even if the wait is done.
-        portal.post(portal.submit(real.wait_lost).add_done_callback, notify)
+    async def listen(real: Any) -> None:
+        nonlocal notified
+        if await real.wait_lost() and not notified:
+            notified = True
+            await _start_listener(on_lost, factory.wrap(portal, real))
 
     for grant in grants:
-        listen(grant._real)
+        portal.submit(listen, grant._real)
+
+
+async def _start_listener(on_lost: OnLost, grant: ReleasableGrant) -> None:
+    """Call `on_lost` in a new thread, as soon as the process can start one."""
+    has_warned = False
+    while True:
+        try:
+            threading.Thread(target=on_lost, args=(grant,), name="coord on_lost", daemon=True).start()
+            return
+        except (RuntimeError, MemoryError) as error:
+            if not has_warned:
+                warn(logger, "cannot start a thread for on_lost of %r, still trying: %r", grant, error)
+                has_warned = True
+        await trio.sleep(THREAD_RETRY_SECONDS)

@@ -9,6 +9,7 @@ which needs no trio task.
 - Ctrl-C can arrive between any two bytecodes, and cancels the call in progress. Python itself leaves one gap:
   if KeyboardInterrupt arrives before the first bytecode of `__exit__`, the block ends only when its client
   closes.
+- A finalizer, which may run in any thread, ends a block or closes an object without waiting for the result.
 - `fail_after` limits the calls of its own thread, but does not interrupt the code between them. A call's own
   `timeout` raises the same error, which is a `TimeoutError`.
 - A user callback, as in `Election.run`, runs in its own thread while trio waits for it. If it has to stop, it
@@ -41,6 +42,7 @@ from coord.bridge.block import (
     OpenBlock,
     ensure_grants,
     find_exiting_block,
+    key_of,
 )
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import SIGNAL_POLL_SECONDS, CallFuture, CancellableCall, TaskCall, TooSlowError
@@ -55,6 +57,8 @@ from coord.bridge.proxy import (
     TRIO_PACKAGES,
     Proxy,
     Side,
+    close_in_background,
+    is_close_method,
     keep_unread,
     next_value,
     return_self,
@@ -306,6 +310,9 @@ def exit_block(block: Block[Any], portal: Portal, error: BaseException | None) -
     """Exit a block, and return whether it suppressed `error`. Raises any new error from the exit."""
     if _cannot_exit_blocks(portal):
         return False
+    if portal.caller_must_not_wait:
+        block.exit_in_background(error)
+        return False
     deadline_source: Timeout | None = None
     try:
         deadline, deadline_source = earliest_deadline(portal)
@@ -367,8 +374,11 @@ class ThreadSide(Side):
         # If the method is a single request or a wait for an event, one of these runs it on the fast path.
         make_request, next_event = Client.SINGLES.get(original), NEXT_EVENT_METHODS.get(original)
         accepts_keywords = keyword_checker(make_request)
+        closes = is_close_method(original)
 
         def method(self: Proxy, *args: Any, **kwargs: Any) -> Any:
+            if closes and close_in_background(self):
+                return None
             self._check_usable()
             channel = self if name in RECEIVE_METHODS else None
             if channel is not None and (unread := take_unread(channel)) is not END:
@@ -422,7 +432,7 @@ def _enter(self: Proxy) -> Any:
     self._refresh_binding()
     thread = threading.current_thread()
     block: Block[Any] = Block(self._portal, lambda: self._real, owner=thread)
-    entry = OpenBlock(thread, block, id(sys._getframe(1)))
+    entry = OpenBlock(thread, block, key_of(sys._getframe(1)))
     try:
         value = enter_block(block, self._portal, self)
         result = self if value is self._real else self._factory.wrap(self._portal, value)
@@ -453,8 +463,9 @@ def exit_innermost_block(
             self._blocks.remove(entry)  # first, because Ctrl-C can still arrive here
         except ValueError:
             pass  # the thread that closed the client removed it
-        if not (entry.block.task.done() or _cannot_exit_blocks(entry.block._portal)):  # interrupted early
-            entry.block.exit(error)
+        portal = entry.block._portal
+        if not (entry.block.task.done() or _cannot_exit_blocks(portal) or portal.caller_must_not_wait):
+            entry.block.exit(error)  # Ctrl-C has interrupted the exit early
             entry.block.task.cancel_and_wait()
 
 
@@ -463,7 +474,7 @@ def _exiting_block(blocks: list[OpenBlock], frame: FrameType) -> OpenBlock:
     thread = threading.current_thread()
     return find_exiting_block(
         blocks,
-        id(frame),
+        key_of(frame),
         lambda entry: entry.owner is thread and entry.block.caller.encloses_current_context,
         lambda entry: entry.owner is thread,
     )

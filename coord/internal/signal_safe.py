@@ -41,6 +41,15 @@ def call_locked(lock: RLock, fn: Callable[..., T], *args: object) -> T:
             pass
 
 
+def call_isolated(fn: Callable[..., object], *args: object) -> None:
+    """Call ``fn(*args)``, and log its error, which would otherwise end every client of the trio run."""
+    try:
+        fn(*args)
+    except Exception:
+        with suppress(Exception):  # the error may have come from a logging filter
+            logger.exception("unexpected error in coord's background thread")
+
+
 class _SelfClosingSocket(socket.socket):
     """Closes with its last reference, without a ResourceWarning, even while the interpreter shuts down."""
 
@@ -115,9 +124,7 @@ class Inbox:
     def _call_pending(self) -> None:
         while self.pending:
             try:
-                self.pending[0]()
-            except Exception:  # if the inbox ended here, every client of the run would hang
-                logger.exception("unexpected error in coord's background thread")
+                call_isolated(self.pending[0])
             finally:
                 self.pending.popleft()  # last, so that other threads see pending work and do not overtake it
 

@@ -27,6 +27,7 @@ from coord.errors import (
     RequestTooLarge,
     Unimplemented,
 )
+from coord.internal.backoff import count_conflict
 from coord.wire.client_names import pack_owner_query, read_owner_name
 from coord.wire.fast_client import pack_selection, read_selection
 from coord.wire.jute import Reader
@@ -141,6 +142,7 @@ async def read_or_watch(
             pass  # the failed read has set no watch
         if watch is None or await zk.exists(path, watch=watch) is None:
             return None
+        count_conflict(path)
 
 
 def _read_request(zk: Operations, read: GetData | GetChildren, watch: Watch | None) -> SingleRequest[Any]:

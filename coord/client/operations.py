@@ -39,6 +39,7 @@ from coord.errors import (
     NotReadOnly,
     error_of,
 )
+from coord.internal.backoff import count_conflict
 from coord.internal.usage_hints import invalid_watch_error
 from coord.internal.values import Duration
 from coord.wire.fast_client import pack_delete, pack_path_watch, pack_set_data, read_data_stat, read_stat
@@ -247,6 +248,7 @@ class Operations:
             except NoNode:
                 if not make_parents:
                     raise
+                count_conflict(call.path)
                 await self.ensure_path(parent_of(call.path), acl=acl)
                 call = Call(call.op, call.body, path=call.path, operation=call.operation)
 
@@ -273,26 +275,30 @@ class Operations:
             return
         path = self._chroot.to_client_path(server_path)
         op, request = create_request(Chroot(), server_path, b"", options)
-        try:
-            # A `repeatable` call is sent again after a lost connection.
-            call = Call(op, request.encode(), path=path, operation="ensure_path", repeatable=True)
-            await self._connector.request(call)
-        except NodeExists:
-            pass
-        except NoNode:
-            await self._ensure(parent_of(server_path), options)
-            await self._ensure(server_path, options)
-        except (NoAuth, NotReadOnly):
-            # The server checks the permission to create before it checks whether the znode exists.
-            exists_call = self._read_call(
-                "ensure_path", Op.EXISTS, path, PathWatchRequest(server_path, False)
-            )
+        while True:
             try:
-                await self._connector.request(exists_call)
-                return
-            except NoNode:
+                # A `repeatable` call is sent again after a lost connection.
+                call = Call(op, request.encode(), path=path, operation="ensure_path", repeatable=True)
+                await self._connector.request(call)
+            except NodeExists:
                 pass
-            raise
+            except NoNode:
+                count_conflict(path)
+                await self._ensure(parent_of(server_path), options)
+                continue
+            except (NoAuth, NotReadOnly):
+                # The server checks the permission to create before it checks whether the znode exists.
+                if not await self._is_present(server_path, path):
+                    raise
+            return
+
+    async def _is_present(self, server_path: str, path: str) -> bool:
+        call = self._read_call("ensure_path", Op.EXISTS, path, PathWatchRequest(server_path, False))
+        try:
+            await self._connector.request(call)
+        except NoNode:
+            return False
+        return True
 
     # -- read -----------------------------------------------------------------------------------------
 
@@ -486,6 +492,7 @@ class Operations:
                 await self.delete(path)
                 return
             except NotEmpty:
+                count_conflict(path)
                 deleted, children = {*children}, await self.children(path)
                 were_recreated = bool(children) and deleted.issuperset(children)
                 if were_recreated and await self._delete_atomically(path):

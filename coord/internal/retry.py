@@ -1,8 +1,9 @@
 """Repeats an idempotent step across lost connections and expired sessions.
 
 `Retry` is a context manager for the body of a loop, so the same code serves trio, asyncio and threads. It
-does not sleep: the client holds the next request until it has a connection again. The caller's timeout or
-cancel scope limits the loop. `idempotent` puts such a loop around a whole async function.
+does not sleep: the client holds the next request until it has a connection again, and it slows down a trio
+task whose conflicts do not end (see `backoff`). The caller's timeout or cancel scope limits the loop.
+`idempotent` puts such a loop around a whole async function.
 
 `RequestTooLarge` is a subclass of `ConnectionLost`, but it is never retried, because the next attempt would
 be just as large.
@@ -27,6 +28,7 @@ from types import TracebackType
 from typing import Any, Self, TypeVar, cast
 
 from coord.errors import ConnectionLost, RequestTooLarge, SessionExpired
+from coord.internal.backoff import Backoff, count_conflict
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
@@ -47,7 +49,7 @@ class Retry:
     The transient errors are `ConnectionLost` (except `RequestTooLarge`) and `SessionExpired`. With
     `new_session` False, `SessionExpired` is raised, for steps that are valid in only one session.
     `OutcomeUnknown` is raised unless it is one of the `conflicts`, because the step could be applied twice.
-    Use it as the body of ``while True:``. It neither sleeps nor counts attempts, so set a timeout.
+    Use it as the body of ``while True:``. It does not limit the attempts, so set a timeout.
     """
 
     def __init__(self, *conflicts: type[Exception], new_session: bool = True) -> None:
@@ -65,21 +67,34 @@ class Retry:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:
+        if error is None:
+            return False
         self.maybe_applied |= is_reply_lost(error)
         if not getattr(error, "_is_repeatable", True):  # naming a base class does not allow a repetition
             return type(error) in self._conflicts
-        return self._is_retried(error) or isinstance(error, self._conflicts)
+        if self._is_retried(error):
+            return True
+        is_conflict = isinstance(error, self._conflicts)
+        if is_conflict:
+            count_conflict(getattr(error, "path", ""))
+        return is_conflict
 
 
 def idempotent(*conflicts: type[Exception], new_session: bool = True) -> Callable[[F], F]:
-    """Make an async function start again after each error that `Retry` with these arguments suppresses."""
+    """Make an async function start again after each error that `Retry` with these arguments suppresses.
+    With `conflicts`, the function must run in trio."""
 
     def decorate(function: F) -> F:
         @wraps(function)
         async def repeat(*args: Any, **kwargs: Any) -> Any:
+            backoff = Backoff()
             while True:
                 with Retry(*conflicts, new_session=new_session):
-                    return await function(*args, **kwargs)
+                    try:
+                        return await function(*args, **kwargs)
+                    except conflicts:
+                        await backoff.after_conflict()
+                        raise
 
         return cast(F, repeat)
 

@@ -62,6 +62,7 @@ from coord import (
 )
 from coord.client.compound_operations import get_many, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
+from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import returns_grant
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, bytes_of
@@ -385,6 +386,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
                 try:
                     _, stat = await self._zk.get(self._below + name, watch=watch)
                 except NoNode:
+                    count_conflict(self._below + name)
                     return True  # others may have left, too: list them again
                 if 0 < _arrival_zxid(stat) < horizon or (
                     _member_name(name) and stat.version

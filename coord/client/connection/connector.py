@@ -56,12 +56,13 @@ from coord.errors import (
     SessionExpired,
     error_of,
 )
+from coord.internal.backoff import ConflictStreak, conflict_streak
 from coord.internal.fork_check import this_process
 from coord.internal.signal_safe import Scheduler, current_scheduler
 from coord.internal.tasks import sole_exception
 from coord.internal.urgent_warning import warn
 from coord.wire.client_names import name_of_process
-from coord.wire.records import Op, in_hex
+from coord.wire.records import WRITES, Op, in_hex
 
 logger = logging.getLogger("coord.client")
 
@@ -266,6 +267,8 @@ class Connector:
                 return trio.lowlevel.Abort.SUCCEEDED
 
             await trio.lowlevel.wait_task_rescheduled(abort)
+        if (streak := conflict_streak.get()) is not None:
+            await _back_off(streak, call)
         return reply_of(call)
 
     def abandon(self, call: Call) -> None:
@@ -430,7 +433,7 @@ class Connector:
                 await self._handshake(transport)
             directory = address.host.name if address.host.port == LOCAL_PORT else None
             self.process_file.opt_in(core.id, core.password, directory)
-            self._addresses.succeeded()
+            self._addresses.succeeded(core.lease.timeout)
             self._outage.reset()
             self.session.outage = ""
             self.session.server = str(address.host)
@@ -592,6 +595,14 @@ class Connector:
             self.session.end(EXPIRED_REASON)
             for watcher in outcome.watchers:
                 watcher.session_ended()
+
+
+async def _back_off(streak: ConflictStreak, call: Call) -> None:
+    """Pause if `call` has failed, and end the caller's `streak` if it is a write that has succeeded."""
+    if streak.is_current and call.has_failed:
+        await streak.pause()
+    elif call.op in WRITES or not streak.is_current:
+        conflict_streak.set(None)
 
 
 def _reason(error: Exception) -> str:

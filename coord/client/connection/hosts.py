@@ -6,6 +6,8 @@ or names the data directory of a server on this machine (``local:/directory#/chr
 `HostProvider` works in *rounds*. A round tries every address of every host once, in an order that is random
 per client, so that clients spread over the servers. A failed round is followed by exponential backoff.
 
+- A series of short connections is followed by backoff, too. This slows down every loop that retries after a
+  lost connection or an expired session.
 - All names are resolved again for each round, concurrently, so that a slow lookup does not delay the others.
 - Each name has at most one lookup in flight, so that threads do not pile up if the resolver hangs.
 """
@@ -34,6 +36,12 @@ logger = logging.getLogger("coord.client")
 DEFAULT_PORT: Final = 2181
 PAUSE_SECONDS_FIRST: Final = 0.05  # the backoff after the first failed round
 PAUSE_SECONDS_MAX: Final = 2.0
+SHORT_CONNECTION_SECONDS: Final = 1.0
+SHORT_CONNECTIONS_WITHOUT_BACKOFF: Final = 4
+"""During a failover or a rolling restart, a few connections in a row may be short."""
+SHORT_CONNECTIONS_BEFORE_WARNING: Final = 10
+RECONNECT_PAUSE_MAX: Final = 1 / 10
+"""The longest backoff after a connection, as a fraction of the session timeout, which it must not use up."""
 SLOW_LOOKUP_SECONDS: Final = 0.1
 """If a host's name takes longer to resolve, the hosts after it are tried first."""
 LOOKUP_TIMEOUT_SECONDS: Final = 5.0
@@ -198,15 +206,17 @@ class HostProvider:
         self._round_deadline = inf  # when this round ends if no name is resolved
         self._next_addresses: list[Address] = []  # further addresses of the current host
         self._failed_rounds = 0  # rounds without a connection
-        self._was_connected = False
+        self._connected_at: float | None = None  # set from a handshake until the next call of `next`
+        self._short_connections = 0  # consecutive ones
+        self._session_timeout = inf
 
     async def next(self, nursery: trio.Nursery) -> Address | None:
         """Return the next address to try, or None at the end of a failed round. The call after that waits for
         the backoff first. Names are resolved in the background, in `nursery`."""
-        if self._was_connected:
-            # Add jitter, because all clients of a stopped server reconnect at the same moment.
-            self._was_connected = False
-            await trio.sleep(self._random.uniform(0, PAUSE_SECONDS_FIRST))
+        if self._connected_at is not None:
+            duration = trio.current_time() - self._connected_at
+            self._connected_at = None
+            await trio.sleep(self._pause_after_connection(duration))
         while not self._next_addresses:
             now = trio.current_time()
             if now >= self.resumes_at:
@@ -237,14 +247,14 @@ class HostProvider:
         """Whether `host` is in the list. Always True for an SRV record, whose hosts are not stored."""
         return host in self.hosts or self.hosts[0].port == SRV_PORT
 
-    def succeeded(self) -> None:
-        """Record that the last address worked. If its connection breaks, the other hosts are tried next,
-        without a backoff."""
+    def succeeded(self, session_timeout: float = inf) -> None:
+        """Record that the last address worked. If its connection breaks, the other hosts are tried next."""
         self.resumes_at = -inf
         self._failed_rounds = 0
         self._untried.clear()
         self._next_addresses.clear()
-        self._was_connected = True
+        self._connected_at = trio.current_time()
+        self._session_timeout = session_timeout
 
     def prefer(self, address: Address) -> None:
         """Try this address next."""
@@ -318,8 +328,23 @@ class HostProvider:
 
     def _backoff(self) -> float:
         """Return the seconds until the next round, which grow exponentially and have jitter."""
-        longest = min(PAUSE_SECONDS_MAX, PAUSE_SECONDS_FIRST * float(1 << self._failed_rounds))
-        self._failed_rounds = min(self._failed_rounds + 1, 16)
+        longest = _longest_pause(self._failed_rounds)
+        self._failed_rounds += 1
+        return longest * self.jitter()
+
+    def _pause_after_connection(self, duration: float) -> float:
+        """Return the seconds to wait after a connection that has lasted for `duration` seconds."""
+        self._short_connections = self._short_connections + 1 if duration < SHORT_CONNECTION_SECONDS else 0
+        if self._short_connections == SHORT_CONNECTIONS_BEFORE_WARNING:
+            logger.warning(
+                "connections keep ending within a second, so the client reconnects more slowly; the server's "
+                "log may give the reason"
+            )
+        doublings = self._short_connections - SHORT_CONNECTIONS_WITHOUT_BACKOFF
+        if doublings <= 0:
+            # Add jitter, because all clients of a stopped server reconnect at the same moment.
+            return self._random.uniform(0, PAUSE_SECONDS_FIRST)
+        longest = min(_longest_pause(doublings), self._session_timeout * RECONNECT_PAUSE_MAX)
         return longest * self.jitter()
 
     # -- names ----------------------------------------------------------------------------------------
@@ -341,6 +366,10 @@ class HostProvider:
         finally:
             lookup.finished = True
             self._lookup_finished.set()
+
+
+def _longest_pause(doublings: int) -> float:
+    return min(PAUSE_SECONDS_MAX, PAUSE_SECONDS_FIRST * float(1 << min(doublings, 16)))
 
 
 async def open_stream(address: Address) -> trio.SocketStream:

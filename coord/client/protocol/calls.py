@@ -16,9 +16,10 @@ from typing import Any, Final, NamedTuple, Self
 
 from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver
 from coord.errors import CoordError, ErrorCode
-from coord.wire.records import QuickDataclass
+from coord.wire.records import REPLY_HEADER_BYTES, Op, QuickDataclass
 
 NO_PASSWORD: Final = bytes(16)
+_FAILED_OPERATION: Final = Struct(">i").pack(Op.ERROR)  # how the reply to a failed transaction begins
 
 
 class SessionState(Enum):
@@ -104,6 +105,12 @@ class Call:
         self.zxid = 0
         self.error: CoordError | int | None = None  # an int is an error code from the server
         self.waiter: Any = None  # the function that the connector calls when the call has finished
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the finished call has an error, or is a transaction that was rolled back."""
+        is_rolled_back = self.op == Op.MULTI and self.reply.startswith(_FAILED_OPERATION, REPLY_HEADER_BYTES)
+        return is_rolled_back or self.error is not None
 
     def watched_path(self) -> str:
         """Return the path on which the successful call has set its `watch`, or "" if it has set none."""

@@ -30,6 +30,7 @@ import trio
 
 from coord import Client, Node, NoNode, Resynced, Watch, WatchEvent
 from coord.client.compound_operations import get_many, read_or_watch
+from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.names import stripped_path
@@ -253,4 +254,5 @@ class _ControlLoop:
             try:
                 return await self._zk.children(self._chroot + path, watch=self._watch)
             except NoNode:
+                count_conflict(self._chroot + path)
                 await self._zk.ensure_path(self._chroot + path)

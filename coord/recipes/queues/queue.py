@@ -61,6 +61,7 @@ from coord import (
     Watch,
 )
 from coord.client.compound_operations import first_children, read_or_watch
+from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry, idempotent
 from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.acquire import acquire_method
@@ -222,6 +223,8 @@ class Queue:
         return LayoutConflict(why, path=self.path)
 
     async def _make_parents(self) -> None:
+        """Create the parents after `NoNode`, so that the caller can retry."""
+        count_conflict(self.path)
         for path in (self._layout.entries, self._layout.taken):
             if path is not None:
                 await self._zk.ensure_path(path, acl=self._acl)
@@ -363,7 +366,9 @@ class Queue:
         if name.partition("-")[0] != self._layout.prefix(None).partition("-")[0]:
             raise self._conflict(name)  # such as an item of kazoo's Queue, which has no locks
         node = await read_or_watch(self._zk, self._zk.get, child_path(self._layout.entries, name), None)
-        if node is not None and await self._should_skip(name, *node, ignore_delay=ignore_delay):
+        if node is None:
+            count_conflict(child_path(self._layout.entries, name))
+        elif await self._should_skip(name, *node, ignore_delay=ignore_delay):
             return None
         claim = None if node is None else await self._claim(name, taken, *node)
         self._front.note_race(won=claim is not None)

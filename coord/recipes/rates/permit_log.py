@@ -21,6 +21,7 @@ import trio
 
 from coord import Client, Node, Stat
 from coord.client.compound_operations import get_many, is_standalone
+from coord.internal.backoff import count_conflict
 from coord.recipes.base.json_data import encode_json, parse_json
 from coord.recipes.errors import LayoutConflict
 
@@ -94,6 +95,7 @@ class PermitLog:
         """Read the log. Raises `LayoutConflict` if it has other settings or cannot be parsed."""
         paths = [self._settings.state_path, self._settings.waiters_path]
         while len(nodes := [node for node in await get_many(self._zk, paths) if node]) < len(paths):
+            count_conflict(self._settings.state_path)
             for path in paths:
                 await self._zk.ensure_path(path)
         state, waiters = nodes

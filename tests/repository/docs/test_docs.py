@@ -216,6 +216,7 @@ NEEDS_NO_ENTRY = {
     # These give their reason, or say what to do.
     "cannot run the job",
     "cannot tell whether another decorator inserts or removes a positional argument of",
+    "connections keep ending within a second",
     "contradicts",
     "could not update the data of",
     "every user of this machine can read",

@@ -36,9 +36,10 @@ from coord.client.connection.connector import Connector
 from coord.client.connection.direct_read import DirectReader
 from coord.client.connection.transport import RECEIVE_BYTES
 from coord.client.protocol.calls import Call
+from coord.client.protocol.missing_operations import unsupported_error
 from coord.client.protocol.requests import Chroot
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
-from coord.errors import BadArguments, SessionExpired
+from coord.errors import BadArguments, SessionExpired, Unimplemented
 from coord.internal.proxy_markers import internal_members
 from coord.internal.usage_hints import AsyncWithOnly
 from coord.wire.records import REPLY_HEADER_BYTES, AddWatchMode, AddWatchRequest, Op, Stat, WatcherEvent
@@ -344,7 +345,8 @@ class States(AsyncWithOnly, trio.abc.ReceiveChannel[T]):
 class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
     """A persistent watch, as a channel of events. Entering its `async with` block registers the watch.
 
-    ZooKeeper allows only one mode per path and client: recursive or not.
+    ZooKeeper allows only one mode per path and client: recursive or not. Entering and receiving raise
+    `Unimplemented` if the server has no persistent watches.
     """
 
     def __init__(self, link: Connector, chroot: Chroot, path: str, *, recursive: bool) -> None:
@@ -354,6 +356,7 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         self._kind = WatchKind.RECURSIVE if recursive else WatchKind.PERSISTENT
         self._events: EventQueue[WatchEvent | Resynced] = EventQueue()
         self._entered = False
+        self._has_ended = False  # the client was closed, or a server could not restore the watch
         self._closed = False
 
     async def __aenter__(self) -> Self:
@@ -369,11 +372,17 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
             )
         # Register the receiver before the server sets the watch, so that no event is lost.
         self._connector.watches.add(self._kind, path, self)
+        self._connector.watches.unconfirmed.add(self)
         try:
             await self._send_add_watch(path)
+        except Unimplemented:
+            self._connector.watches.drop(self)  # the server has no watch to remove
+            raise
         except BaseException:
             self._drop()
             raise
+        finally:
+            self._connector.watches.unconfirmed.discard(self)
         self._entered = True
         return self
 
@@ -411,6 +420,8 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
             raise trio.ClosedResourceError
         if self._connector.closed:
             raise self._connector.closed_error(self._path, "addWatch")
+        if self._has_ended:
+            raise unsupported_error(Op.SET_WATCHES2.title, path=self._path, operation="addWatch")
         if not self._entered:
             raise RuntimeError("the watch is not registered yet: use `async with zk.add_watch(…) as events:`")
         raise trio.WouldBlock
@@ -420,7 +431,7 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         return NextEvent(
             self._events,
             self.receive_nowait,
-            lambda: bool(self._events) or self._closed or self._connector.closed,
+            lambda: bool(self._events) or self._closed or self._has_ended or self._connector.closed,
         )
 
     async def aclose(self) -> None:
@@ -442,7 +453,8 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         self._events.put(_with_client_path(self._chroot, event))
 
     def session_ended(self) -> None:
-        """Called only when the client is closed: a persistent watch continues in the next session."""
+        """Not called when a session expires: a persistent watch continues in the next session."""
+        self._has_ended = True
         self._events.notify()
 
     def resynced(self) -> None:

@@ -42,6 +42,7 @@ from coord.client.protocol.calls import (
     Outcome,
     SessionEnded,
     SessionState,
+    WatchesDropped,
     WatchFired,
 )
 from coord.client.protocol.lease import PING_TIMEOUT
@@ -582,7 +583,7 @@ class Connector:
         if wake is not None:
             wake()
 
-    def _dispatch_event(self, outcome: WatchFired | ConnectionOpened | SessionEnded) -> None:
+    def _dispatch_event(self, outcome: WatchFired | ConnectionOpened | SessionEnded | WatchesDropped) -> None:
         if isinstance(outcome, WatchFired):
             for watcher in outcome.watchers:
                 watcher.fired(outcome.event, outcome.siblings)
@@ -591,8 +592,9 @@ class Connector:
             for watcher in outcome.persistent_watchers:
                 watcher.resynced()
         else:
-            logger.warning("session ended: %s", self._core.state.name)
-            self.session.end(EXPIRED_REASON)
+            if isinstance(outcome, SessionEnded):
+                logger.warning("session ended: %s", self._core.state.name)
+                self.session.end(EXPIRED_REASON)
             for watcher in outcome.watchers:
                 watcher.session_ended()
 

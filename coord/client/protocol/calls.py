@@ -137,7 +137,13 @@ class SessionEnded(NamedTuple):
     watchers: set[WatchReceiver]  # the receivers whose one-shot watches ended with the session
 
 
-Outcome = Call | WatchFired | ConnectionOpened | SessionEnded
+class WatchesDropped(NamedTuple):
+    """The server cannot restore persistent watches, so they have ended."""
+
+    watchers: set[WatchReceiver]
+
+
+Outcome = Call | WatchFired | ConnectionOpened | SessionEnded | WatchesDropped
 
 
 class Credential(QuickDataclass):
@@ -157,7 +163,11 @@ FIRST_DIRECT_XID: Final = 2**30
 
 _pack_framed_header = Struct(">iii").pack
 FRAMED_REPLY_HEADER: Final = Struct(">iiqi")  # frame length, xid, zxid, error
-_FATAL_ERRORS: Final = (ErrorCode.SESSION_EXPIRED, ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
+_FATAL_ERRORS: Final = (
+    ErrorCode.SESSION_EXPIRED,
+    ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH,
+    ErrorCode.UNIMPLEMENTED,
+)
 
 
 class DirectCalls:
@@ -188,7 +198,7 @@ class DirectCalls:
 
     def reply_length(self, call: Call, data: bytes) -> int:
         """Return the length of the reply to `call` at the start of `data`, or 0 if the session must process
-        the data: it is incomplete, is another frame, or has an error that ends the session."""
+        the data: it is incomplete, is another frame, or has an error that can end the connection."""
         if len(data) < FRAMED_REPLY_HEADER.size:
             return 0
         length, xid, _, error = FRAMED_REPLY_HEADER.unpack_from(data)

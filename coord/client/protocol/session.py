@@ -13,7 +13,8 @@ chroots, and takes the time as `now`, in seconds. Sans-I/O. The client's I/O lay
 Guarantees:
 
 - The caller's requests are sent and answered in the order in which they were submitted. A reply out of order
-  ends the connection.
+  ends the connection, unless it says that the server lacks the operation. Later calls that need this
+  operation fail without being sent.
 - A new connection sends the credentials first, then the watches, the client's name, the unanswered reads and
   new requests. The name waits for the client's first request or ping, because the caller may still add the
   credentials that a server requires.
@@ -49,10 +50,12 @@ from coord.client.protocol.calls import (
     SessionEnded,
     SessionHandle,
     SessionState,
+    WatchesDropped,
     WatchFired,
 )
 from coord.client.protocol.lease import SessionLease
 from coord.client.protocol.liveness import LivenessRequests
+from coord.client.protocol.missing_operations import MissingOperations
 from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver, WatchTable
 from coord.errors import (
     AuthFailed,
@@ -94,6 +97,7 @@ _NOTIFICATION: Final = int(Xid.NOTIFICATION)
 _SET_WATCHES: Final = int(Xid.SET_WATCHES)
 _DELETED: Final = int(EventType.DELETED)
 _EVENT_TYPES: Final = {int(event_type): event_type for event_type in EventType}
+_UNIMPLEMENTED: Final = int(ErrorCode.UNIMPLEMENTED)
 _CLOSED_REQUIRE_AUTH: Final = int(ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
 
 
@@ -167,6 +171,7 @@ class Session:
         self._auths: deque[Credential] = deque()  # credentials in flight, in the order of sending
         self._outcomes: list[Outcome] = []
         self._removals = _WatchRemovals(self.watches)
+        self._missing = MissingOperations()
         self._sync: Call | None = None  # the unanswered sync for `_must_sync`
         self._xid = 0
         self._attached_at = -inf  # when the handshake of the current connection began
@@ -186,10 +191,11 @@ class Session:
     @property
     def idle(self) -> bool:
         """Whether nothing is queued or in flight, so that a request from another thread overtakes no other.
-        Any thread may read this, because `outgoing` adds a call to `_pending` before it dequeues it."""
+        It is also false while each call must be checked before it is sent. Any thread may read this, because
+        `outgoing` adds a call to `_pending` before it dequeues it."""
         busy = self._must_announce or self._queue or self._outbox or self._pending or self.direct_calls
         # The xids from FIRST_DIRECT_XID on are those of `direct_calls`, so ours must stay below them.
-        return not busy and self._xid < FIRST_DIRECT_XID - PENDING_REQUESTS_MAX
+        return not (busy or self._missing.any) and self._xid < FIRST_DIRECT_XID - PENDING_REQUESTS_MAX
 
     @property
     def expects_nothing(self) -> bool:
@@ -218,6 +224,8 @@ class Session:
             self.watches.begin_read(call.watch[1])
         if self.state is SessionState.AUTH_FAILED:
             self._fail(call, AuthFailed(path=call.path, operation=call.operation))
+        elif self._missing.any and (error := self._missing.error_of(call, self.lease.received_at)):
+            self._fail(call, error)
         else:
             self._queue[call] = None
 
@@ -243,7 +251,10 @@ class Session:
 
     def _remove_watches(self) -> None:
         while self._phase is _Phase.OPEN and (call := self._removals.next_call()) is not None:
-            self._queue[call] = None
+            if self._missing.error_of(call, self.lease.received_at):
+                self._removals.ended()
+            else:
+                self._queue[call] = None
 
     # -- the connection -----------------------------------------------------------------------------
 
@@ -294,6 +305,7 @@ class Session:
         for call in reversed(to_resend):
             self._queue[call] = None
             self._queue.move_to_end(call, last=False)
+        self._fail_unsupported()
 
     def take_back(self) -> None:
         """Record, between two connections, that another client has used the session."""
@@ -420,6 +432,8 @@ class Session:
 
     def _restore_watches(self, now: float) -> None:
         self._unrestored = 0
+        if self._missing.includes(Op.SET_WATCHES2.title, now):
+            self._outcomes.append(WatchesDropped(self.watches.drop_persistent()))
         for request in self.watches.set_watches_requests(self._watches_zxid):
             op = Op.SET_WATCHES2 if isinstance(request, SetWatches2Request) else Op.SET_WATCHES
             call = Call(op, request.encode(), operation="setWatches")
@@ -464,6 +478,7 @@ class Session:
         self.liveness.connected(self._attached_at, new=new and not reply.read_only)
         self._phase = _Phase.OPEN
         self.failing_over = False
+        self._missing.connected(now)
         self.state = SessionState.CONNECTED_READ_ONLY if reply.read_only else SessionState.CONNECTED
         for credential in self._credentials:
             self._send_auth(credential)
@@ -492,7 +507,9 @@ class Session:
             if xid > 0:
                 self._reject_first_call(xid, error)
             self._fail_auth("the server requires clients to authenticate")
-        if xid > 0:  # the most frequent case
+        if error == _UNIMPLEMENTED:
+            self._receive_unimplemented(xid, zxid, frame)
+        elif xid > 0:  # the most frequent case
             self._complete_call(xid, zxid, error, frame)
         elif xid == Xid.PING and error == SHUTDOWN_NOTICE_ERROR:
             self.failing_over = True
@@ -503,6 +520,37 @@ class Session:
             self._receive_auth(error)
         else:
             self._complete_call(xid, zxid, error, frame)
+
+    def _receive_unimplemented(self, xid: int, zxid: int, frame: bytes) -> None:
+        """Fail the call, and all others that need the same operation. If the server does not know the opcode,
+        its reply has no zxid, may overtake earlier replies, and is the last one on the connection."""
+        if xid == Xid.AUTH:
+            self._receive_auth(_UNIMPLEMENTED)
+            return
+        call = self.direct_calls.take(xid) or self._take_pending(xid)
+        self._missing.add_refused(call, ends_connection=zxid < 0)
+        self._pending.appendleft(call)
+        call.error = self._missing.error_of(call, self.lease.received_at)
+        self._complete_call(xid, zxid, _UNIMPLEMENTED, frame)
+        self._fail_unsupported()
+        if zxid < 0:
+            raise ConnectionLost(f"the server does not know the request {Op(call.op).title}")
+
+    def _take_pending(self, xid: int) -> Call:
+        calls = [call for call in self._pending if call.xid == xid]
+        if not calls:
+            raise ProtocolError(f"received a reply to no request: xid {xid}")
+        # All setWatches requests have the same xid, and only the newer kind can be missing.
+        call = next((call for call in calls if call.op == Op.SET_WATCHES2), calls[0])
+        self._pending.remove(call)
+        return call
+
+    def _fail_unsupported(self) -> None:
+        """Fail the unsent calls that need a missing operation."""
+        for call in list(self._queue) if self._missing.any else ():
+            if error := self._missing.error_of(call, self.lease.received_at):
+                del self._queue[call]
+                self._fail(call, error)
 
     def _reject_first_call(self, xid: int, error: int) -> None:
         """Pass `error` to the first caller, even if the reply is for an internal request that was ahead."""
@@ -556,7 +604,7 @@ class Session:
             self._finish_sync(error)
         call.zxid = zxid
         if error:
-            call.error = error
+            call.error = call.error or error
         else:
             call.reply = frame
         if call.watch is not None and not call.abandoned:

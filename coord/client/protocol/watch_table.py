@@ -61,7 +61,8 @@ class WatchReceiver(Protocol):
         """Called for each event. `siblings` is described in `WatchFired`."""
 
     def session_ended(self) -> None:
-        """Called when the receiver's one-shot watches end, because the session or the client has ended."""
+        """Called when the receiver's one-shot watches end, because the session or the client has ended. For
+        a persistent watch, it means that the client has ended, or that a server cannot restore it."""
 
     def resynced(self) -> None:
         """Called when a new connection restores the receiver's persistent watches. Events may be missing."""
@@ -79,6 +80,9 @@ class WatchTable:
         self._reads_in_flight: dict[str, int] = {}
         self._unneeded: dict[tuple[WatchKind, str], None] = {}
         """The watches that the server still has, although their last receiver was unregistered."""
+        self.unconfirmed: set[WatchReceiver] = set()
+        """The receivers whose addWatch no server has accepted yet. Their watches are not restored, because a
+        server that lacks addWatch would close every new connection."""
 
     @property
     def is_empty(self) -> bool:
@@ -153,6 +157,13 @@ class WatchTable:
         miss events in between."""
         return {w for kind in PERSISTENT_KINDS for watchers in self._tables[kind].values() for w in watchers}
 
+    def drop_persistent(self) -> set[WatchReceiver]:
+        """Remove the confirmed persistent watches, and return their receivers."""
+        watchers = self.persistent_watchers() - self.unconfirmed
+        for watcher in watchers:
+            self.drop(watcher)
+        return watchers
+
     def _take(self, kind: WatchKind, path: str) -> set[WatchReceiver]:
         watchers = self._tables[kind].pop(path, set())
         for watcher in watchers:
@@ -169,6 +180,8 @@ class WatchTable:
         chunk: list[tuple[WatchKind, str]] = []
         size = 0
         for kind, path in self.registered():
+            if self._tables[kind][path] <= self.unconfirmed:
+                continue
             cost = len(path.encode()) + 4  # with its length prefix
             if chunk and size + cost > SET_WATCHES_CHUNK_BYTES:
                 yield _set_watches(relative_zxid, chunk)

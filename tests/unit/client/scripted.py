@@ -66,6 +66,7 @@ from tests.support.waiting import time_limit
 
 STAT = Stat(1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1)
 PASSWORD = b"secret-sixteen-b"
+_UNKNOWN_OPCODE = struct.pack(">qi", -1, ErrorCode.UNIMPLEMENTED)  # the zxid and the error of a reply
 
 REPLIES: dict[int, bytes] = {
     Op.CREATE: PathReply("/a").encode(),
@@ -134,6 +135,8 @@ class ScriptedServer:
         self.pause = 0.0  # seconds before each reply
         self.unanswered: set[int] = set()
         """The opcodes that get no reply, as at a follower without a leader."""
+        self.unknown: set[int] = set()
+        """The opcodes that are refused as by an older Apache ZooKeeper, which then closes the connection."""
         self.errors: dict[int, int] = {}  # opcode -> the error code of its replies
         self.replies = dict(REPLIES)
         self.lose: Callable[[int, bytes], bool] = lambda op, body: False
@@ -227,6 +230,8 @@ class ScriptedServer:
                     if answer and not self.silent:
                         async with self._sending:
                             await stream.send_all(answer)
+                    if answer[8:] == _UNKNOWN_OPCODE:
+                        return
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             pass
         finally:
@@ -284,6 +289,8 @@ class ScriptedServer:
         self._received.set()
         if op in self.unanswered:
             return b""
+        if op in self.unknown:
+            return pack_frame(pack_reply_header(xid, -1, ErrorCode.UNIMPLEMENTED))
         if self.lose(op, frame[8:]):
             return None
         self._zxid += 1

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from coord.internal.run_outcomes import DONE, ERROR_MAX, FAILED, INTERRUPTED, RUNNING, SKIPPED, WAITING
 from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
-from coord.recipes.timetables.schedules import Schedule, latest_due_times, parse_schedule
+from coord.recipes.timetables.schedules import NEVER, Schedule, latest_due_times, parse_schedule
 
 LATE_SECONDS: Final = 60
 """A scheduled time that starts within this many seconds counts as late, not as missed."""
@@ -85,7 +85,11 @@ def next_step(state: JobState, job: Job, now_ms: int) -> Idle | Step:
 
 def _plan(state: JobState, job: Job, now_ms: int) -> Idle | Step:
     now = now_ms // 1000
-    for text in state.schedules.keys() - _active_schedules(state.schedules).keys():
+    since = now if job.since is None else min(job.since, now)
+    forgotten = state.schedules.keys() - _active_schedules(state.schedules, now).keys()
+    if (own := state.schedules.get(job.schedule.text)) is not None and own.evaluated_s >= since:
+        forgotten.discard(job.schedule.text)  # a new cursor would be no later, and be forgotten again
+    for text in forgotten:
         backlog = state.schedules[text].backlog
         others = {key: cursor for key, cursor in state.schedules.items() if key != text}
         state = state._replace(schedules=others)
@@ -105,7 +109,6 @@ def _plan(state: JobState, job: Job, now_ms: int) -> Idle | Step:
         return _begin(state._replace(asked=None), manual_run)
     cursor = state.schedules.get(job.schedule.text)
     if cursor is None:
-        since = now if job.since is None else min(job.since, now)
         return Step(_with_cursor(state, job, Cursor(since, since_s=since)))
     if state.paused is not None:
         return Idle(job.schedule.after(now) * 1000)
@@ -174,10 +177,11 @@ def _is_done_elsewhere(state: JobState, job: Job, due: int) -> bool:
     return False
 
 
-def _active_schedules(schedules: Mapping[str, Cursor]) -> Mapping[str, Cursor]:
+def _active_schedules(schedules: Mapping[str, Cursor], now: int = NEVER) -> Mapping[str, Cursor]:
     if len(schedules) < 2:
         return schedules
-    evaluated = max(cursor.evaluated_s for cursor in schedules.values())
+    latest = max(cursor.evaluated_s for cursor in schedules.values())
+    evaluated = min(latest, now)  # a cursor in the future must not outdate the schedules that are in use
     return {text: cursor for text, cursor in schedules.items() if not _is_forgotten(text, cursor, evaluated)}
 
 
@@ -261,7 +265,7 @@ def pause_job(state: JobState, command: Command) -> Step:
 def resume_job(state: JobState, command: Command) -> Step:
     """Resume the job from the time of the command. The scheduled times that are still pending are skipped."""
     now, pending = command.at_ms // 1000, list[int]()
-    for text, cursor in _active_schedules(state.schedules).items():
+    for text, cursor in _active_schedules(state.schedules, now).items():
         pending += cursor.backlog
         if (schedule := _known_schedule(text)) is None:  # only the period is known
             pending += [cursor.evaluated_s + 1, now] if cursor.evaluated_s < now else []

@@ -6,7 +6,7 @@ import itertools
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
@@ -26,7 +26,7 @@ from coord.recipes.timetables.planning import (
     resume_job,
     skip_run,
 )
-from coord.recipes.timetables.schedules import schedule_from
+from coord.recipes.timetables.schedules import latest_due_times, schedule_from
 from tests.support.extent import extent
 
 NOON = 1798027200
@@ -577,6 +577,73 @@ def test_scheduled_times_run_in_order_and_have_one_outcome_each(
         due for entry in final for due in range(entry.due_s, (entry.last_due_s or entry.due_s) + 1, 60)
     ]
     assert sorted(recorded) == list(range(NOON + 60, int(server.now) + 1, 60))
+
+
+SCHEDULES = [
+    *(schedule_from(every=seconds) for seconds in (60, 3600, 86400)),
+    *(schedule_from(at="02:30", zone=zone) for zone in ("UTC", "Europe/Berlin", "Asia/Tokyo")),
+    *(schedule_from(cron=line) for line in ("*/20 * * * *", "0 9 * * *", "0 3 * * 1", "@monthly")),
+    schedule_from(cron="0 9 * * *", zone="America/New_York"),
+]
+
+
+def job_at(now: int, schedule: int, is_coord_once: bool) -> Job:
+    if not is_coord_once:
+        return job(schedule=SCHEDULES[schedule])
+    (due,) = latest_due_times(SCHEDULES[schedule], 0, now, 1)
+    return job(schedule=SCHEDULES[schedule], late=0, since=due - 1, is_coord_once=True)
+
+
+def work_until_idle(server: Server, workers: list[Job]) -> None:
+    """Let the workers take turns, each for as long as it would keep the claim, until all are idle."""
+    steps = 0
+
+    def has_work(worker: Job) -> bool:
+        return isinstance(next_step(server.state, worker, server.now_ms), Step)
+
+    while busy := list(filter(has_work, workers)):
+        while isinstance(step := next_step(server.state, busy[0], server.now_ms), Step):
+            assert (steps := steps + 1) < 300, f"planning does not end: {server.state}"
+            server.state = step.state
+            if step.run is not None:
+                server.state = begin_run(server.state, "me", server.now_ms)
+                server.end()
+
+
+@pytest.mark.slow
+@settings(max_examples=extent(1000), deadline=None)
+@given(
+    st.booleans(),
+    st.lists(
+        st.tuples(
+            st.integers(-86400, 3 * 86400),  # the clock can be set back
+            st.lists(st.integers(0, len(SCHEDULES) - 1), min_size=1, max_size=3),
+        ),
+        max_size=6,
+    ),
+)
+@example(True, [(60, [0]), (1, [7])])
+@example(False, [(60, [0]), (-7200, [6, 0, 1])])
+def test_planning_reaches_a_fixed_point_after_any_change_of_the_schedule(
+    is_coord_once: bool, deployments: list[tuple[int, list[int]]]
+) -> None:
+    server = Server()
+    for seconds, schedules in deployments:
+        server.now += seconds
+        workers = [job_at(int(server.now), schedule, is_coord_once) for schedule in schedules]
+        work_until_idle(server, workers)
+        for worker in workers:
+            if worker.since is not None:
+                assert is_settled(server.state, worker, worker.since + 1)
+
+
+def test_coord_once_runs_the_latest_time_of_a_new_schedule_once() -> None:
+    server = Server()
+    server.now += 60
+    assert server.do_all() == [1]
+    daily = job_at(int(server.now), 7, is_coord_once=True)
+    work_until_idle(server, [daily, server.mine, daily])
+    assert [run.due_s - NOON for run in server.history] == [60, -3 * 3600]
 
 
 # -- the format -----------------------------------------------------------------------------------------

@@ -256,8 +256,8 @@ async def _runs_at(zk: Client, path: str) -> list[RunLine] | None:
         history = await Timetable(zk, parent or "/").history(name) if name else []
     except NoNode:
         job = await job_at(zk, path)
-        return None if job is None else [RunLine(run, job.kind) for run in await runs_of(zk, job)]
-    return [RunLine(StoredRun(run), TIMETABLE) for run in history]
+        return None if job is None else [RunLine(run) for run in await runs_of(zk, job)]
+    return [RunLine(StoredRun(run)) for run in history]
 
 
 async def control_job(zk: Client, path: str, command: str) -> None:
@@ -286,7 +286,7 @@ class JobLine:
             parts.append(_describe_run(job.run))
         if job.last is not None:
             parts.append(f"last: {_describe_run(job.last)}")
-        return "  ".join(parts)
+        return one_line("  ".join(parts))
 
     def _text_with_kind(self) -> str:
         """Only a timetable stores when a job is due next, so this line shows the time of the last run."""
@@ -328,11 +328,9 @@ class JobLine:
 @dataclass(frozen=True)
 class RunLine:
     run: StoredRun
-    kind: str
 
     def text(self) -> str:
-        line = f"{_scheduled_time(self.run.record)}  {_describe_run(*self.run)}"
-        return line if self.kind == TIMETABLE else one_line(line)
+        return one_line(f"{_scheduled_time(self.run.record)}  {_describe_run(*self.run)}")
 
     def json(self) -> dict[str, Any]:
         return {**self.run.record._asdict(), **self.run.labels}

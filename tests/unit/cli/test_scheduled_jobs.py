@@ -14,7 +14,7 @@ from coord.internal.beat_record import BeatRecord
 from coord.internal.formatting import local_time
 from coord.internal.run_history import History, Record
 from coord.internal.znode_names import znode_name
-from coord.recipes.timetables.layout import Cursor, JobState
+from coord.recipes.timetables.layout import Cursor, JobState, RunRecord
 from coord.testing import embedded_server
 from coord.tools import scheduled_jobs
 from recipes import Lock, Once, Queue
@@ -128,6 +128,19 @@ async def test_a_timetable_keeps_its_output_next_to_other_jobs(zk: coord.Client)
     released = ["name", "schedules", "next_due", "run", "last", "paused_by"]
     assert list(timetable.json()) == list(once.json()) == [*released, "kind", "path"]
     assert (timetable.json()["kind"], once.json()["kind"]) == ("Timetable", "Once")
+
+
+async def test_line_breaks_do_not_split_the_lines_of_a_timetable(zk: coord.Client) -> None:
+    failed = RunRecord(0, 60, worker="host\r7", outcome="failed", error="duplicate key\nDETAIL: it exists")
+    state = JobState(runs=1, schedules={"every 60": Cursor(60)}, last=failed)
+    await put(zk, "/jobs/report/timetable", state.encode())
+    await put(zk, "/jobs/report/timetable/runs/0", failed.encode())
+    await zk.ensure_path("/jobs/report/timetable/troubles")
+    for path in ("/jobs", "/jobs/report"):
+        (line,) = await text(zk, path)
+        assert line.isprintable()
+        assert line.endswith("duplicate key\\nDETAIL: it exists")
+    assert (await listed(zk, "/jobs"))[0].json()["last"]["error"] == failed.error
 
 
 async def test_other_znodes_are_not_jobs(zk: coord.Client) -> None:

@@ -6,7 +6,8 @@ znodes that only look like holders, are never changed.
 
 A request is the marker `REVOKE` in the holder's data. It is appended, because an election's observers need
 the leader's data, and an election looks like a lock. Curator reacts only if the marker is the whole data. In
-its layout, the marker therefore replaces the data while the command waits.
+its layout, the marker therefore replaces the data. The request ends with the command, which restores the data
+that it found, because other libraries would take the marker for a part of a leader's address.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from typing import Any, Final
 
 import trio
 
-from coord import Client, CoordError, NoNode
+from coord import BadVersion, Client, CoordError, Node, NoNode
 from coord.internal.retry import Retry, idempotent
 from coord.recipes import CURATOR, Kind
 from coord.recipes.base.contender_names import parse_contender
@@ -28,10 +29,11 @@ from coord.tools.command_io import Output
 from coord.tools.lock_search import read_lock_status, why_not_a_lock
 from coord.tools.lock_status import ContenderStatus, LockStatus
 from coord.tools.results import Note
+from coord.tools.subtrees.walk import for_each
 from coord.wire.records import in_hex
 
 WAIT_SECONDS: Final = 3.0
-"""How long the command waits for the holders that it has asked."""
+"""How long the command waits for the holders that it has asked, and how long it tries to restore data."""
 
 REVOCABLE_IN_CURATOR: Final = {CURATOR.family(Kind.EXCLUSIVE), CURATOR.family(Kind.READ)}
 """The families of the locks whose holders Curator's Revoker can ask."""
@@ -79,16 +81,18 @@ async def unlock(zk: Client, out: Output, path: str, *, session_id: int | None =
     holders = await find_holders(zk, path, session_id)
     # Half of the remaining time is kept for reporting the outcome.
     time_left = trio.current_effective_deadline() - trio.current_time()
+    requests = [_ReleaseRequest(zk, holder) for holder in holders]
     try:
-        for holder in holders:
-            await _set_data(zk, holder, REVOKE if _needs_bare_marker(holder) else holder.own_data + REVOKE)
+        for request in requests:
+            await request.send()
         with trio.move_on_after(max(0, min(WAIT_SECONDS, time_left / 2))):
             for holder in holders:
                 await _wait_until_gone(zk, holder)
     finally:
         with trio.move_on_after(WAIT_SECONDS, shield=True):  # also after Ctrl-C
-            for holder in filter(_needs_bare_marker, holders):
-                await _set_data(zk, holder, holder.own_data + REVOKE)
+            await for_each(requests, _ReleaseRequest.withdraw)
+        for request in requests:
+            request.warn_if_pending(out)
     holding: list[ContenderStatus] = []
     released: list[ContenderStatus] = []
     for holder in holders:
@@ -194,12 +198,55 @@ def _needs_bare_marker(holder: ContenderStatus) -> bool:
     return name is not None and name.family in REVOCABLE_IN_CURATOR
 
 
-@idempotent()
-async def _set_data(zk: Client, holder: ContenderStatus, data: bytes) -> None:
-    """Set the data of the holder's znode, unless it has already released the lock."""
-    if await _still_exists(zk, holder):
+class _ReleaseRequest:
+    """Puts the marker into a holder's data, and takes it out again."""
+
+    def __init__(self, zk: Client, holder: ContenderStatus) -> None:
+        self._zk = zk
+        self._holder = holder
+        self._replaced: Node | None = None
+        """The znode before our write, which may have been applied even if no reply has arrived."""
+
+    @idempotent(BadVersion)
+    async def send(self) -> None:
+        node = await self._read()
+        if node is None or self._with_marker(node.data) == node.data:
+            return
+        self._replaced = node
         with suppress(NoNode):
-            await zk.set(holder.path, data)
+            await self._zk.set(self._holder.path, self._with_marker(node.data), version=node.stat.version)
+
+    @idempotent()
+    async def withdraw(self) -> None:
+        """Restore the data, unless another client has written to the znode after our request."""
+        if self._replaced is None:
+            return
+        data, version = self._replaced.data, self._replaced.stat.version + 1
+        node = await self._read()
+        if node is not None and node.data == self._with_marker(data):
+            with suppress(NoNode, BadVersion):
+                await self._zk.set(self._holder.path, data, version=version)
+        self._replaced = None
+
+    def warn_if_pending(self, out: Output) -> None:
+        if self._replaced is not None:
+            out(
+                Note(
+                    f"warning: could not restore the data of {self._holder.path}; if it ends with "
+                    f"{REVOKE.decode()}, use `coord set` to restore {self._replaced.data!r}"
+                )
+            )
+
+    def _with_marker(self, data: bytes) -> bytes:
+        return REVOKE if _needs_bare_marker(self._holder) else data.removesuffix(REVOKE) + REVOKE
+
+    async def _read(self) -> Node | None:
+        """Return the holder's znode, or None if it has released the lock."""
+        try:
+            data, stat = await self._zk.get(self._holder.path, linearizable=True)
+        except NoNode:
+            return None
+        return Node(data, stat) if stat.czxid == self._holder.stat.czxid else None
 
 
 async def _still_exists(zk: Client, holder: ContenderStatus) -> bool:

@@ -19,7 +19,14 @@ from coord.client.compound_operations import filter_persistent, get_many, owner_
 from coord.recipes import CURATOR, KAZOO, Kind
 from coord.recipes.base.contender_names import ambiguous_names, parse_contenders
 from coord.recipes.semaphore.layout import semaphore_paths
-from coord.tools.lock_status import ContenderStatus, LockPaths, LockStatus, lock_paths, ordered_queue
+from coord.tools.lock_status import (
+    ContenderStatus,
+    LockPaths,
+    LockStatus,
+    is_curator_permit,
+    lock_paths,
+    ordered_queue,
+)
 from coord.tools.subtrees.search_walk import SearchWalk
 from coord.tools.subtrees.walk import for_each
 
@@ -100,9 +107,12 @@ async def _semaphore_of_queue(zk: Client, path: str, first: ContenderStatus) -> 
             return kazoo
     curator = path.rpartition("/")[0] or "/"
     paths = semaphore_paths(CURATOR, curator)
-    if paths.queue == path and first.name.startswith(CURATOR.head) and await _exists(zk, paths.permits):
-        return curator
-    return None
+    if paths.queue != path or not first.name.startswith(CURATOR.head):
+        return None
+    with suppress(NoAuth):  # permits that may not be read are assumed to exist
+        if not await _is_curator_semaphore(zk, curator):
+            return None
+    return curator
 
 
 async def _exists(zk: Client, path: str) -> bool:
@@ -116,6 +126,8 @@ async def read_lock_status(zk: Client, path: str, watch: Watch | None = None) ->
     """Return the holders and waiters at `path`. `watch` fires when they may have changed."""
     names = await _children(zk, path, watch)
     paths = lock_paths(path, names)
+    if paths.permits is not None and not paths.mixed and not await _is_curator_semaphore(zk, path, watch):
+        paths = lock_paths(path, [name for name in names if name != "leases"])
     if paths.mixed and not await _is_kazoo_semaphore(zk, path):  # other znodes are named by GUIDs, too
         paths = LockPaths(path)
     queue_names = names if paths.queue == path else await _children(zk, paths.queue, watch)
@@ -131,6 +143,18 @@ async def read_lock_status(zk: Client, path: str, watch: Watch | None = None) ->
     ]
     queued = await _read_contenders(zk, paths.queue, entries)
     return LockStatus(path, (*permit_holders, *queued), round(time.time() * 1000))
+
+
+async def _is_curator_semaphore(zk: Client, path: str, watch: Watch | None = None) -> bool:
+    """Whether the znode has a permit or a waiter of Curator's semaphore. Its children ``leases`` and
+    ``locks`` could also be separate locks."""
+    paths = semaphore_paths(CURATOR, path)
+    permit_names = await _children(zk, paths.permits, watch)
+    if any(map(is_curator_permit, permit_names)):
+        return True
+    if _may_be_lock(paths.permits, permit_names) or not await _exists(zk, paths.permits):
+        return False
+    return any(name.startswith(CURATOR.head) for name in await _children(zk, paths.queue, watch))
 
 
 async def _is_kazoo_semaphore(zk: Client, path: str) -> bool:

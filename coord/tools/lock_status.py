@@ -33,6 +33,11 @@ from coord.wire.records import in_hex
 
 _PERMIT: Final = re.compile(r"[0-9a-f]{32}\Z")
 """kazoo's name for a permit: a GUID without a sequence number."""
+_CURATOR_PERMIT: Final = re.compile(r"lease--?[0-9]+\Z")
+
+
+def is_curator_permit(name: str) -> bool:
+    return _CURATOR_PERMIT.search(name) is not None
 
 
 @dataclass(frozen=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import Any
 
 import pytest
@@ -145,30 +146,89 @@ async def test_force_removes_a_holder_that_ignores_the_request(clients: Clients,
     await clients.until_held_by(path, second)
 
 
-@pytest.mark.parametrize("layout", [KAZOO, CURATOR, CURATOR_LATCH], ids=lambda layout: layout.name)
-async def test_a_leader_that_stays_keeps_its_data(clients: Clients, layout: Layout) -> None:
-    await clients.contend("/x", lambda zk: Election(zk, "/x", b"host7:80", layout=layout).lead())
-    for _ in range(2):
-        with pytest.raises(StillHeld):
-            await unlock(clients.zk, Recorder(), "/x")
-    (leader,) = await Election(clients.zk, "/x", layout=layout).contenders()
-    assert leader.data == b"host7:80"
-    assert (await read_lock_status(clients.zk, "/x")).text().endswith("  (asked to release)")
+LAYOUTS = pytest.mark.parametrize("layout", [KAZOO, CURATOR, CURATOR_LATCH], ids=lambda layout: layout.name)
+
+
+async def start_leader(clients: Clients, layout: Layout, data: bytes = b"host7:80") -> str:
+    """Start a leader that ignores requests, and return its znode."""
+    await clients.contend("/x", lambda zk: Election(zk, "/x", data, layout=layout).lead())
+    (holder,) = await find_holders(clients.zk, "/x")
+    return holder.path
+
+
+async def unlock_in_vain(zk: Client, out: Recorder | None = None) -> None:
+    with pytest.raises(StillHeld):
+        await unlock(zk, out or Recorder(), "/x")
+
+
+@LAYOUTS
+@pytest.mark.parametrize("data", [b"host7:80", b"host7:80__REVOKE__"], ids=["plain", "asked earlier"])
+async def test_a_leader_that_stays_keeps_its_data(clients: Clients, layout: Layout, data: bytes) -> None:
+    znode = await start_leader(clients, layout, data)
+    await unlock_in_vain(clients.zk)
+    assert (await clients.zk.get(znode))[0] == data
+
+
+@LAYOUTS
+@pytest.mark.parametrize("delay", [0, 1])
+async def test_overlapping_commands_restore_the_data(clients: Clients, layout: Layout, delay: int) -> None:
+    znode, other = await start_leader(clients, layout), await clients.connect()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(unlock_in_vain, other)
+        await trio.sleep(delay)
+        await unlock_in_vain(clients.zk)
+    assert (await clients.zk.get(znode))[0] == b"host7:80"
+
+
+@LAYOUTS
+@pytest.mark.parametrize("data", [b"host8:80", b"host7:80__REVOKE__"], ids=["new data", "another request"])
+async def test_a_write_during_the_request_is_kept(clients: Clients, layout: Layout, data: bytes) -> None:
+    znode = await start_leader(clients, layout)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(unlock_in_vain, clients.zk)
+        await trio.sleep(1)
+        assert (await read_lock_status(clients.zk, "/x")).text().endswith("  (asked to release)")
+        await clients.zk.set(znode, data)
+    assert (await clients.zk.get(znode))[0] == data
 
 
 @pytest.mark.slow
-async def test_an_interrupted_request_restores_the_leaders_data(clients: Clients) -> None:
-    await clients.contend("/x", lambda zk: Election(zk, "/x", b"host7:80", layout=CURATOR).lead())
-    (holder,) = await find_holders(clients.zk, "/x")
-    for steps in range(60):
+@pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
+@pytest.mark.parametrize("fault", ["cancellation", "lost connection"])
+async def test_an_interrupted_request_restores_the_leaders_data(
+    clients: Clients, layout: Layout, fault: str
+) -> None:
+    znode = await start_leader(clients, layout)
+
+    async def command() -> None:
+        with suppress(StillHeld, coord.ConnectionLost):
+            await unlock(clients.zk, Recorder(), "/x")
+
+    for steps in range(80):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(unlock, clients.zk, Recorder(), "/x")
+            nursery.start_soon(command)
             for _ in range(steps):
                 await trio.lowlevel.checkpoint()
-            nursery.cancel_scope.cancel()
-        data, _ = await clients.zk.get(holder.path)
-        assert data.startswith(b"host7:80")
-    assert data.endswith(b"__REVOKE__"), "no request got far enough"
+            if fault == "cancellation":
+                nursery.cancel_scope.cancel()
+            else:
+                clients.server.drop_connections()
+        await trio.sleep(1)
+        data, stat = await clients.zk.get(znode)
+        assert data == b"host7:80"
+    assert stat.version > 0, "no request got far enough"
+
+
+async def test_a_request_that_cannot_be_withdrawn_is_reported(clients: Clients) -> None:
+    znode, out = await start_leader(clients, KAZOO), Recorder()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(unlock, clients.zk, out, "/x")
+        await trio.sleep(1)
+        await clients.server.stop()
+        nursery.cancel_scope.cancel()
+    (warning,) = map(str, out.lines)
+    assert warning.startswith(f"warning: could not restore the data of {znode}")
+    assert "host7:80" in warning
 
 
 async def test_curators_holder_gets_the_exact_marker_of_its_revoker(clients: Clients) -> None:
@@ -271,7 +331,7 @@ async def assert_refused(zk: Client, path: str, message: str) -> None:
         (f"/x/y/{GUID}__lock__0000000001", True, "/x", "nobody holds /x"),
         (f"/x/{GUID}__lock__0000000001", False, "/x", "persistent znode"),
         ("/x/member-0000000001", True, "/x", "does not look like a lock"),
-        ("/x/leases/host7", True, "/x", "does not look like a lock"),
+        ("/x/leases/host7", True, "/x", "nobody holds /x"),
     ],
 )
 async def test_other_znodes_are_left_alone(
@@ -342,3 +402,25 @@ async def test_locks_with_similar_paths_can_be_unlocked(clients: Clients, path: 
     assert path == "/" or await locks_below_root(clients.zk) == [path]
     await force_unlock(clients.zk, Recorder(), path)
     assert await clients.holders(path) == []
+
+
+@pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
+@pytest.mark.parametrize("recipe", [Lock, partial(Semaphore, limit=1)], ids=["lock", "semaphore"])
+@pytest.mark.parametrize("paths", [["/x/leases"], ["/x/leases", "/x/locks"]], ids=["alone", "with locks"])
+async def test_a_lock_named_leases_does_not_make_its_parent_a_semaphore(
+    clients: Clients, layout: Layout, recipe: Any, paths: list[str]
+) -> None:
+    for path in paths:
+        await clients.contend(path, lambda zk, path=path: recipe(zk, path, layout=layout).acquire())
+    assert await locks_below_root(clients.zk) == paths
+    await assert_refused(clients.zk, "/x", "nobody holds /x")
+    for path in reversed(paths):
+        await force_unlock(clients.zk, Recorder(), path)
+        assert await clients.holders(path) == []
+
+
+async def test_a_foreign_znode_that_blocks_a_curator_semaphore_is_listed(clients: Clients) -> None:
+    await clients.zk.create("/x/leases/host7", ephemeral=True, make_parents=True)
+    await clients.zk.create(f"/x/locks/{DASHED}-lock-0000000000", ephemeral=True, make_parents=True)
+    status = await read_lock_status(clients.zk, "/x")
+    assert [contender.holds for contender in status.contenders] == [True, False]

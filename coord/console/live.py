@@ -95,6 +95,7 @@ async def watch_stat_with_one_shot_watches(zk: Client, path: str, notify: Notify
 
 
 PATHS_MAX: Final = 1000
+"""How many znodes one page can watch. The page learns this limit, and marks what it cannot update."""
 STREAMS_MAX: Final = 500
 HEARTBEAT_SECONDS: Final = 20.0
 """The interval between heartbeats, which keep proxies from closing an idle stream."""
@@ -185,7 +186,7 @@ class LiveUpdates:
             async with self._console.clients.use(credentials) as zk:
                 stream = self._streams[token] = PageWatches(zk, nursery, emit)
                 try:
-                    await emit({"stream": token})
+                    await emit({"stream": token, "paths_max": PATHS_MAX})
                     async for state in zk.session.state.eventual_values():
                         kind, label = STATE_LABELS.get(state, ("bad", "no server is reachable"))
                         await emit({"state": {"kind": kind, "text": label}})

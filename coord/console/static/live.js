@@ -2,6 +2,7 @@
 //
 // `live` dispatches these events:
 // - "znode" {path, stat}: the current state of each path, then each change. `stat` is null for a missing znode.
+// - "unwatched" Set: the paths beyond the limit, for which no "znode" events arrive.
 // - "members": a sample of all servers.
 // - "state" {text, kind}: the state of the connection.
 // - "outage" {text, isConsole}: the views may be stale. `isConsole` is true if the event stream itself is down.
@@ -20,6 +21,7 @@ class LiveUpdates extends EventTarget {
     #source = null;
     #streamId = null; // the stream's id, known after its first message
     #pathsByView = new Map(); // view -> paths
+    #pathsMax = Infinity; // the server's limit, known with the id
     #sentPaths = "";
     #sendTimer = 0;
     #graceTimer = 0;
@@ -92,6 +94,7 @@ class LiveUpdates extends EventTarget {
         if (message.members) this.members = message.members;
         if (message.stream) {
             this.#streamId = message.stream;
+            this.#pathsMax = message.paths_max;
             this.#sentPaths = "";
             this.#send();
         }
@@ -104,7 +107,10 @@ class LiveUpdates extends EventTarget {
     }
 
     #send() {
-        const paths = [...new Set([...this.#pathsByView.values()].flat())];
+        // The views with few paths come first, so that a large one cannot keep them from being updated.
+        const views = [...this.#pathsByView.values()].sort((a, b) => a.length - b.length);
+        const paths = [...new Set(views.flat())];
+        this.#emit("unwatched", new Set(paths.splice(this.#pathsMax)));
         const text = paths.toSorted().join("\n");
         if (!this.#streamId || text === this.#sentPaths) return;
         this.#sentPaths = text;

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from coord import blocking
+from coord.console import live
 from tests.integration.browser.console_thread import NARROW, expect
 from tests.integration.browser.test_editor import hold
 
@@ -84,3 +85,26 @@ def test_a_lock_that_changes_before_it_is_watched(page: Any, address: str, zk: A
     zk.delete(first)
     page.unroute(WATCHING)
     expect(holder).to_contain_text("second")
+
+
+def test_locks_beyond_the_limit_of_watches_say_that_they_are_not_updated(
+    page: Any, address: str, zk: Any, root: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(live, "PATHS_MAX", 10)
+    holders = [f"{root}/{key:04}/{GUID}__lock__0000000000" for key in range(12)]
+    with zk.transaction() as transaction:
+        for holder in holders:
+            transaction.create(holder.rpartition("/")[0])
+            transaction.create(holder, ephemeral=True)
+    page.goto(f"{address}#/locks")
+    expect(page.locator(".page-head")).to_contain_text(" in ")
+    expect(page.locator(".page-head")).to_contain_text("not updated automatically")
+    expect(page.locator(".lock", has_text=root).last).to_contain_text("not updated")
+    last_updated = page.locator(".lock", has_text=root, has_not_text="not updated").last
+    path = last_updated.locator("h2").inner_text()
+    zk.delete(f"{path}/{GUID}__lock__0000000000")
+    expect(page.locator(".lock", has_text=path)).to_contain_text("This lock is not held.")
+    zk.delete_recursive(root)
+    zk.create(root)
+    page.get_by_role("button", name="Search again").click()
+    expect(page.locator(".page-head")).not_to_contain_text("not updated")

@@ -17,13 +17,16 @@ export class LocksPage {
         this.status = element("p", { class: "soft", role: "status" });
         this.list = element("div", { class: "locks" });
         const searchButton = button("Search again", { onclick: () => this.show() });
-        const head = element("div", { class: "page-head" }, element("h1", {}, "Locks"), this.status, searchButton);
+        this.limitNote = element("p", { class: "soft", "aria-live": "polite", hidden: true });
+        const title = element("h1", {}, "Locks");
+        const head = element("div", { class: "page-head" }, title, this.status, this.limitNote, searchButton);
         this.container = element("section", { class: "page" });
         // Watches keep the cards current, so the poller only repeats the search after a failure.
         this.poller = new Poller(this.container, async () => this.isComplete || this.search());
         this.container.append(head, this.poller.warning, this.list);
         this.cards = new Map(); // path -> {card, paths}
         live.addEventListener("znode", ({ detail }) => this.changed(detail));
+        live.addEventListener("unwatched", ({ detail }) => this.markUnwatched(detail));
         live.addEventListener("outage", () => (this.isComplete = false));
     }
 
@@ -58,6 +61,7 @@ export class LocksPage {
                 : `${summary} · searched ${number(seen)} znodes …`;
         }
         if (this.cards.size === 0) this.list.replaceChildren(emptyMessage());
+        this.watchCards();
         this.isComplete = true;
     }
 
@@ -75,10 +79,27 @@ export class LocksPage {
             paths: new Set([lock.path, ...contenders.map((contender) => parentOf(contender.path))]),
             seen: existing?.seen ?? new Map(),
         });
+        this.watchCards();
+    }
+
+    watchCards() {
         live.watch(
             "locks",
             [...this.cards.values()].flatMap(({ paths }) => [...paths]),
         );
+    }
+
+    /** Marks the cards that keep the state of the last search, because the page watches too many znodes. */
+    markUnwatched(unwatched) {
+        let marked = 0;
+        for (const { card, paths } of this.cards.values()) {
+            card.querySelector(".unwatched")?.remove();
+            if (![...paths].some((path) => unwatched.has(path))) continue;
+            card.querySelector(".card-head").append(element("span", { class: "badge unwatched" }, "not updated"));
+            marked++;
+        }
+        this.limitNote.hidden = marked === 0;
+        this.limitNote.textContent = marked ? `${number(marked)} not updated automatically; search again to refresh` : "";
     }
 
     /**

@@ -4,11 +4,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import AbstractContextManager
 from datetime import date, datetime, time, timedelta, tzinfo
 from types import TracebackType
-from typing import Any, Final, Generic, NoReturn, Self, TypeVar, overload
+from typing import Any, Final, Generic, NoReturn, Self, overload
 
 from trio import ClosedResourceError as ClosedResourceError
 from trio import EndOfChannel as EndOfChannel
 from trio import WouldBlock as WouldBlock
+from typing_extensions import TypeVar
 
 from coord.bridge.thread_deadlines import fail_after as fail_after
 from coord.bridge.thread_deadlines import move_on_after as move_on_after
@@ -27,7 +28,8 @@ from coord.internal.values import Duration
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 N = TypeVar("N", int, float)
-_Worker = Callable[[str, Grant], object]
+ItemT = TypeVar("ItemT", bound=str | int, default=Any)
+_Worker = Callable[[ItemT, Grant], object]
 
 def wrap_recipe(recipe: type) -> type: ...
 
@@ -435,13 +437,13 @@ class Cache:
     depth: int | None
     def __init__(self, zk: Client, path: str, *, depth: int | None=...) -> None: ...
 
-class Partitioner:
-    items: frozenset[str]
+class Partitioner(Generic[ItemT]):
+    items: frozenset[ItemT]
     path: str
     identifier: str
-    def __init__(self, zk: Client, path: str, items: Iterable[str] | Iterable[int], identifier: str | None=..., *, name: str | None=..., sticky: bool=..., settle: Duration=..., policy: Loss=...) -> None: ...
-    def set_items(self, items: Iterable[str] | Iterable[int]) -> None: ...
-    def run(self, worker: _Worker, *, timeout: Duration | None=...) -> NoReturn: ...
+    def __init__(self, zk: Client, path: str, items: Iterable[ItemT], identifier: str | None=..., *, name: str | None=..., sticky: bool=..., settle: Duration=..., policy: Loss=...) -> None: ...
+    def set_items(self, items: Iterable[ItemT]) -> None: ...
+    def run(self, worker: _Worker[ItemT], *, timeout: Duration | None=...) -> NoReturn: ...
 
 class Lease:
     path: str

@@ -33,11 +33,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import AbstractContextManager
 from datetime import date, datetime, time, timedelta, tzinfo
 from types import TracebackType
-from typing import Any, Final, Generic, NoReturn, Self, TypeVar, overload
+from typing import Any, Final, Generic, NoReturn, Self, overload
 
 from trio import ClosedResourceError as ClosedResourceError
 from trio import EndOfChannel as EndOfChannel
 from trio import WouldBlock as WouldBlock
+from typing_extensions import TypeVar
 
 from coord.bridge.thread_deadlines import fail_after as fail_after
 from coord.bridge.thread_deadlines import move_on_after as move_on_after
@@ -56,7 +57,8 @@ from coord.internal.values import Duration
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 N = TypeVar("N", int, float)
-Worker = Callable[[str, Grant], object]
+ItemT = TypeVar("ItemT", bound=str | int, default=Any)
+Worker = Callable[[ItemT, Grant], object]
 
 def wrap_recipe(recipe: type) -> type: ...
 
@@ -125,7 +127,7 @@ ATTRIBUTES: Final = {
     "Party": {"path": "str"},
     "Discovery": {"path": "str"},
     "CollectedWrites": {"done": "bool", "results": "list[Result]"},
-    "Partitioner": {"path": "str", "items": "frozenset[str]", "identifier": "str"},
+    "Partitioner": {"path": "str", "items": "frozenset[ItemT]", "identifier": "str"},
     "Lease": {"holder": "str"},
     "BrokerRegistry": {"chroot": "str"},
     "Topics": {"chroot": "str"},

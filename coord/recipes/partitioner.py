@@ -35,7 +35,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack
 from hashlib import sha256
 from heapq import nsmallest
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeVar
 from uuid import uuid4
 
 import trio
@@ -58,7 +58,15 @@ from coord.wire.paths import is_valid_name
 
 logger = logging.getLogger("recipes")
 
-Worker = Callable[[Any, Grant], Awaitable[object]]
+if TYPE_CHECKING:
+    import typing_extensions
+
+    # The default keeps a bare `Partitioner` valid as an annotation. `typing` has defaults from 3.13 on.
+    ItemT = typing_extensions.TypeVar("ItemT", bound=str | int, default=Any)
+else:
+    ItemT = TypeVar("ItemT", bound=str | int)
+
+Worker = Callable[[ItemT, Grant], Awaitable[object]]
 
 SETTLE_SECONDS: Final = 5.0
 
@@ -90,7 +98,7 @@ def sticky_share_of(member: str, members: Iterable[str], items: Iterable[Any]) -
     return frozenset(filter(is_ours, items))
 
 
-def _checked_items(path: str, items: Iterable[str] | Iterable[int]) -> frozenset[Any]:
+def _checked_items(path: str, items: Iterable[ItemT]) -> frozenset[ItemT]:
     where = f"(partitioner {path})"
     if isinstance(items, str | bytes):
         raise ValueError(f"items must be a collection, got the single string {items!r} {where}")
@@ -102,7 +110,7 @@ def _checked_items(path: str, items: Iterable[str] | Iterable[int]) -> frozenset
     return checked
 
 
-class Partitioner:
+class Partitioner(Generic[ItemT]):
     """One member of the group that divides `items` at `path`. All members must pass the same items: either
     strings that are valid znode names, or integers, which are sorted numerically.
 
@@ -120,7 +128,7 @@ class Partitioner:
         self,
         zk: Client,
         path: str,
-        items: Iterable[str] | Iterable[int],
+        items: Iterable[ItemT],
         identifier: str | None = None,
         *,
         name: str | None = None,
@@ -129,7 +137,7 @@ class Partitioner:
         policy: Loss = Loss.DEADLINE,  # when the session counts as lost
     ) -> None:
         where = f"(partitioner {path})"
-        self.items: frozenset[Any] = _checked_items(path, items)
+        self.items: frozenset[ItemT] = _checked_items(path, items)
         if (member := identifier if name is None else name) is not None:
             checked_name(member, "member name or identifier", where)
         if not (settle := seconds_of(settle)) >= 0:
@@ -147,7 +155,7 @@ class Partitioner:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path} {self.identifier}>"
 
-    def set_items(self, items: Iterable[str] | Iterable[int]) -> None:
+    def set_items(self, items: Iterable[ItemT]) -> None:
         """Replace this member's items, before or during `run`. Workers start and stop in the background,
         without waiting for `settle`. Every member must make the same call: an item has no worker while the
         member that it is assigned to does not list it. Without `sticky`, most other items may move as well.
@@ -157,7 +165,7 @@ class Partitioner:
         self._items_changed = trio.Event()
 
     @async_callbacks("worker")
-    async def run(self, worker: Worker) -> NoReturn:
+    async def run(self, worker: Worker[ItemT]) -> NoReturn:
         """Call ``worker(item, grant)`` for each of our items, in a task of its own; does not return.
 
         A worker is cancelled when its item moves to another member, or when the item's lock can no longer be

@@ -84,6 +84,27 @@ def uses_in_threads(zk: blocking.Client) -> int:
         return blocking.Election(zk, "/lead").run(lambda term: term.token)
 
 
+def partitions_in_threads(zk: blocking.Client) -> None:
+    """Only for the type checker; never called."""
+
+    def work(shard: int, grant: blocking.Grant) -> None: ...
+
+    assert_type(blocking.Partitioner(zk, "/", range(12)).items, frozenset[int])
+    assert_type(blocking.Partitioner(zk, "/", ["a"]).items, frozenset[str])
+    unspecified: blocking.Partitioner = blocking.Partitioner(zk, "/", ["a"])
+    unspecified.set_items([1])
+    blocking.Partitioner(zk, "/", []).set_items(["a"])
+    blocking.Partitioner(zk, "/", range(12)).run(work)
+
+
+async def partitions_in_asyncio(zk: aio.Client) -> None:
+    """Only for the type checker; never called."""
+
+    async def work(shard: str, grant: aio.Grant) -> None: ...
+
+    await aio.Partitioner(zk, "/", range(12)).run(work)  # type: ignore[arg-type]  # the items are integers
+
+
 async def uses_in_asyncio(zk: aio.Client) -> None:
     """Only for the type checker; never called."""
     assert_type(await zk.get("/"), tuple[bytes, Stat])

@@ -34,6 +34,7 @@ from coord.config.strictness import (
     unranked,
 )
 from coord.config.values import (
+    LONG_MAX,
     address,
     any_long,
     any_number,
@@ -232,6 +233,12 @@ KEYS: Mapping[str, Key] = {
     ),
     "znode.container.maxPerMinute": Key(
         "container_max_per_minute", java_number(count), "znode.container.maxPerMinute"
+    ),
+    "znode.container.maxNeverUsedIntervalMs": Key(
+        "container_max_never_used_ms",
+        java_number(integer(0, LONG_MAX, "milliseconds")),
+        "znode.container.maxNeverUsedIntervalMs",
+        first_release=FirstRelease.IGNORED,
     ),
     "quorumListenOnAllIPs": Key(
         "quorum_listen_on_all_ips",

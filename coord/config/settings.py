@@ -200,6 +200,8 @@ class Config:
     container_max_per_minute: int = CONTAINERS_PER_MINUTE_MAX
     """The maximum number of containers and TTL znodes that the server deletes per minute. The default is in
     effect no limit, whereas ZooKeeper's is 10,000."""
+    container_max_never_used_ms: int = 0
+    """The time after which the server deletes a container that has never had a child. With 0, it stays."""
     members: Mapping[int, Member] = field(default_factory=dict)
     """The ensemble's servers by id. It is empty for a standalone server."""
     my_id: int = 0

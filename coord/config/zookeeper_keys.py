@@ -44,7 +44,7 @@ _THROTTLES = """
     clientTcpKeepAlive request_throttle_stall_time
     request_throttle_drop_stale request_stale_latency_check request_stale_connection_check
     request_throttler.shutdownTimeout throttled_op_wait_time
-    request.timeout znode.container.maxNeverUsedIntervalMs
+    request.timeout
 """
 _JAVA = """
     serverCnxnFactory clientCnxnSocket watchManagerName watcherCleanThreshold watcherCleanThreadsNum

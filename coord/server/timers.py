@@ -63,12 +63,13 @@ async def _finish_scan(io_layer: IoLayer, expiry: ZnodeExpiry) -> None:
 async def save_ages_periodically(
     replica: Replica, ages: LogAges, directory: Path, wall_ms: Callable[[], int]
 ) -> None:
-    """Save the log entries' ages, by which TTLs expire, every minute while there are TTL znodes."""
+    """Save the log entries' ages, every minute, if TTL znodes or unused containers expire by them."""
     while True:
         await trio.sleep(AGES_SAVE_SECONDS)
         # A lifetime is either a TTL or the marker of a container znode.
-        if any(lifetime != CONTAINER for lifetime in replica.machine.tree.lifetimes.values()):
-            with suppress(StorageFailed):  # this only delays TTL expiry; log writes report a bad disk
+        has_ttls = any(lifetime != CONTAINER for lifetime in replica.machine.tree.lifetimes.values())
+        if has_ttls or replica.config.container_max_never_used_ms:
+            with suppress(StorageFailed):  # this only delays the expiry; log writes report a bad disk
                 await in_thread(log_ages.save, directory, ages.serialize(wall_ms()))
 
 

@@ -4,6 +4,8 @@ The leader starts a *scan* once per `znode.container.checkIntervalMs`. A scan ex
 znodes that existed when it began. Each *step* proposes a few deletions, and the next step waits until they
 are applied, so a client's write queues behind at most one step. A step grows with the number of writes that
 clients have made since the previous one, so the deletions keep up with a busy server.
+
+A container that has never had a child is deleted only after `znode.container.maxNeverUsedIntervalMs`.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from coord.internal.logs import fields
 from coord.replica.log_throttle import LogThrottle
 from coord.replica.replica import Replica
 from coord.server.log_ages import LogAges
+from coord.wire.jute import pack_long
 from coord.wire.records import Op, PathRequest
 from coord.zab.leading import Leading
 
@@ -99,17 +102,28 @@ class ZnodeExpiry:
         replica = self._replica
         is_late = replica.now_ms > scan.deadline_ms
         for _ in range(min(PATHS_PER_STEP, len(scan.paths))):
-            path = scan.paths.pop()
-            if not replica.machine.is_reapable(path, replica.wall_ms, self._ages.age_ms):
+            deletion = self._deletion_of(scan.paths.pop())
+            if deletion is None:
                 continue
             if is_late or self._allowance < 1:
                 scan.backlog += 1
             if self._allowance >= 1:
-                replica.submitted.add_leader_request(Op.DELETE_CONTAINER, PathRequest(path).encode())
+                replica.submitted.add_leader_request(Op.DELETE_CONTAINER, deletion)
                 self._allowance -= 1
                 deletions_left -= 1
                 if deletions_left == 0:
                     return
+
+    def _deletion_of(self, path: str) -> bytes | None:
+        """Return the body of the entry that deletes the znode, or None if the znode is not due."""
+        replica, age_of = self._replica, self._ages.age_ms
+        if replica.machine.is_reapable(path, replica.wall_ms, age_of):
+            return PathRequest(path).encode()
+        limit_ms = replica.config.container_max_never_used_ms
+        mzxid = replica.machine.unused_since(path) if limit_ms else None
+        if mzxid is not None and age_of(mzxid) > limit_ms:
+            return PathRequest(path).encode() + pack_long(mzxid)
+        return None
 
     def _report_backlog(self, backlog: int) -> None:
         """Warn, at most once a minute, if two consecutive scans have left a backlog and it has grown."""

@@ -31,6 +31,9 @@ LOCAL_SESSIONS: Final = 6
 QUOTAS_PROTECTED: Final = 7
 """Changing an enforced quota needs an explicit permission (see `writes.check_quota_permission`)."""
 
+UNUSED_CONTAINERS: Final = 8
+"""The leader can delete a container that has never had a child."""
+
 OPTION_COUNTS: Final = {
     FIRST: 1,
     QUOTAS_ENFORCED: 2,
@@ -38,6 +41,7 @@ OPTION_COUNTS: Final = {
     ZOOKEEPER_PASSWORDS: 5,
     LOCAL_SESSIONS: 6,
     QUOTAS_PROTECTED: 7,
+    UNUSED_CONTAINERS: 8,
 }
 """For each level, the number of booleans in the log entry that sets the replicated options."""
 
@@ -49,5 +53,6 @@ FIRST_VERSIONS: Final = {
     ZOOKEEPER_PASSWORDS: "0.1.1.dev1078+g2410c3b",
     LOCAL_SESSIONS: "0.1.1.dev1233+g8d2466d",
     QUOTAS_PROTECTED: "0.1.1.dev1379+g7ec084c",
+    UNUSED_CONTAINERS: "0.4.0.dev2",
 }
 """The first version of coord that supports each level, and so can read data at that level."""

@@ -25,6 +25,7 @@ from coord.state.feature_levels import (
     MEMBERS_LISTED,
     QUOTAS_ENFORCED,
     QUOTAS_PROTECTED,
+    UNUSED_CONTAINERS,
     X509_AND_SASL,
     ZOOKEEPER_PASSWORDS,
 )
@@ -45,7 +46,7 @@ from coord.state.writes import (
     set_acl,
     set_data,
 )
-from coord.wire.jute import Reader, pack_buffer
+from coord.wire.jute import Reader, pack_buffer, pack_long
 from coord.wire.log_entry import Batch, Identities
 from coord.wire.records import CreateSessionRequest, EventType, Op, PathRequest
 
@@ -217,6 +218,14 @@ class Machine:
             return False
         return lifetime == CONTAINER or age_of is None or age_of(self.tree.nodes[path].mzxid) > lifetime
 
+    def unused_since(self, path: str) -> int | None:
+        """Return the mzxid of `path` if it is a container that has never had a child, and the feature level
+        allows its deletion. An `Op.DELETE_CONTAINER` deletes it if that zxid follows the path."""
+        if self.feature_level < UNUSED_CONTAINERS or self.tree.lifetimes.get(path) != CONTAINER:
+            return None
+        node = self.tree.nodes[path]
+        return None if node.creates or node.children else node.mzxid
+
     def _is_due(self, path: str, time_ms: int) -> bool:
         """Whether the znode has no children, and is a container that once had some or has an expired TTL."""
         node, lifetime = self.tree.nodes[path], self.tree.lifetimes[path]  # a TTL in ms, or `CONTAINER`
@@ -257,13 +266,17 @@ def _create_session(machine: Machine, txn: Txn, body: bytes) -> None:
 
 
 def _delete_container(machine: Machine, txn: Txn, body: bytes) -> None:
-    """Delete a znode for which `is_reapable` was true, unless it has changed since. Needs no permission."""
-    path = PathRequest.from_bytes(body).path
+    """Delete a znode that `is_reapable` or `unused_since` has reported, unless it has changed since. Needs no
+    permission."""
+    reader = Reader(body)
+    path = PathRequest.decode(reader).path
     if path not in machine.tree.nodes:
         raise Refused(ErrorCode.NO_NODE)
     if path not in machine.tree.lifetimes:
         raise Refused(ErrorCode.BAD_ARGUMENTS)
-    if not machine._is_due(path, txn.time_ms):
+    mzxid = machine.unused_since(path)
+    is_still_unused = mzxid is not None and body[reader.position :] == pack_long(mzxid)
+    if not (is_still_unused or machine._is_due(path, txn.time_ms)):
         raise Refused(ErrorCode.NOT_EMPTY)
     remove(machine.tree, txn, path)
 
@@ -288,8 +301,8 @@ def _set_options(machine: Machine, _txn: Txn, body: bytes) -> None:
     """Set the replicated options of zoo.cfg. A body with more options also raises the feature level.
 
     The body has one boolean each for TTL znodes, quota enforcement (level 3), x509 and sasl (level 4),
-    ZooKeeper's session passwords (level 5), local sessions (level 6) and quota protection (level 7). For the
-    last two, only their presence matters.
+    ZooKeeper's session passwords (level 5), local sessions (level 6), quota protection (level 7) and the
+    deletion of unused containers (level 8). For the last three, only their presence matters.
     """
     reader = Reader(body)
     machine.tree.ttl_enabled = reader.read_bool()
@@ -304,11 +317,10 @@ def _set_options(machine: Machine, _txn: Txn, body: bytes) -> None:
         machine.sessions.zookeeper_passwords = reader.read_bool()
         if machine.sessions.zookeeper_passwords:
             machine.sessions.allow_zookeeper_password(machine.sessions.timeouts)
-    if reader.position < len(body):
-        machine.feature_level = max(machine.feature_level, LOCAL_SESSIONS)
-        reader.read_bool()
-    if reader.position < len(body):
-        machine.feature_level = max(machine.feature_level, QUOTAS_PROTECTED)
+    for level in (LOCAL_SESSIONS, QUOTAS_PROTECTED, UNUSED_CONTAINERS):
+        if reader.position < len(body):
+            machine.feature_level = max(machine.feature_level, level)
+            reader.read_bool()
 
 
 def _set_members(machine: Machine, txn: Txn, body: bytes) -> bytes:

@@ -26,6 +26,7 @@ from coord.state.feature_levels import (
     OPTION_COUNTS,
     QUOTAS_ENFORCED,
     QUOTAS_PROTECTED,
+    UNUSED_CONTAINERS,
     X509_AND_SASL,
     ZOOKEEPER_PASSWORDS,
 )
@@ -133,6 +134,7 @@ class InitialEntries:
         options of `FIRST`. In other cases the level stays, so that older versions can read the data."""
         config, level = self._config, self._machine.feature_level
         for needed, is_wanted in (
+            (UNUSED_CONTAINERS, config.container_max_never_used_ms),
             (QUOTAS_PROTECTED, config.enforce_quota),
             (LOCAL_SESSIONS, config.is_ensemble and config.local_sessions_enabled),
             (ZOOKEEPER_PASSWORDS, config.zookeeper_passwords),
@@ -154,9 +156,9 @@ def _pack_options(
     feature_level: int, ttl: bool, quotas: bool, schemes: frozenset[str], passwords: bool
 ) -> bytes:
     """Return the body of a SET_OPTIONS entry, with the options that exist at this feature level."""
-    # These two only raise the feature level. Each member's zoo.cfg decides whether it opens local sessions,
-    # and quotas are protected whenever they are enforced.
-    local_sessions = protected_quotas = True
+    # These three only raise the feature level. Each member's zoo.cfg decides whether it opens local sessions
+    # and deletes unused containers, and quotas are protected whenever they are enforced.
+    local_sessions = protected_quotas = unused_containers = True
     options = [
         ttl,
         quotas,
@@ -164,6 +166,7 @@ def _pack_options(
         passwords,
         local_sessions,
         protected_quotas,
+        unused_containers,
     ]
     return b"".join(map(pack_bool, options[: OPTION_COUNTS.get(feature_level, 1)]))
 
@@ -222,3 +225,8 @@ class FeatureLevelWarnings:
             )
         if config.is_ensemble and config.local_sessions_enabled and machine.feature_level < LOCAL_SESSIONS:
             yield LOCAL_SESSIONS, "localSessionsEnabled has no effect yet: all sessions are replicated"
+        if config.container_max_never_used_ms and machine.feature_level < UNUSED_CONTAINERS:
+            yield (
+                UNUSED_CONTAINERS,
+                "znode.container.maxNeverUsedIntervalMs has no effect yet: unused containers stay",
+            )

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.harness.wire import four_letter_word, serves
+from coord.blocking import connect
 from coord.wire.server_status import parse_status
 from tests.repository.released.lock_contender import PERMITS
 from tests.repository.released.test_mixed_workers import ROOT, sources  # noqa: F401  a fixture
@@ -177,6 +178,7 @@ def test_both_versions_share_locks_on_one_server(version, versions, tmp_path):
 def test_both_versions_share_locks_during_a_rolling_upgrade(versions, tmp_path):
     members = {f"server.{member}": f"{HOST}:{free_port()}:{free_port()}" for member in (1, 2, 3)}
     config = {"tickTime": "6000", "initLimit": "10", "syncLimit": "5", **members}
+    config |= {"znode.container.checkIntervalMs": "500", "znode.container.maxNeverUsedIntervalMs": "500"}
     servers = [Server(tmp_path / str(member), config) for member in (1, 2, 3)]
 
     def leader():
@@ -194,6 +196,8 @@ def test_both_versions_share_locks_during_a_rolling_upgrade(versions, tmp_path):
             server.launch(versions["old"])
         for server in servers:
             server.wait_until_it_serves()
+        zk = stack.enter_context(connect(",".join(server.hosts for server in servers), timeout=60))
+        zk.create("/unused", container=True)
         with contending(tmp_path, servers, versions) as contenders:
             contenders.take_turns()
             first_leader = leader()
@@ -205,8 +209,10 @@ def test_both_versions_share_locks_during_a_rolling_upgrade(versions, tmp_path):
             assert leader().source == versions["new"]
             restart(first_leader, "old")
             contenders.take_turns()
+            assert zk.exists("/unused", linearizable=True), "the old member could not apply its deletion"
             restart(first_leader, "new")
             contenders.take_turns()
+            wait_until(lambda: not zk.exists("/unused"), "the deletion of the unused container")
 
 
 @pytest.mark.parametrize(

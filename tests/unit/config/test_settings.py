@@ -104,6 +104,7 @@ VALUES = {
     "db.autocreate": ("true", True),
     "znode.container.checkIntervalMs": ("100", 100),
     "znode.container.maxPerMinute": ("5", 5),
+    "znode.container.maxNeverUsedIntervalMs": ("5", 5),
     "quorumListenOnAllIPs": ("true", True),
     "standaloneEnabled": ("false", False),
     "reconfigEnabled": ("true", True),

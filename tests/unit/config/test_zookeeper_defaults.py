@@ -86,6 +86,7 @@ SUPPORTED = {
     "db.autocreate": InSource(True, {"true": True, "TRUE": True, "false": False, "yes": False}),
     "znode.container.checkIntervalMs": InSource(60_000, {"100": 100, "0x10": 16, "": 60_000}, ("0", "-1")),
     "znode.container.maxPerMinute": InSource(10_000, {"5": 5, "0": 0, "10000": 10_000, "": INT_MAX}),
+    "znode.container.maxNeverUsedIntervalMs": InSource(0, {"0": 0, "0x10": 16, "8589934592": 2**33, "": 0}),
     "quorumListenOnAllIPs": InSource(False, PARSE_BOOLEAN, ("maybe", "")),
     "dynamicConfigFile": InSource(None, {"/zoo.cfg.dynamic": "/zoo.cfg.dynamic"}),
     "standaloneEnabled": InSource(True, PARSE_BOOLEAN),
@@ -254,7 +255,6 @@ UNSUPPORTED = """
     commitProcessor.maxReadBatchSize -1
     commitProcessor.maxCommitBatchSize 1
     commitProcessor.shutdownTimeout 5000
-    znode.container.maxNeverUsedIntervalMs 0
     messageTracker.BufferSize 10
     messageTracker.Enabled false
     jvm.pause.monitor false

@@ -9,8 +9,9 @@ import coord
 from coord.recipes import Lock
 from coord.server.log_ages import LogAges
 from coord.server.znode_expiry import DELETIONS_PER_STEP, PATHS_PER_STEP, ZnodeExpiry
-from coord.testing import embedded_server
-from coord.wire.records import CreateMode, CreateRequest, DeleteRequest, Op
+from coord.state.feature_levels import QUOTAS_ENFORCED, UNUSED_CONTAINERS
+from coord.testing import embedded_ensemble, embedded_server
+from coord.wire.records import CreateMode, CreateRequest, DeleteRequest, Op, SetDataRequest
 from tests.unit.replica.member import Member
 from tests.unit.state.applier import OPEN
 
@@ -19,7 +20,8 @@ class Leader:
     def __init__(self, **settings):
         self.member = Member(**settings)
         self.replica = self.member.replica
-        self.expiry = ZnodeExpiry(self.replica, LogAges())
+        self.ages = LogAges()
+        self.expiry = ZnodeExpiry(self.replica, self.ages)
         self.client = self.member.open_client()
         self.created = 0
 
@@ -61,6 +63,13 @@ class Leader:
         while self.expiry.is_scanning:
             deleted.append(self.step())
         return deleted
+
+    def let_pass(self, ms):
+        """Let the entries so far become older by `ms`."""
+        context = self.replica.context
+        self.ages.checkpoint(context.now_ms, self.replica.machine.zxid)
+        context.now_ms += ms
+        self.ages.checkpoint(context.now_ms, self.replica.machine.zxid)
 
 
 def backlog_warnings(caplog):
@@ -178,3 +187,58 @@ async def test_a_server_finishes_a_scan_without_waiting_for_the_next_one(mock_cl
         assert (await zk.exists("/orders")).num_children == keys
         await server.advance(40)
         assert (await zk.exists("/orders")).num_children == 0
+
+
+# -- containers that have never had a child ---------------------------------------------------------------
+
+NEVER_USED_MS = 5000
+
+
+def test_by_default_an_unused_container_stays_and_the_feature_level_does_not_rise():
+    leader = Leader()
+    leader.add_containers(1, used=False)
+    leader.let_pass(10**9)
+    assert sum(leader.scan()) == 0
+    assert leader.replica.machine.feature_level == QUOTAS_ENFORCED
+
+
+def test_an_unused_container_is_deleted_when_its_last_change_is_older_than_the_interval():
+    leader = Leader(container_max_never_used_ms=NEVER_USED_MS)
+    leader.add_containers(3, used=False)
+    leader.create("/c2/child")
+    leader.create("/persistent")
+    leader.apply()
+    leader.let_pass(NEVER_USED_MS)
+    assert sum(leader.scan()) == 0
+    leader.client.send(Op.SET_DATA, SetDataRequest("/c1", b"changed", -1))
+    leader.apply()
+    leader.let_pass(1)
+    leader.scan()
+    assert list(leader.replica.machine.tree.lifetimes) == ["/c1", "/c2"]
+    leader.let_pass(NEVER_USED_MS)
+    leader.scan()
+    assert list(leader.replica.machine.tree.lifetimes) == ["/c2"]
+    assert "/persistent" in leader.replica.machine.tree.nodes
+    assert Member(leader.member.log).replica.machine.tree.lifetimes.keys() == {"/c2"}, "after a replay"
+
+
+def test_an_unused_container_stays_below_its_feature_level(caplog):
+    leader = Leader(container_max_never_used_ms=NEVER_USED_MS, rules_max=UNUSED_CONTAINERS - 1)
+    leader.add_containers(1, used=False)
+    leader.let_pass(2 * NEVER_USED_MS)
+    assert sum(leader.scan()) == 0
+    for _ in range(4):
+        leader.replica.expiry_tick()
+    assert "maxNeverUsedIntervalMs has no effect yet" in caplog.text
+
+
+@pytest.mark.slow
+async def test_all_members_delete_an_unused_container(autojump_clock):
+    settings = {"container_max_never_used_ms": NEVER_USED_MS, "container_check_interval_ms": 1000}
+    async with embedded_ensemble(tick_time=2, **settings) as ensemble:
+        async with coord.connect(ensemble.connect_string) as zk:
+            await zk.create("/unused", container=True)
+            await trio.sleep(NEVER_USED_MS / 1000 - 1)
+            assert await zk.exists("/unused")
+        await trio.sleep(10)
+        assert [member.server.replica.machine.tree.lifetimes for member in ensemble.members] == [{}] * 3

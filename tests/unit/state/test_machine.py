@@ -9,9 +9,10 @@ from hypothesis import strategies as st
 
 from coord.errors import ErrorCode
 from coord.state import tree
+from coord.state.feature_levels import UNUSED_CONTAINERS
 from coord.state.machine import Machine
 from coord.state.node import Node, next_version
-from coord.wire.jute import pack_int
+from coord.wire.jute import pack_int, pack_long
 from coord.wire.records import (
     ACL,
     CheckVersionRequest,
@@ -278,6 +279,28 @@ def test_a_container_is_deleted_after_its_last_child() -> None:
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/c"), 0) == 0
     assert log.changes == [(DELETED, "/c"), (CHILDREN, "/")]
     assert log.err(Op.DELETE_CONTAINER, PathRequest("/c"), 0) == E.NO_NODE
+
+
+@pytest.mark.parametrize("change", [None, "level", "data", "child", "recreation", "kind"])
+def test_an_unused_container_is_deleted_only_in_the_state_that_the_leader_saw(change: str | None) -> None:
+    log = Applier()
+    log.machine.feature_level = UNUSED_CONTAINERS - (change == "level")
+    container = CreateRequest("/c", b"", OPEN, 4)
+    if change == "kind":
+        log.ok(Op.CREATE_TTL, CreateTTLRequest("/c", b"", OPEN, 5, 10**9))
+    else:
+        log.ok(Op.CREATE_CONTAINER, container)
+    deletion = PathRequest("/c").encode() + pack_long(log.stat("/c").mzxid)
+    assert log.err(Op.DELETE_CONTAINER, PathRequest("/c"), 0) == E.NOT_EMPTY
+    if change == "data":
+        log.ok(Op.SET_DATA, SetDataRequest("/c", b"", -1))
+    elif change == "child":
+        log.create("/c/x")
+    elif change == "recreation":
+        log.ok(Op.DELETE, DeleteRequest("/c", -1))
+        log.ok(Op.CREATE_CONTAINER, container)
+    assert log.apply(Op.DELETE_CONTAINER, deletion, 0)[0] == (E.NOT_EMPTY if change else 0)
+    assert ("/c" in log.machine.tree.nodes) == bool(change)
 
 
 def test_a_ttl_znode_is_deleted_when_unchanged_and_childless_for_too_long() -> None:

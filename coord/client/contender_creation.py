@@ -2,11 +2,16 @@
 
 The requests are pipelined, and a server applies them in order. None of them has to wait for the reply to
 another, as docs/design/recipes.md ("Round trips of a lock") explains.
+
+The parent is created only by a multi that also creates the contender, so it never remains without having had
+a child. If it is unknown whether the parent exists, that multi follows a plain create of the same contender.
+The create needs the parent and the multi needs its absence, so they never leave two contenders.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from math import inf
 from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
@@ -17,17 +22,42 @@ from coord.client.connection.connector import reply_of
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.operations import Operations
 from coord.client.protocol.calls import Call
-from coord.client.protocol.requests import CreateOptions, create_request
+from coord.client.protocol.requests import CreateOptions
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
-from coord.errors import ErrorCode, RequestFailed
-from coord.wire.fast_client import pack_path_watch, pack_selection, read_selection, read_stat
+from coord.errors import CoordError, ErrorCode, NoNode, RequestFailed, error_of
+from coord.wire.fast_client import (
+    pack_create_in_container,
+    pack_path_watch,
+    pack_selection,
+    read_selection,
+    read_stat,
+)
 from coord.wire.jute import Reader
 from coord.wire.paths import ROOT, parent_of
-from coord.wire.records import ACL, REPLY_HEADER_BYTES, ChildSelector, Op, Stat
+from coord.wire.records import (
+    ACL,
+    MULTI_HEADER,
+    REPLY_HEADER_BYTES,
+    ChildSelector,
+    Op,
+    PathStatReply,
+    Stat,
+    decode_multi_reply,
+)
 
 RECENT_SECONDS: Final = 0.1
 """For this long after a client has created a contender, it assumes that the parent still exists."""
 REMEMBERED_PATHS_MAX: Final = 1000
+REPEATED_DATA_BYTES_MAX: Final = 64 * 1024
+"""A contender with more data is not sent twice to save a round trip."""
+
+
+class Parent(Enum):
+    """What the caller expects of a contender's parent, and so which requests are sent."""
+
+    EXISTS = auto()  # the plain create
+    MISSING = auto()  # the multi
+    UNKNOWN = auto()  # both
 
 
 class _ParentHints:
@@ -41,13 +71,13 @@ class _ParentHints:
         is_recent = trio.current_time() - self._used_at.get(parent, -inf) < RECENT_SECONDS
         return is_recent or parent_of(parent) in self._denied
 
-    def record(self, parent: str, container: Call | None) -> None:
-        """Record that `parent` exists. `container` is the request that has tried to create it, if any."""
+    def record(self, parent: str, *, is_denied: bool) -> None:
+        """Record that `parent` exists, and whether the server has denied the request to create it."""
         if len(self._used_at) + len(self._denied) >= REMEMBERED_PATHS_MAX:
             self._used_at.clear()
             self._denied.clear()
         self._used_at[parent] = trio.current_time()
-        if container is not None and container.error == ErrorCode.NO_AUTH:
+        if is_denied:
             self._denied.add(parent_of(parent))
 
 
@@ -60,7 +90,8 @@ def _hints_of(client: Operations) -> _ParentHints:
 
 class NewContender(NamedTuple):
     path: str
-    stat: Stat
+    czxid: int
+    session_id: int
     names: list[str] | None
     """The selection `NEIGHBORS` right after the create. None if it is unknown or out of date."""
     deletion_watch: DeletionWatch | None
@@ -94,10 +125,12 @@ class _EarlyEvents:
         """Do nothing, because this is not a persistent watch."""
 
 
-def should_create_early(client: Operations, parent: str) -> bool:
-    """Whether to send the create for `parent` before knowing that it is missing. That costs a coord server no
+def guess_parent(client: Operations, parent: str, data: bytes) -> Parent:
+    """Decide whether to send the multi before knowing that `parent` is missing. That costs a coord server no
     fsync, but another server may need one."""
-    return not (client._connector.is_foreign_server or _hints_of(client).is_create_useless(parent))
+    if parent == ROOT or len(data) > REPEATED_DATA_BYTES_MAX or client._connector.is_foreign_server:
+        return Parent.EXISTS
+    return Parent.EXISTS if _hints_of(client).is_create_useless(parent) else Parent.UNKNOWN
 
 
 async def create_and_list(
@@ -106,52 +139,97 @@ async def create_and_list(
     data: bytes,
     *,
     acl: Sequence[ACL] | None,
-    with_parent: bool = False,
+    expected: Parent = Parent.EXISTS,
     with_watch: bool = False,
-) -> NewContender:
-    """Create an ephemeral sequential znode, and list its neighbors. Raises like `Client.create`.
+) -> NewContender | None:
+    """Create an ephemeral sequential znode, and list its neighbors. `with_watch` asks the server to watch the
+    new znode. Returns None if the replies do not describe the znode, so that the caller must look for it.
 
-    `with_parent` first tries to create the parent as a container, and ignores the outcome. `with_watch` asks
-    the server to watch the new znode.
+    Raises like `Client.create`. If the parent could not be created, the error has the parent's path.
     """
     connector, parent = client._connector, parent_of(prefix)
-    create = client._create_call(
-        prefix, data, CreateOptions(acl, ephemeral=True, sequential=True), with_stat=True
-    )
-    container = _container_call(client, parent, acl) if with_parent and parent != ROOT else None
+    options = CreateOptions(acl, ephemeral=True, sequential=True)
+    create = client._create_call(prefix, data, options, with_stat=True)
+    multi = None if expected is Parent.EXISTS else _multi_call(client, parent, create)
     early_events = _EarlyEvents()
     list_call = _list_call(client, prefix, early_events if with_watch else None)
     await trio.lowlevel.checkpoint_if_cancelled()
-    if container is not None:
-        connector.submit(container, more_follow=True)
-    connector.submit(create, more_follow=True)
+    session_id = connector.session.id
+    if expected is not Parent.MISSING:
+        connector.submit(create, more_follow=True)
+    if multi is not None:
+        multi.abandoned = expected is Parent.UNKNOWN  # then no caller waits for it
+        connector.submit(multi, more_follow=True)
     connector.submit(list_call)
     try:
-        reader = Reader(await connector.wait(create), REPLY_HEADER_BYTES)
-        server_path = reader.read_string()
-        stat = read_stat(reader.data, reader.position)
-        _hints_of(client).record(parent, container)
-        names, watched_path = await _listing_at(client, list_call, stat.czxid)
+        try:
+            await connector.wait(multi if multi is not None and expected is Parent.MISSING else create)
+        except NoNode:
+            if expected is not Parent.UNKNOWN:
+                raise
+        listing = await _listing_of(client, list_call)  # the last reply, so the multi has finished
+        if (created := _created_by(create, multi, session_id)) is None:
+            return None
+        server_path, stat = created
+        is_denied = multi is not None and _first_error(multi) == ErrorCode.NO_AUTH
+        _hints_of(client).record(parent, is_denied=is_denied)
         path = client._chroot.to_client_path(server_path)
-        if early_events.has_fired:
-            return NewContender(path, stat, None, None)
+        # If the parent's pzxid is another zxid, a child was created or deleted after the contender.
+        if listing is None or listing[1].pzxid != stat.czxid or not listing[0] or early_events.has_fired:
+            return NewContender(path, stat.czxid, stat.ephemeral_owner, None, None)
+        names, _, watched_path = listing
         is_watched = watched_path == server_path
         deletion_watch = DeletionWatch(client, path, stat.czxid, is_set=True) if is_watched else None
-        return NewContender(path, stat, names, deletion_watch)
+        return NewContender(path, stat.czxid, stat.ephemeral_owner, names, deletion_watch)
     except BaseException:
         connector.abandon(list_call)
-        if container is not None:
-            connector.abandon(container)
+        if multi is not None:
+            connector.abandon(multi)
         raise
     finally:
         connector.watches.drop(early_events)
 
 
-def _container_call(client: Operations, path: str, acl: Sequence[ACL] | None) -> Call:
-    op, request = create_request(client._chroot, path, b"", CreateOptions(acl, container=True))
-    call = Call(op, request.encode(), path=path, operation="create")
-    call.abandoned = True  # no caller waits for it
-    return call
+def _multi_call(client: Operations, parent: str, create: Call) -> Call:
+    body = pack_create_in_container(client._chroot.to_server_path(parent), create.body)
+    return Call(Op.MULTI, body, path=parent, operation="create")
+
+
+def _first_error(multi: Call) -> int:
+    """Return the error code of the multi's createContainer, or 0 if no reply says that it has failed."""
+    return MULTI_HEADER.unpack_from(multi.reply, REPLY_HEADER_BYTES)[2] if multi.reply else 0
+
+
+def _created_by(create: Call, multi: Call | None, session_id: int) -> tuple[str, Stat] | None:
+    """Return the contender's path on the server and its Stat, or None if they are unknown. Raises the error
+    that explains why there is no contender, or `ConnectionLost`.
+
+    If both requests have succeeded, the first contender and its parent were deleted in between.
+    """
+    if multi is not None:
+        if not multi.finished:
+            return None
+        if isinstance(multi.error, CoordError):  # the multi may have been applied
+            raise multi.error
+        if multi.reply and not (create.reply and _first_error(multi)):
+            return _created_in_container(multi, create.path, session_id)
+    reader = Reader(reply_of(create), REPLY_HEADER_BYTES)
+    return reader.read_string(), read_stat(reader.data, reader.position)
+
+
+def _created_in_container(multi: Call, prefix: str, session_id: int) -> tuple[str, Stat] | None:
+    """Like `_created_by`, for a multi that has a reply. It was submitted in the session `session_id`."""
+    results = decode_multi_reply(multi.reply, REPLY_HEADER_BYTES)
+    for path, (_, code, _) in zip((multi.path, prefix), results, strict=False):
+        if code:
+            raise error_of(code, path=path, operation="create")
+    (_, _, container), (_, _, contender) = results
+    if isinstance(contender, PathStatReply):
+        return contender.path, contender.stat
+    # Some versions of Apache ZooKeeper send only the container's Stat, which has the same zxids.
+    if isinstance(container, PathStatReply) and session_id:
+        return contender.path, container.stat._replace(ephemeral_owner=session_id)
+    return None
 
 
 def _list_call(client: Operations, prefix: str, receiver: _EarlyEvents | None) -> _ListCall:
@@ -163,12 +241,11 @@ def _list_call(client: Operations, prefix: str, receiver: _EarlyEvents | None) -
     return _ListCall(Op.GET_CHILDREN2, body, path=parent, operation="children", repeatable=True, watch=watch)
 
 
-async def _listing_at(client: Operations, call: _ListCall, czxid: int) -> tuple[list[str] | None, str]:
-    """Return the names, and the path of the watched child or "". If the parent's pzxid is not `czxid`, a
-    child was created or deleted after the contender, and neither result is valid."""
+async def _listing_of(client: Operations, call: _ListCall) -> tuple[list[str], Stat, str] | None:
+    """Return the names, the parent's Stat, and the path of the watched child or "". Return None if the server
+    has refused the request."""
     try:  # all replies usually arrive together
         frame = reply_of(call) if call.finished else await client._connector.wait(call)
     except RequestFailed:
-        return None, ""
-    names, stat, watched_path = call.listing if call.watch else read_selection(frame, REPLY_HEADER_BYTES)
-    return (names, watched_path) if names and stat.pzxid == czxid else (None, "")
+        return None
+    return call.listing if call.watch else read_selection(frame, REPLY_HEADER_BYTES)

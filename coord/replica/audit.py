@@ -8,7 +8,8 @@ coord adds three operations to ZooKeeper's: createSession, closeSession, and aut
 only if it fails. It also appends the field digest_names. That field lists the names in `user` that the client
 chose itself, because the digest scheme accepts any name with any password.
 
-A createContainer for an existing znode is not logged, because each acquisition of a lock sends one.
+The routine failures of a lock are not logged: a createContainer for an existing znode, alone or at the
+start of a multi, and a create2 of an ephemeral sequential znode whose parent is missing.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 from coord.errors import ErrorCode, ProtocolError
 from coord.internal.logs import one_line
 from coord.state.writes import Change
+from coord.wire.jute import pack_int
 from coord.wire.log_entry import Identities, Request
 from coord.wire.records import (
     ACL,
@@ -35,6 +37,7 @@ from coord.wire.records import (
     format_perms,
     in_hex,
     operations_of,
+    pack_multi_header,
 )
 
 if TYPE_CHECKING:
@@ -46,6 +49,9 @@ FAILURE: Final = "failure"
 _CHANGES: Final = MULTI_WRITE_OPS | {Op.SET_ACL}
 """The operations whose audit lines name a znode."""
 _MODES: Final = frozenset(CreateMode)
+_CREATE_CONTAINER: Final = pack_int(Op.CREATE_CONTAINER)
+_FIRST_ZNODE_EXISTS: Final = pack_multi_header(Op.ERROR, ErrorCode.NODE_EXISTS)
+_EPHEMERAL_SEQUENTIAL: Final = pack_int(CreateMode.EPHEMERAL_SEQUENTIAL)
 
 
 class Audit:
@@ -75,7 +81,7 @@ class Audit:
                     self._log_for_client(
                         session_id, (), user=self._server_user, operation=operation, znode=path
                     )
-        if origin is None or (op == Op.CREATE_CONTAINER and err == ErrorCode.NODE_EXISTS):
+        if origin is None or _is_routine_failure(op, body, err, reply):
             return
         if op == Op.ERROR and origin.pipeline:  # the error replaced the client's oldest pending request
             op, body = origin.pipeline[0][1], b""
@@ -124,6 +130,14 @@ def _format_users(identities: Identities) -> str:
 def _escaped(digest_name: str) -> str:
     """Percent-encode the characters with which a name could imitate a certificate or a list of users."""
     return digest_name.replace(",", "%2C").replace("=", "%3D")
+
+
+def _is_routine_failure(op: int, body: bytes, err: int, reply: bytes) -> bool:
+    if op == Op.MULTI:
+        return body.startswith(_CREATE_CONTAINER) and reply.startswith(_FIRST_ZNODE_EXISTS)
+    if op == Op.CREATE2:
+        return err == ErrorCode.NO_NODE and body.endswith(_EPHEMERAL_SEQUENTIAL)
+    return op == Op.CREATE_CONTAINER and err == ErrorCode.NODE_EXISTS
 
 
 def _describe_request(op: int, body: bytes, err: int, reply: bytes) -> Iterator[dict[str, str]]:

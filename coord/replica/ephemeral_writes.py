@@ -64,8 +64,15 @@ def _is_ephemeral(tree: Tree, op: int, body: bytes) -> bool:
     if op == _MULTI:
         operations: list[tuple[int, Any]] = []
         is_complete = unpack_operations(body, 0, operations, MULTI_OPERATIONS_MAX + 1) < 0
+        if is_complete and operations and _must_fail(tree, *operations[0]):
+            return True
         return is_complete and all(_is_ephemeral_operation(tree, *operation) for operation in operations)
     return op in _SESSION_OPS
+
+
+def _must_fail(tree: Tree, op: int, request: Any) -> bool:
+    """Whether a multi that begins with this operation must fail, like a lock's if its path exists."""
+    return op == _CREATE_CONTAINER and _container_exists(tree, request)
 
 
 def _is_ephemeral_operation(tree: Tree, op: int, request: Any) -> bool:
@@ -84,7 +91,7 @@ def _creates_ephemeral(tree: Tree, request: Create) -> bool:
 
 
 def _container_exists(tree: Tree, request: Create) -> bool:
-    """Whether a createContainer must fail, as that of a lock does if its path exists."""
+    """Whether a createContainer must fail because its znode exists."""
     path, _, _, flags = request
     return flags == CreateMode.CONTAINER and not _is_ephemeral_or_missing(tree, path)
 

@@ -10,13 +10,17 @@ import struct
 
 from coord.errors import ProtocolError
 from coord.wire.jute import INT, NULL, Reader
-from coord.wire.records import STAT_BYTES, Stat, unpack_stat
+from coord.wire.records import MULTI_END, STAT_BYTES, CreateMode, Op, Stat, pack_multi_header, unpack_stat
 
 _pack_int = INT.pack
 _unpack_int = INT.unpack_from
 _EVENT = struct.Struct(">iii")
 _pack_selection = struct.Struct(">iiiii").pack
 _INT_MAX = 2**31 - 1
+_CONTAINER_HEADER = pack_multi_header(Op.CREATE_CONTAINER, -1)
+_CREATE2_HEADER = pack_multi_header(Op.CREATE2, -1)
+_CONTAINER_FLAGS = _pack_int(CreateMode.CONTAINER)
+_NO_DATA = _pack_int(0)
 
 
 def pack_path_watch(path: str, watch: bool) -> bytes:
@@ -43,6 +47,16 @@ def pack_delete(path: str, version: int) -> bytes:
     """Encode a `DeleteRequest`."""
     raw = path.encode()
     return _pack_int(len(raw)) + raw + _pack_int(version)
+
+
+def pack_create_in_container(parent: str, create: bytes) -> bytes:
+    """Encode a multi of a createContainer for `parent` and the create2 whose `CreateRequest` is encoded in
+    `create`. The container gets that request's ACL, and no data."""
+    raw = parent.encode()
+    path_end = 4 + _unpack_int(create)[0]
+    data_end = path_end + 4 + max(_unpack_int(create, path_end)[0], 0)
+    container = (_pack_int(len(raw)), raw, _NO_DATA, create[data_end:-4], _CONTAINER_FLAGS)
+    return b"".join((_CONTAINER_HEADER, *container, _CREATE2_HEADER, create, MULTI_END))
 
 
 def read_stat(frame: bytes, position: int) -> Stat:

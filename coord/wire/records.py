@@ -718,7 +718,7 @@ MULTI_READ_OPS: Final = frozenset(op for op in Op if Usage.IN_MULTI_READ in op.u
 # -- multi and multiRead ------------------------------------------------------------------------------
 
 MULTI_HEADER = Struct(">i?i")  # precedes each operation: opcode, end flag, error
-_MULTI_END = MULTI_HEADER.pack(-1, True, -1)
+MULTI_END = MULTI_HEADER.pack(-1, True, -1)
 
 
 def pack_multi_header(op: int, err: int) -> bytes:
@@ -737,7 +737,7 @@ def _read_multi_header(reader: Reader) -> tuple[int, bool, int]:
 def encode_multi(operations: list[tuple[int, Record]]) -> bytes:
     """Encode the body of a multi or multiRead request from (opcode, request) pairs."""
     parts = [pack_multi_header(op, -1) + request.encode() for op, request in operations]
-    return b"".join(parts) + _MULTI_END
+    return b"".join(parts) + MULTI_END
 
 
 def operations_of(body: bytes, allowed: frozenset[Op]) -> Iterator[tuple[int, Any]]:
@@ -755,12 +755,12 @@ def operations_of(body: bytes, allowed: frozenset[Op]) -> Iterator[tuple[int, An
 
 def encode_multi_reply(results: list[tuple[int, int, bytes]]) -> bytes:
     """Encode the body of a reply to multi or multiRead from (opcode, err, encoded reply) tuples."""
-    return b"".join(pack_multi_header(op, err) + reply for op, err, reply in results) + _MULTI_END
+    return b"".join(pack_multi_header(op, err) + reply for op, err, reply in results) + MULTI_END
 
 
 def encode_multi_failure(errors: list[int]) -> bytes:
     """Encode the body of a failed multi from each operation's error: 0 before the failed one, -2 after it."""
-    return b"".join(pack_multi_header(Op.ERROR, err) + pack_int(err) for err in errors) + _MULTI_END
+    return b"".join(pack_multi_header(Op.ERROR, err) + pack_int(err) for err in errors) + MULTI_END
 
 
 def decode_multi_reply(body: bytes, position: int = 0) -> list[tuple[int, int, Any]]:

@@ -1,5 +1,8 @@
 """A proxy between a client and its server that can lose requests, replies and connections.
 
+A multi that begins with a createContainer counts as `Op.CREATE_CONTAINER`. A test can thus tell the request
+that creates a recipe's path from the recipe's other transactions.
+
 Synopsis::
 
     async with open_proxy(hosts) as proxy:
@@ -18,7 +21,8 @@ from functools import partial
 import trio
 
 from coord.wire.client_names import ANNOUNCEMENT_PREFIX
-from coord.wire.records import ACK_PROBE_PATH, Xid
+from coord.wire.jute import pack_int
+from coord.wire.records import ACK_PROBE_PATH, Op, Xid
 from tests.support.forwarding import HOST, Direction, forward, listen
 
 
@@ -58,6 +62,7 @@ class Proxy:
         self._drop_request_op: int | None = None
         self._block_after_drop = False
         self._held_op: int | None = None
+        self._held_at: int | None = None
         self._held = self._pass = trio.Event()
         self._open = trio.Event()
         self._open.set()
@@ -81,6 +86,11 @@ class Proxy:
     def hold(self, op: int) -> trio.Event:
         """Hold back the next request `op` until `let_pass`. The returned event is set when it has arrived."""
         self._held_op, self._held, self._pass = op, trio.Event(), trio.Event()
+        return self._held
+
+    def hold_after(self, count: int) -> trio.Event:
+        """Like `hold`, for the request that follows `count` others, whatever its opcode."""
+        self._held_at, self._held, self._pass = len(self.requests) + count + 1, trio.Event(), trio.Event()
         return self._held
 
     def let_pass(self) -> None:
@@ -130,8 +140,8 @@ class Proxy:
             self._connections.discard(connection)
 
     async def _hold_if_selected(self, op: int) -> None:
-        if op == self._held_op:
-            self._held_op = None
+        if op == self._held_op or len(self.requests) == self._held_at:
+            self._held_op = self._held_at = None
             self._held.set()
             await self._pass.wait()
 
@@ -139,6 +149,8 @@ class Proxy:
         xid, op = struct.unpack_from(">ii", frame)
         if ACK_PROBE_PATH.encode() in frame or ANNOUNCEMENT_PREFIX in frame:
             return True  # a request that the client makes by itself
+        if op == Op.MULTI and frame.startswith(pack_int(Op.CREATE_CONTAINER), 8):
+            op = Op.CREATE_CONTAINER
         if op == self._drop_request_op:
             self._drop_request_op = None
             self.lost.set()

@@ -40,8 +40,9 @@ from coord.client.compound_operations import (
     select_children,
     siblings_at_deletion,
 )
-from coord.client.contender_creation import create_and_list, should_create_early
+from coord.client.contender_creation import Parent, create_and_list, guess_parent
 from coord.internal.retry import Retry
+from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import (
     ContenderName,
     Kind,
@@ -244,21 +245,22 @@ class ContenderQueue:
         """
         zk, prefix = self._client, f"{self.path}/{self._layout.prefix(guid, self._kind)}"
         is_for_grant = self._grant_policy is not None
-        may_pipeline = is_for_grant and is_first_try
-        with_parent = may_pipeline and should_create_early(zk, self._parent)
+        expected = guess_parent(zk, self._parent, data) if is_for_grant and is_first_try else Parent.EXISTS
+        parent = ContainerParent(zk, self._parent, self._acl)
         while True:
+            new = None
             try:
                 with Retry(new_session=False):
-                    path, stat, names, watch = await create_and_list(
-                        zk, prefix, data, acl=self._acl, with_parent=with_parent, with_watch=is_for_grant
+                    new = await create_and_list(
+                        zk, prefix, data, acl=self._acl, expected=expected, with_watch=is_for_grant
                     )
-                    return OwnZnode(path, stat.czxid, stat.ephemeral_owner, deletion_watch=watch), names
-                return await self._find_own_znode(guid), None  # the reply was lost
-            except NoNode:
-                with_parent = may_pipeline and not with_parent
-                may_pipeline = False
-                if not with_parent:
-                    await make_parent(zk, self._parent, self._acl)
+            except PARENT_ERRORS as error:
+                await parent.recover(error)
+                expected = Parent.MISSING if parent.is_missing else Parent.EXISTS
+                continue
+            if new is None:  # the reply was lost
+                return await self._find_own_znode(guid), None
+            return OwnZnode(new.path, new.czxid, new.session_id, deletion_watch=new.deletion_watch), new.names
 
     async def _find_own_znode(self, guid: UUID) -> OwnZnode | None:
         for path in await find_created(self._client, self._parent, [self._layout.guid(guid)]):

@@ -11,7 +11,7 @@ Parties, service discovery, the broker registry, the partitioner and the double 
 - Updates are applied in order, each to the result of the previous one. A rejected update affects neither the
   other updates nor the data that is restored in the next session.
 
-A subclass can override `_create_znode`, `_create_parent`, `_name_taken` and `_already_kept`.
+A subclass can override `_create_znode`, `_name_taken` and `_already_kept`.
 """
 
 from __future__ import annotations
@@ -142,7 +142,7 @@ class EphemeralNode:
                 try:
                     stat = await self._create_znode()
                 except NoNode:
-                    await self._create_parent()
+                    await self._zk.ensure_path(self._parent)
                     continue
                 except NodeExists:
                     stat = await self._resolve_conflict(retry.maybe_applied)
@@ -184,9 +184,6 @@ class EphemeralNode:
     async def _create_znode(self) -> Stat | None:
         """Make one attempt to create the znode. Returning None asks for another attempt."""
         return (await self._zk.create_with_stat(self.path, self.data, acl=self._acl, ephemeral=True))[1]
-
-    async def _create_parent(self) -> None:
-        await self._zk.ensure_path(self._parent)
 
     def _name_taken(self) -> CoordError:
         return MemberNameTaken("another session is a member under this name", path=self.path)

@@ -33,8 +33,8 @@ from coord import ACL, BadArguments, Client, GetData, NoAuth, Resynced, Stat, St
 from coord.client.compound_operations import read_many, read_or_watch
 from coord.internal.retry import idempotent
 from coord.internal.values import bytes_of
+from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import CURATOR, KAZOO, KAZOO_SHALLOW, Layout
-from coord.recipes.base.contender_queue import make_parent
 from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import OwnZnode
 from coord.recipes.base.names import stripped_path
@@ -110,13 +110,22 @@ class _MemberNode(EphemeralNode):
         if not self.czxid.value:  # the first join
             with suppress(NoAuth):  # joining does not require permission to list the members
                 await self._party._check_layout(await self._party._list())
+        if self._party.layout == SERVICES:  # as in Curator: the server deletes a service without instances
+            return await self._create_in_container()
         return await super()._create_znode()
 
-    async def _create_parent(self) -> None:
-        if self._party.layout == SERVICES:  # as in Curator: the server deletes a service without instances
-            await make_parent(self._zk, self._parent, self._acl)
-        else:
-            await super()._create_parent()
+    async def _create_in_container(self) -> Stat | None:
+        parent = ContainerParent(self._zk, self._parent, self._acl)
+        while True:
+            try:
+                if not parent.is_missing:
+                    return await super()._create_znode()
+                async with self._zk.transaction() as transaction:
+                    parent.add_if_missing(transaction)
+                    transaction.create(self.path, self.data, acl=self._acl, ephemeral=True, with_stat=True)
+                return transaction.stats.get(self.path) or await self._zk.exists(self.path)
+            except PARENT_ERRORS as error:
+                await parent.recover(error)
 
 
 class Party:

@@ -11,7 +11,7 @@ from trio.testing import wait_all_tasks_blocked
 
 import coord
 from coord import ACL, Id, Loss, NoAuth, Perms
-from coord.client.contender_creation import RECENT_SECONDS
+from coord.client.contender_creation import RECENT_SECONDS, REPEATED_DATA_BYTES_MAX
 from coord.state import reads
 from coord.state.tree import CONTAINER
 from coord.testing import embedded_ensemble
@@ -25,7 +25,9 @@ from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 PATH = "/locks/key"
-ONE_TRIP = [Op.CREATE_CONTAINER, Op.CREATE2, Op.GET_CHILDREN2]
+ONE_TRIP = [Op.CREATE2, Op.CREATE_CONTAINER, Op.GET_CHILDREN2]
+IF_IT_EXISTS = [Op.CREATE2, Op.GET_CHILDREN2]
+IF_IT_IS_MISSING = [Op.CREATE_CONTAINER, Op.GET_CHILDREN2]
 
 
 def anyone(perms):
@@ -67,25 +69,42 @@ async def test_a_path_that_was_just_used_is_created_only_if_it_is_missing():
         (member,) = world.members
         await world.zk.create("/locks")
         assert await requests_of(member) == ONE_TRIP
-        assert await requests_of(member) == ONE_TRIP[1:]
+        assert await requests_of(member) == IF_IT_EXISTS
         await world.zk.delete(PATH)
-        assert await requests_of(member) == ONE_TRIP[1:] + ONE_TRIP
+        assert await requests_of(member) == IF_IT_EXISTS + IF_IT_IS_MISSING
         await world.zk.delete(PATH)
         await trio.sleep(2 * RECENT_SECONDS)
         assert await requests_of(member) == ONE_TRIP
 
 
-async def test_a_path_that_is_deleted_between_the_two_writes_is_created_again():
+@pytest.mark.parametrize("change", ["created", "deleted"])
+async def test_a_path_that_changes_between_the_two_writes_gets_one_contender(change):
+    """If the path is created, both writes fail. If it is deleted with the contender, both succeed."""
+
+    async def hold():
+        async with Lock(member.zk, PATH) as grant:
+            assert await world.zk.children(PATH) == [grant.path.rpartition("/")[2]]
+            assert (await world.zk.exists(grant.path)).czxid == grant.token
+
     async with open_world(1) as world, trio.open_nursery() as nursery:
         (member,) = world.members
-        await world.zk.ensure_path(PATH)
-        held = member.proxy.hold(Op.CREATE2)
-        nursery.start_soon(requests_of, member)
+        await world.zk.ensure_path(PATH if change == "deleted" else "/locks")
+        held = member.proxy.hold(Op.CREATE_CONTAINER)
+        nursery.start_soon(hold)
         await held.wait()
         await wait_all_tasks_blocked()
-        await world.zk.delete(PATH)
+        await (world.zk.delete_recursive(PATH) if change == "deleted" else world.zk.create(PATH))
         member.proxy.let_pass()
-    assert member.proxy.requests.count(Op.CREATE2) == 2
+    assert member.proxy.requests == [*ONE_TRIP, *(IF_IT_EXISTS if change == "created" else []), Op.DELETE]
+
+
+async def test_much_data_is_not_sent_twice():
+    async with open_world(1) as world:
+        (member,) = world.members
+        await world.zk.create("/locks")
+        assert await requests_of(member, "/locks/a", data=bytes(REPEATED_DATA_BYTES_MAX)) == ONE_TRIP
+        requests = await requests_of(member, "/locks/b", data=bytes(REPEATED_DATA_BYTES_MAX + 1))
+        assert requests == IF_IT_EXISTS + IF_IT_IS_MISSING
 
 
 async def test_a_client_that_may_not_create_the_path_is_denied_only_once():
@@ -95,7 +114,7 @@ async def test_a_client_that_may_not_create_the_path_is_denied_only_once():
         await world.zk.set_acl("/locks", anyone(Perms.READ))
         assert await requests_of(member) == ONE_TRIP
         await trio.sleep(2 * RECENT_SECONDS)
-        assert await requests_of(member) == ONE_TRIP[1:]
+        assert await requests_of(member) == IF_IT_EXISTS
         with pytest.raises(NoAuth, match="/locks/missing"):
             await requests_of(member, "/locks/missing")
 

@@ -366,7 +366,7 @@ async def test_the_requests_that_a_grant_costs(hosts: str, zookeeper: str | None
         async with Lock(zk, PATH):
             await wait_all_tasks_blocked()  # nothing else waits for the last request
         assert [Op(op) for op in proxy.requests[before:]] == [
-            *(Op.CREATE_CONTAINER, Op.CREATE2, Op.GET_CHILDREN2),
+            *(Op.CREATE2, Op.CREATE_CONTAINER, Op.GET_CHILDREN2),
             *([Op.EXISTS] if zookeeper else []),
             Op.DELETE,
         ]

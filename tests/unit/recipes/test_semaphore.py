@@ -555,7 +555,7 @@ async def test_pitfall_26_lost_replies(
         await lose_reply(world, op, try_it, session=session)
         assert done == ["done"]
         if (op, session) == (Op.MULTI, False):  # the lease was found, and not created again
-            assert world.members[0].proxy.requests.count(Op.CREATE2) == 2  # the first one had no parent
+            assert world.members[0].proxy.requests.count(Op.CREATE2) == 1
         for path in (*LEASES.values(), *QUEUE.values()):
             if await world.zk.exists(path) is not None:
                 assert set(await world.zk.children(path)) <= {"locks", "leases"}

@@ -11,7 +11,7 @@ import pytest
 import trio
 import trio.testing
 
-from coord import ACL, CoordError, Id, Perms, connect
+from coord import ACL, READ_ACL, CoordError, Id, NoAuth, Perms, connect
 from coord.config import Config
 from coord.operating.hooks import server_with_hooks
 from coord.operating.monitoring.audit_file import audit_file
@@ -162,14 +162,19 @@ def lost_in(lines: list[str]) -> int:
     return sum(int(line.partition("lost=")[2] or 0) for line in lines)
 
 
-async def test_a_lock_on_an_existing_path_logs_no_failure(tmp_path: Path) -> None:
+async def test_a_lock_logs_a_failure_only_if_it_is_refused(tmp_path: Path) -> None:
     config = Config(client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path, audit_enable=True)
     async with trio.open_nursery() as serving:
         server: Server = await serving.start(server_with_hooks(config).run)
         for _ in range(2):
             async with connect(f"127.0.0.1:{server.port}") as zk, Lock(zk, "/lock"):
                 pass
+        async with connect(f"127.0.0.1:{server.port}") as zk:
+            with pytest.raises(NoAuth):
+                async with Lock(zk, "/refused", acl=READ_ACL):
+                    pass
         serving.cancel_scope.cancel()
     text = (tmp_path / "audit.log").read_text()
     assert text.count("znode_type=container") == 1
-    assert "result=failure" not in text
+    (failure,) = [line for line in text.splitlines() if "result=failure" in line]
+    assert "operation=multiOperation" in failure

@@ -60,6 +60,9 @@ DEFERRED = {
     "sequential create2": create("/used/lock-", CreateMode.EPHEMERAL_SEQUENTIAL, Op.CREATE2),
     "delete": delete("/ephemeral"),
     "createContainer of a used container": create("/used", CreateMode.CONTAINER, Op.CREATE_CONTAINER),
+    "multi that starts with such a createContainer": multi(
+        create("/used", CreateMode.CONTAINER, Op.CREATE_CONTAINER), delete("/persistent")
+    ),
     "delete of a missing znode": delete("/missing"),
     "setData": (Op.SET_DATA, SetDataRequest("/ephemeral", b"x", -1)),
     "setACL": (Op.SET_ACL, SetACLRequest("/ephemeral", OPEN, -1)),
@@ -74,6 +77,7 @@ SYNCED = {
     "createContainer": create("/new", CreateMode.CONTAINER, Op.CREATE_CONTAINER),
     "createContainer of an ephemeral znode": create("/ephemeral", CreateMode.CONTAINER, Op.CREATE_CONTAINER),
     "sequential createContainer": create("/used", CreateMode.PERSISTENT_SEQUENTIAL, Op.CREATE_CONTAINER),
+    "multi that creates a container": multi(create("/new", CreateMode.CONTAINER, Op.CREATE_CONTAINER)),
     "first child of a container": create("/unused/child"),
     "delete": delete("/persistent"),
     "delete of a container": delete("/unused"),

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from coord.errors import ProtocolError
 from coord.wire.fast_client import (
+    pack_create_in_container,
     pack_delete,
     pack_path_watch,
     pack_set_data,
@@ -19,13 +20,19 @@ from coord.wire.fast_client import (
     read_stat,
 )
 from coord.wire.records import (
+    ACL,
+    CreateMode,
+    CreateRequest,
     DeleteRequest,
     GetDataReply,
+    Id,
+    Op,
     PathWatchRequest,
     SetDataRequest,
     Stat,
     StatReply,
     WatcherEvent,
+    encode_multi,
 )
 
 INTS = st.integers(-(2**31), 2**31 - 1)
@@ -44,6 +51,14 @@ def test_requests_are_encoded_as_by_the_records(
     assert pack_set_data(path, data, version) == SetDataRequest(path, data, version).encode()
     assert pack_delete(path, version) == DeleteRequest(path, version).encode()
     assert pack_path_watch(path, watch) == PathWatchRequest(path, watch).encode()
+
+
+@given(TEXTS, TEXTS, DATA, st.lists(st.builds(ACL, INTS, st.builds(Id, TEXTS, TEXTS)), max_size=2), INTS)
+def test_a_create_in_a_new_container_is_encoded_as_by_the_records(parent, path, data, acl, flags) -> None:
+    container = CreateRequest(parent, b"", acl, CreateMode.CONTAINER)
+    create = CreateRequest(path, data, acl, flags)
+    expected = encode_multi([(Op.CREATE_CONTAINER, container), (Op.CREATE2, create)])
+    assert pack_create_in_container(parent, create.encode()) == expected
 
 
 def data_and_stat(frame: bytes, position: int) -> tuple[bytes | None, Stat]:

@@ -1,0 +1,135 @@
+"""However an attempt on a new path ends, the server's next scan leaves no container of it."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager, suppress
+from itertools import count
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+import coord
+from coord import ACL, Id, NoAuth, Perms, QuotaExceeded
+from coord.config import Config
+from coord.testing import embedded_server
+from coord.wire.records import Op
+from recipes import (
+    ContenderQueue,
+    Discovery,
+    Election,
+    Lock,
+    ReadWriteLock,
+    Semaphore,
+    ServiceInstance,
+)
+from tests.support.leftovers import leftovers
+from tests.unit.recipes.faults import cancel_everywhere, open_world
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+SCAN_SECONDS = Config().container_check_interval_ms / 1000 + 1
+SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="  # the password is "test"
+NO_CHILDREN = [ACL(Perms.ALL & ~Perms.CREATE, Id("world", "anyone"))]
+INSTANCE = ServiceInstance("web", "host", id="one")
+
+BLOCKS = {
+    "lock": lambda zk, path, **options: Lock(zk, path, **options),
+    "read lock": lambda zk, path, **options: ReadWriteLock(zk, path, **options).read,
+    "election": lambda zk, path, **options: Election(zk, path, **options).lead(),
+    "contender queue": lambda zk, path, **options: ContenderQueue(zk, path, **options).acquire(),
+    "semaphore": lambda zk, path, **options: Semaphore(zk, path, 2, **options),
+    "service": lambda zk, path, **options: Discovery(zk, path, **options).register(INSTANCE),
+}
+every_recipe = pytest.mark.parametrize("block", BLOCKS.values(), ids=BLOCKS)
+
+
+async def use(block, zk, path, **options):
+    async with block(zk, path, **options):
+        pass
+
+
+async def assert_nothing_is_left(server):
+    await trio.sleep(SCAN_SECONDS)
+    assert [left for left in leftovers(server.server.replica) if not left.startswith("watch")] == []
+
+
+@pytest.mark.slow
+@every_recipe
+async def test_a_cancellation_at_any_step(block):
+    numbers = count()
+    async with open_world(1) as world:
+        zk = world.members[0].zk
+        await zk.create("/keys")
+        assert await cancel_everywhere(lambda: use(block, zk, f"/keys/{next(numbers)}"), zk.janitor.idle) > 10
+        await assert_nothing_is_left(world.server)
+
+
+@pytest.mark.slow
+@every_recipe
+async def test_a_client_that_is_killed_before_any_of_its_requests(block):
+    async with open_world(1) as world:
+        await world.zk.create("/keys")
+        await use(block, world.members[0].zk, "/keys/trial")
+        for number in range(len(world.members[0].proxy.requests)):
+            member = world.members[0]
+            member.proxy.requests.clear()
+            held = member.proxy.hold_after(number)
+            member.start(use, block, member.zk, f"/keys/{number}")
+            await wait_all_tasks_blocked()
+            assert held.is_set()
+            await world.crash(member)
+        await world.heal()
+        await assert_nothing_is_left(world.server)
+
+
+@every_recipe
+async def test_a_child_that_the_acl_refuses(block):
+    async with open_world(0) as world:
+        await world.zk.create("/keys")
+        with pytest.raises(NoAuth):
+            await use(block, world.zk, "/keys/key", acl=NO_CHILDREN)
+        await assert_nothing_is_left(world.server)
+
+
+@asynccontextmanager
+async def server_with_quota(znodes):
+    """Yield a server and its superuser. `/keys` may have this many descendants."""
+    settings = {"enforce_quota": True, "super_digest": SUPER_DIGEST}
+    async with (
+        embedded_server(tick_time=5, **settings) as server,
+        coord.connect(server.connect_string) as zk,
+    ):
+        await zk.add_auth("digest", b"super:test")
+        await zk.create("/keys")
+        limits = f"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit={znodes + 1}"
+        await zk.create("/zookeeper/quota/keys/zookeeper_limits", limits, make_parents=True)
+        await zk.create("/zookeeper/quota/keys/zookeeper_stats")
+        yield server, zk
+
+
+@every_recipe
+async def test_a_quota_that_refuses_any_of_its_znodes(block):
+    for znodes in range(1, 10):
+        async with server_with_quota(znodes) as (server, zk):
+            is_granted = False
+            with suppress(QuotaExceeded):
+                await use(block, zk, "/keys/key")
+                is_granted = True
+            await assert_nothing_is_left(server)
+        if is_granted:
+            break
+    assert is_granted
+    assert znodes > 1
+
+
+@every_recipe
+async def test_two_clients_that_create_the_path_together(block):
+    async with open_world(1) as world, trio.open_nursery() as nursery:
+        (member,) = world.members
+        await world.zk.create("/keys")
+        held = member.proxy.hold(Op.CREATE_CONTAINER)
+        nursery.start_soon(use, block, member.zk, "/keys/key")
+        await held.wait()
+        await use(block, world.zk, "/keys/key")
+        member.proxy.let_pass()

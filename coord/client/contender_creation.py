@@ -22,23 +22,27 @@ from coord.client.connection.connector import reply_of
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.operations import Operations
 from coord.client.protocol.calls import Call
-from coord.client.protocol.requests import CreateOptions
+from coord.client.protocol.requests import as_bytes, check_acl
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
-from coord.errors import CoordError, ErrorCode, NoNode, RequestFailed, error_of
+from coord.errors import CoordError, ErrorCode, RequestFailed, error_of
 from coord.wire.fast_client import (
+    find_second_path_stat,
+    pack_create,
     pack_create_in_container,
     pack_path_watch,
     pack_selection,
+    read_path_stat,
     read_selection,
-    read_stat,
 )
-from coord.wire.jute import Reader
+from coord.wire.jute import pack_vector
 from coord.wire.paths import ROOT, parent_of
 from coord.wire.records import (
     ACL,
     MULTI_HEADER,
+    OPEN_ACL,
     REPLY_HEADER_BYTES,
     ChildSelector,
+    CreateMode,
     Op,
     PathStatReply,
     Stat,
@@ -50,6 +54,8 @@ RECENT_SECONDS: Final = 0.1
 REMEMBERED_PATHS_MAX: Final = 1000
 REPEATED_DATA_BYTES_MAX: Final = 64 * 1024
 """A contender with more data is not sent twice to save a round trip."""
+_EPHEMERAL_SEQUENTIAL: Final = int(CreateMode.EPHEMERAL_SEQUENTIAL)
+_CONTAINER: Final = int(CreateMode.CONTAINER)
 
 
 class Parent(Enum):
@@ -125,10 +131,10 @@ class _EarlyEvents:
         """Do nothing, because this is not a persistent watch."""
 
 
-def guess_parent(client: Operations, parent: str, data: bytes) -> Parent:
+def guess_parent(client: Operations, parent: str) -> Parent:
     """Decide whether to send the multi before knowing that `parent` is missing. That costs a coord server no
     fsync, but another server may need one."""
-    if parent == ROOT or len(data) > REPEATED_DATA_BYTES_MAX or client._connector.is_foreign_server:
+    if parent == ROOT or client._connector.is_foreign_server:
         return Parent.EXISTS
     return Parent.EXISTS if _hints_of(client).is_create_useless(parent) else Parent.UNKNOWN
 
@@ -136,7 +142,7 @@ def guess_parent(client: Operations, parent: str, data: bytes) -> Parent:
 async def create_and_list(
     client: Operations,
     prefix: str,
-    data: bytes,
+    data: bytes | None,
     *,
     acl: Sequence[ACL] | None,
     expected: Parent = Parent.EXISTS,
@@ -148,11 +154,20 @@ async def create_and_list(
     Raises like `Client.create`. If the parent could not be created, the error has the parent's path.
     """
     connector, parent = client._connector, parent_of(prefix)
-    options = CreateOptions(acl, ephemeral=True, sequential=True)
-    create = client._create_call(prefix, data, options, with_stat=True)
-    multi = None if expected is Parent.EXISTS else _multi_call(client, parent, create)
+    server_parent = client._chroot.to_server_path(parent)
+    server_prefix = client._chroot.to_server_path(prefix)
+    if data.__class__ is not bytes and data is not None:
+        data = as_bytes(data, prefix, "create")
+    if expected is Parent.UNKNOWN and data and len(data) > REPEATED_DATA_BYTES_MAX:
+        expected = Parent.EXISTS
+    packed_acl = OPEN_ACL if acl is None else _pack_acl(acl, prefix)
+    body = pack_create(server_prefix, data, packed_acl, _EPHEMERAL_SEQUENTIAL)
+    create, multi = Call(Op.CREATE2, body, path=prefix, operation="create"), None
+    if expected is not Parent.EXISTS:
+        body = pack_create_in_container(pack_create(server_parent, b"", packed_acl, _CONTAINER), body)
+        multi = Call(Op.MULTI, body, path=parent, operation="create")
     early_events = _EarlyEvents()
-    list_call = _list_call(client, prefix, early_events if with_watch else None)
+    list_call = _list_call(parent, server_parent, server_prefix, early_events if with_watch else None)
     await trio.lowlevel.checkpoint_if_cancelled()
     session_id = connector.session.id
     if expected is not Parent.MISSING:
@@ -162,12 +177,9 @@ async def create_and_list(
         connector.submit(multi, more_follow=True)
     connector.submit(list_call)
     try:
-        try:
-            await connector.wait(multi if multi is not None and expected is Parent.MISSING else create)
-        except NoNode:
-            if expected is not Parent.UNKNOWN:
-                raise
-        listing = await _listing_of(client, list_call)  # the last reply, so the multi has finished
+        if expected is not Parent.UNKNOWN:
+            await connector.wait(multi or create)  # there is only one write, so its error is final
+        listing = await _listing_of(client, list_call)  # the last reply, so the writes have finished
         if (created := _created_by(create, multi, session_id)) is None:
             return None
         server_path, stat = created
@@ -182,17 +194,17 @@ async def create_and_list(
         deletion_watch = DeletionWatch(client, path, stat.czxid, is_set=True) if is_watched else None
         return NewContender(path, stat.czxid, stat.ephemeral_owner, names, deletion_watch)
     except BaseException:
-        connector.abandon(list_call)
-        if multi is not None:
-            connector.abandon(multi)
+        for call in (create, multi, list_call):
+            if call is not None:
+                connector.abandon(call)
         raise
     finally:
         connector.watches.drop(early_events)
 
 
-def _multi_call(client: Operations, parent: str, create: Call) -> Call:
-    body = pack_create_in_container(client._chroot.to_server_path(parent), create.body)
-    return Call(Op.MULTI, body, path=parent, operation="create")
+def _pack_acl(acl: Sequence[ACL], path: str) -> bytes:
+    check_acl(acl, path, "create")
+    return pack_vector([entry.encode() for entry in acl])
 
 
 def _first_error(multi: Call) -> int:
@@ -213,31 +225,28 @@ def _created_by(create: Call, multi: Call | None, session_id: int) -> tuple[str,
             raise multi.error
         if multi.reply and not (create.reply and _first_error(multi)):
             return _created_in_container(multi, create.path, session_id)
-    reader = Reader(reply_of(create), REPLY_HEADER_BYTES)
-    return reader.read_string(), read_stat(reader.data, reader.position)
+    return read_path_stat(reply_of(create), REPLY_HEADER_BYTES)
 
 
 def _created_in_container(multi: Call, prefix: str, session_id: int) -> tuple[str, Stat] | None:
     """Like `_created_by`, for a multi that has a reply. It was submitted in the session `session_id`."""
+    if (position := find_second_path_stat(multi.reply, REPLY_HEADER_BYTES)) >= 0:
+        return read_path_stat(multi.reply, position)
     results = decode_multi_reply(multi.reply, REPLY_HEADER_BYTES)
     for path, (_, code, _) in zip((multi.path, prefix), results, strict=False):
         if code:
             raise error_of(code, path=path, operation="create")
     (_, _, container), (_, _, contender) = results
-    if isinstance(contender, PathStatReply):
-        return contender.path, contender.stat
     # Some versions of Apache ZooKeeper send only the container's Stat, which has the same zxids.
     if isinstance(container, PathStatReply) and session_id:
         return contender.path, container.stat._replace(ephemeral_owner=session_id)
     return None
 
 
-def _list_call(client: Operations, prefix: str, receiver: _EarlyEvents | None) -> _ListCall:
-    parent = parent_of(prefix)
-    server_path = client._chroot.to_server_path(parent)
-    name = "" if receiver is None else prefix.rpartition("/")[2]
-    body = pack_path_watch(server_path, False) + pack_selection(ChildSelector.NEWEST, 0, name)
-    watch = None if receiver is None else (WatchKind.DATA, client._chroot.to_server_path(prefix), receiver)
+def _list_call(parent: str, server_parent: str, server_prefix: str, events: _EarlyEvents | None) -> _ListCall:
+    name = "" if events is None else server_prefix.rpartition("/")[2]
+    body = pack_path_watch(server_parent, False) + pack_selection(ChildSelector.NEWEST, 0, name)
+    watch = None if events is None else (WatchKind.DATA, server_prefix, events)
     return _ListCall(Op.GET_CHILDREN2, body, path=parent, operation="children", repeatable=True, watch=watch)
 
 

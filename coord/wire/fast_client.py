@@ -10,7 +10,7 @@ import struct
 
 from coord.errors import ProtocolError
 from coord.wire.jute import INT, NULL, Reader
-from coord.wire.records import MULTI_END, STAT_BYTES, CreateMode, Op, Stat, pack_multi_header, unpack_stat
+from coord.wire.records import MULTI_END, STAT_BYTES, Op, Stat, pack_multi_header, unpack_stat
 
 _pack_int = INT.pack
 _unpack_int = INT.unpack_from
@@ -19,8 +19,8 @@ _pack_selection = struct.Struct(">iiiii").pack
 _INT_MAX = 2**31 - 1
 _CONTAINER_HEADER = pack_multi_header(Op.CREATE_CONTAINER, -1)
 _CREATE2_HEADER = pack_multi_header(Op.CREATE2, -1)
-_CONTAINER_FLAGS = _pack_int(CreateMode.CONTAINER)
-_NO_DATA = _pack_int(0)
+_CREATE2_RESULT = pack_multi_header(Op.CREATE2, 0)
+_RESULT_HEADER_BYTES = len(_CREATE2_RESULT)
 
 
 def pack_path_watch(path: str, watch: bool) -> bytes:
@@ -49,14 +49,39 @@ def pack_delete(path: str, version: int) -> bytes:
     return _pack_int(len(raw)) + raw + _pack_int(version)
 
 
-def pack_create_in_container(parent: str, create: bytes) -> bytes:
-    """Encode a multi of a createContainer for `parent` and the create2 whose `CreateRequest` is encoded in
-    `create`. The container gets that request's ACL, and no data."""
-    raw = parent.encode()
-    path_end = 4 + _unpack_int(create)[0]
-    data_end = path_end + 4 + max(_unpack_int(create, path_end)[0], 0)
-    container = (_pack_int(len(raw)), raw, _NO_DATA, create[data_end:-4], _CONTAINER_FLAGS)
-    return b"".join((_CONTAINER_HEADER, *container, _CREATE2_HEADER, create, MULTI_END))
+def pack_create(path: str, data: bytes | None, acl: bytes, flags: int) -> bytes:
+    """Encode a `CreateRequest`, whose `acl` is encoded already."""
+    raw = path.encode()
+    buffer = NULL if data is None else _pack_int(len(data)) + data
+    return _pack_int(len(raw)) + raw + buffer + acl + _pack_int(flags)
+
+
+def pack_create_in_container(container: bytes, child: bytes) -> bytes:
+    """Encode a multi of a createContainer and a create2 from their encoded requests."""
+    return _CONTAINER_HEADER + container + _CREATE2_HEADER + child + MULTI_END
+
+
+def read_path_stat(frame: bytes, position: int) -> tuple[str, Stat]:
+    """Decode the `PathStatReply` at `position`."""
+    try:
+        (length,) = _unpack_int(frame, position)
+        end = position + 4 + length
+        if length < 0:
+            raise ProtocolError(f"the frame has no path of {length} bytes at byte {position}")
+        return frame[position + 4 : end].decode(), Stat._make(unpack_stat(frame, end))
+    except (struct.error, UnicodeDecodeError) as error:
+        raise ProtocolError(f"not a path and a Stat: {error}") from None
+
+
+def find_second_path_stat(frame: bytes, position: int) -> int:
+    """Return the position of the second result in the multi's reply at `position`, if its first two results
+    are a `PathStatReply` each. Otherwise return -1."""
+    first = position + _RESULT_HEADER_BYTES
+    if frame[position:first] != _CREATE2_RESULT:
+        return -1
+    end = first + 4 + int.from_bytes(frame[first : first + 4]) + STAT_BYTES
+    second = end + _RESULT_HEADER_BYTES
+    return second if frame[end:second] == _CREATE2_RESULT else -1
 
 
 def read_stat(frame: bytes, position: int) -> Stat:

@@ -245,7 +245,7 @@ class ContenderQueue:
         """
         zk, prefix = self._client, f"{self.path}/{self._layout.prefix(guid, self._kind)}"
         is_for_grant = self._grant_policy is not None
-        expected = guess_parent(zk, self._parent, data) if is_for_grant and is_first_try else Parent.EXISTS
+        expected = guess_parent(zk, self._parent) if is_for_grant and is_first_try else Parent.EXISTS
         parent = ContainerParent(zk, self._parent, self._acl)
         while True:
             new = None

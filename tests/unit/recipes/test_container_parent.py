@@ -12,6 +12,9 @@ from trio.testing import wait_all_tasks_blocked
 import coord
 from coord import ACL, Id, NoAuth, Perms, QuotaExceeded
 from coord.config import Config
+from coord.errors import ErrorCode
+from coord.state import writes
+from coord.state.refused import Refused
 from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import (
@@ -133,3 +136,15 @@ async def test_two_clients_that_create_the_path_together(block):
         await held.wait()
         await use(block, world.zk, "/keys/key")
         member.proxy.let_pass()
+
+
+@every_recipe
+async def test_a_server_without_containers_gets_a_persistent_parent(block, monkeypatch):
+    def refuse(*_):
+        raise Refused(ErrorCode.UNIMPLEMENTED)
+
+    monkeypatch.setitem(writes._MULTI_OPERATIONS, Op.CREATE_CONTAINER, refuse)  # imitates such a server
+    async with open_world(0) as world:
+        await use(block, world.zk, "/keys/key")
+        assert await world.zk.exists("/keys/key")
+        assert not world.server.server.replica.machine.tree.lifetimes

@@ -11,28 +11,36 @@ from hypothesis import strategies as st
 
 from coord.errors import ProtocolError
 from coord.wire.fast_client import (
+    find_second_path_stat,
+    pack_create,
     pack_create_in_container,
     pack_delete,
     pack_path_watch,
     pack_set_data,
     read_data_stat,
     read_event,
+    read_path_stat,
     read_stat,
 )
 from coord.wire.records import (
     ACL,
-    CreateMode,
+    ANYONE,
+    MULTI_END,
+    OPEN_ACL,
     CreateRequest,
     DeleteRequest,
     GetDataReply,
-    Id,
     Op,
+    PathReply,
+    PathStatReply,
     PathWatchRequest,
     SetDataRequest,
     Stat,
     StatReply,
     WatcherEvent,
     encode_multi,
+    encode_multi_failure,
+    encode_multi_reply,
 )
 
 INTS = st.integers(-(2**31), 2**31 - 1)
@@ -53,12 +61,26 @@ def test_requests_are_encoded_as_by_the_records(
     assert pack_path_watch(path, watch) == PathWatchRequest(path, watch).encode()
 
 
-@given(TEXTS, TEXTS, DATA, st.lists(st.builds(ACL, INTS, st.builds(Id, TEXTS, TEXTS)), max_size=2), INTS)
-def test_a_create_in_a_new_container_is_encoded_as_by_the_records(parent, path, data, acl, flags) -> None:
-    container = CreateRequest(parent, b"", acl, CreateMode.CONTAINER)
-    create = CreateRequest(path, data, acl, flags)
-    expected = encode_multi([(Op.CREATE_CONTAINER, container), (Op.CREATE2, create)])
-    assert pack_create_in_container(parent, create.encode()) == expected
+@given(TEXTS, TEXTS, DATA, INTS)
+def test_a_create_in_a_new_container_is_encoded_as_by_the_records(parent, path, data, flags) -> None:
+    acl = [ACL(31, ANYONE)]
+    container, child = CreateRequest(parent, b"", acl, 4), CreateRequest(path, data, acl, flags)
+    assert pack_create(path, data, OPEN_ACL, flags) == child.encode()
+    expected = encode_multi([(Op.CREATE_CONTAINER, container), (Op.CREATE2, child)])
+    assert pack_create_in_container(container.encode(), child.encode()) == expected
+
+
+@given(TEXTS, TEXTS, STATS, STATS)
+def test_the_child_is_found_in_the_reply_only_if_it_has_a_stat(parent, path, parent_stat, stat) -> None:
+    container = (Op.CREATE2, 0, PathStatReply(parent, parent_stat).encode())
+    frame = b"header" + encode_multi_reply([container, (Op.CREATE2, 0, PathStatReply(path, stat).encode())])
+    position = find_second_path_stat(frame, 6)
+    assert read_path_stat(frame, position) == (path, stat)
+    with pytest.raises(ProtocolError):
+        read_path_stat(frame[: -len(MULTI_END) - 1], position)
+    without_stat = encode_multi_reply([container, (Op.CREATE, 0, PathReply(path).encode())])
+    assert find_second_path_stat(without_stat, 0) == -1
+    assert find_second_path_stat(encode_multi_failure([0, -102]), 0) == -1
 
 
 def data_and_stat(frame: bytes, position: int) -> tuple[bytes | None, Stat]:

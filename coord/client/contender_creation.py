@@ -22,7 +22,7 @@ from coord.client.connection.connector import reply_of
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.operations import Operations
 from coord.client.protocol.calls import Call
-from coord.client.protocol.requests import as_bytes, check_acl
+from coord.client.protocol.requests import Chroot, as_bytes, check_acl
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import CoordError, ErrorCode, RequestFailed, error_of
 from coord.wire.fast_client import (
@@ -104,6 +104,18 @@ class NewContender(NamedTuple):
     """None unless the server has set the watch."""
 
 
+class _Paths:
+    """A contender's path without its sequence number, and its parent's: without and with the chroot."""
+
+    __slots__ = ("parent", "prefix", "server_parent", "server_prefix")
+
+    def __init__(self, chroot: Chroot, prefix: str) -> None:
+        self.prefix = prefix
+        self.parent = parent_of(prefix)
+        self.server_prefix = chroot.to_server_path(prefix)
+        self.server_parent = chroot.to_server_path(self.parent)
+
+
 class _ListCall(Call):
     """A `NEWEST` selection. It may set a watch on a child, whose name only the reply reveals."""
 
@@ -153,27 +165,19 @@ async def create_and_list(
 
     Raises like `Client.create`. If the parent could not be created, the error has the parent's path.
     """
-    connector, parent = client._connector, parent_of(prefix)
-    server_parent = client._chroot.to_server_path(parent)
-    server_prefix = client._chroot.to_server_path(prefix)
+    connector, paths = client._connector, _Paths(client._chroot, prefix)
     if data.__class__ is not bytes and data is not None:
         data = as_bytes(data, prefix, "create")
     if expected is Parent.UNKNOWN and data and len(data) > REPEATED_DATA_BYTES_MAX:
         expected = Parent.EXISTS
-    packed_acl = OPEN_ACL if acl is None else _pack_acl(acl, prefix)
-    body = pack_create(server_prefix, data, packed_acl, _EPHEMERAL_SEQUENTIAL)
-    create, multi = Call(Op.CREATE2, body, path=prefix, operation="create"), None
-    if expected is not Parent.EXISTS:
-        body = pack_create_in_container(pack_create(server_parent, b"", packed_acl, _CONTAINER), body)
-        multi = Call(Op.MULTI, body, path=parent, operation="create")
+    create, multi = _write_calls(paths, data, acl, expected)
     early_events = _EarlyEvents()
-    list_call = _list_call(parent, server_parent, server_prefix, early_events if with_watch else None)
+    list_call = _list_call(paths, early_events if with_watch else None)
     await trio.lowlevel.checkpoint_if_cancelled()
     session_id = connector.session.id
     if expected is not Parent.MISSING:
         connector.submit(create, more_follow=True)
     if multi is not None:
-        multi.abandoned = expected is Parent.UNKNOWN  # then no caller waits for it
         connector.submit(multi, more_follow=True)
     connector.submit(list_call)
     try:
@@ -184,7 +188,7 @@ async def create_and_list(
             return None
         server_path, stat = created
         is_denied = multi is not None and _first_error(multi) == ErrorCode.NO_AUTH
-        _hints_of(client).record(parent, is_denied=is_denied)
+        _hints_of(client).record(paths.parent, is_denied=is_denied)
         path = client._chroot.to_client_path(server_path)
         # If the parent's pzxid is another zxid, a child was created or deleted after the contender.
         if listing is None or listing[1].pzxid != stat.czxid or not listing[0] or early_events.has_fired:
@@ -202,9 +206,24 @@ async def create_and_list(
         connector.watches.drop(early_events)
 
 
-def _pack_acl(acl: Sequence[ACL], path: str) -> bytes:
-    check_acl(acl, path, "create")
-    return pack_vector([entry.encode() for entry in acl])
+def _write_calls(
+    paths: _Paths, data: bytes | None, acl: Sequence[ACL] | None, expected: Parent
+) -> tuple[Call, Call | None]:
+    """Return the plain create, and the multi if it is needed."""
+    packed_acl = OPEN_ACL
+    if acl is not None:
+        check_acl(acl, paths.prefix, "create")
+        packed_acl = pack_vector([entry.encode() for entry in acl])
+    contender = pack_create(paths.server_prefix, data, packed_acl, _EPHEMERAL_SEQUENTIAL)
+    create = Call(Op.CREATE2, contender, path=paths.prefix, operation="create")
+    if expected is Parent.EXISTS:
+        return create, None
+    container = pack_create(paths.server_parent, b"", packed_acl, _CONTAINER)
+    multi = Call(
+        Op.MULTI, pack_create_in_container(container, contender), path=paths.parent, operation="create"
+    )
+    multi.abandoned = expected is Parent.UNKNOWN  # then no caller waits for it
+    return create, multi
 
 
 def _first_error(multi: Call) -> int:
@@ -243,11 +262,13 @@ def _created_in_container(multi: Call, prefix: str, session_id: int) -> tuple[st
     return None
 
 
-def _list_call(parent: str, server_parent: str, server_prefix: str, events: _EarlyEvents | None) -> _ListCall:
-    name = "" if events is None else server_prefix.rpartition("/")[2]
-    body = pack_path_watch(server_parent, False) + pack_selection(ChildSelector.NEWEST, 0, name)
-    watch = None if events is None else (WatchKind.DATA, server_prefix, events)
-    return _ListCall(Op.GET_CHILDREN2, body, path=parent, operation="children", repeatable=True, watch=watch)
+def _list_call(paths: _Paths, receiver: _EarlyEvents | None) -> _ListCall:
+    name = "" if receiver is None else paths.prefix.rpartition("/")[2]
+    body = pack_path_watch(paths.server_parent, False) + pack_selection(ChildSelector.NEWEST, 0, name)
+    watch = None if receiver is None else (WatchKind.DATA, paths.server_prefix, receiver)
+    return _ListCall(
+        Op.GET_CHILDREN2, body, path=paths.parent, operation="children", repeatable=True, watch=watch
+    )
 
 
 async def _listing_of(client: Operations, call: _ListCall) -> tuple[list[str], Stat, str] | None:

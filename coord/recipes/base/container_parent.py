@@ -53,7 +53,8 @@ class ContainerParent:
         is_about_parent = error.path == self._path
         if isinstance(error, NodeExists) and is_about_parent:  # another client has just created it
             self.is_missing = False
-        elif isinstance(error, Unimplemented) and self.is_missing:  # the server has no containers
+        elif isinstance(error, Unimplemented) and (is_about_parent or self.is_missing):
+            # The server has no containers.
             await self._zk.ensure_path(parent_of(self._path))
             await self._zk.ensure_path(self._path, acl=self._acl)
             self.is_missing = False

@@ -116,12 +116,16 @@ class _Paths:
         self.server_parent = chroot.to_server_path(self.parent)
 
 
+_Listing = tuple[list[str], Stat, str]
+"""The names, the parent's Stat, and the path of the watched child or ""."""
+
+
 class _ListCall(Call):
     """A `NEWEST` selection. It may set a watch on a child, whose name only the reply reveals."""
 
     __slots__ = ("listing",)
 
-    listing: tuple[list[str], Stat, str]
+    listing: _Listing
 
     def watched_path(self) -> str:
         self.listing = read_selection(self.reply, REPLY_HEADER_BYTES)
@@ -186,17 +190,9 @@ async def create_and_list(
         listing = await _listing_of(client, list_call)  # the last reply, so the writes have finished
         if (created := _created_by(create, multi, session_id)) is None:
             return None
-        server_path, stat = created
         is_denied = multi is not None and _first_error(multi) == ErrorCode.NO_AUTH
         _hints_of(client).record(paths.parent, is_denied=is_denied)
-        path = client._chroot.to_client_path(server_path)
-        # If the parent's pzxid is another zxid, a child was created or deleted after the contender.
-        if listing is None or listing[1].pzxid != stat.czxid or not listing[0] or early_events.has_fired:
-            return NewContender(path, stat.czxid, stat.ephemeral_owner, None, None)
-        names, _, watched_path = listing
-        is_watched = watched_path == server_path
-        deletion_watch = DeletionWatch(client, path, stat.czxid, is_set=True) if is_watched else None
-        return NewContender(path, stat.czxid, stat.ephemeral_owner, names, deletion_watch)
+        return _new_contender(client, *created, None if early_events.has_fired else listing)
     except BaseException:
         for call in (create, multi, list_call):
             if call is not None:
@@ -204,6 +200,21 @@ async def create_and_list(
         raise
     finally:
         connector.watches.drop(early_events)
+
+
+def _new_contender(
+    client: Operations, server_path: str, stat: Stat, listing: _Listing | None
+) -> NewContender:
+    """If the parent's pzxid is not the contender's czxid, a child was created or deleted after the contender,
+    and the listing is not valid."""
+    path = client._chroot.to_client_path(server_path)
+    if listing is not None:
+        names, parent_stat, watched_path = listing
+        if names and parent_stat.pzxid == stat.czxid:
+            is_watched = watched_path == server_path
+            watch = DeletionWatch(client, path, stat.czxid, is_set=True) if is_watched else None
+            return NewContender(path, stat.czxid, stat.ephemeral_owner, names, watch)
+    return NewContender(path, stat.czxid, stat.ephemeral_owner, None, None)
 
 
 def _write_calls(
@@ -240,8 +251,8 @@ def _created_by(create: Call, multi: Call | None, session_id: int) -> tuple[str,
     if multi is not None:
         if not multi.finished:
             return None
-        if isinstance(multi.error, CoordError):  # the multi may have been applied
-            raise multi.error
+        if isinstance(multi.error, CoordError) and not isinstance(multi.error, RequestFailed):
+            raise multi.error  # the multi may have been applied
         if multi.reply and not (create.reply and _first_error(multi)):
             return _created_in_container(multi, create.path, session_id)
     return read_path_stat(reply_of(create), REPLY_HEADER_BYTES)
@@ -271,9 +282,8 @@ def _list_call(paths: _Paths, receiver: _EarlyEvents | None) -> _ListCall:
     )
 
 
-async def _listing_of(client: Operations, call: _ListCall) -> tuple[list[str], Stat, str] | None:
-    """Return the names, the parent's Stat, and the path of the watched child or "". Return None if the server
-    has refused the request."""
+async def _listing_of(client: Operations, call: _ListCall) -> _Listing | None:
+    """Wait for the listing. Return None if the server has refused the request."""
     try:  # all replies usually arrive together
         frame = reply_of(call) if call.finished else await client._connector.wait(call)
     except RequestFailed:

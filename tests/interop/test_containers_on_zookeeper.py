@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
 from uuid import uuid4
 
 import pytest
-import trio
 
 import coord
 from coord import NoAuth
@@ -13,7 +13,7 @@ from coord.wire.records import Op
 from recipes import Lock
 from tests.support.proxy import open_proxy
 from tests.support.servers import Flavour, ServerProcess
-from tests.support.waiting import time_limit
+from tests.support.waiting import until
 from tests.unit.recipes.faults import cancel_everywhere
 from tests.unit.recipes.test_container_parent import BLOCKS, NO_CHILDREN, use
 
@@ -41,6 +41,10 @@ CONTAINERS = {
 """What the recipes append to their path to name their containers, if the path is not the container."""
 
 
+async def is_gone(zk, path):
+    return await zk.exists(path) is None
+
+
 @pytest.mark.parametrize("name", BLOCKS)
 async def test_a_cancellation_a_refusal_or_a_lost_reply_leaves_no_container(hosts, name):
     block, paths = BLOCKS[name], []
@@ -58,10 +62,8 @@ async def test_a_cancellation_a_refusal_or_a_lost_reply_leaves_no_container(host
         await use(block, zk, new_path())
         assert proxy.lost.is_set()
         containers = [path + suffix for path in paths for suffix in CONTAINERS.get(name, [""])]
-        with time_limit("the deletion of all containers", 30):
-            for container in containers:
-                while await zk.exists(container):
-                    await trio.sleep(0.1)
+        for container in containers:
+            await until(partial(is_gone, zk, container), f"the deletion of {container}")
 
 
 async def test_a_lock_on_a_new_path_knows_its_token_without_another_request(hosts):

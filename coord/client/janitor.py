@@ -25,6 +25,7 @@ from coord.client.connection.session_guard import LiveSession
 from coord.client.protocol.calls import SessionState
 from coord.client.protocol.requests import check_path
 from coord.errors import ClientClosed, ConnectionLost, CoordError, NoNode, NotReadOnly, SessionExpired
+from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import internal_members
 from coord.wire.paths import join
 from coord.wire.records import Stat
@@ -164,6 +165,7 @@ class Janitor:
             except ConnectionLost:
                 continue
             except NotReadOnly:
+                count_conflict(job.path)
                 await self._client.session.state.wait_value(_no_longer_read_only)
             except (NoNode, SessionExpired, ClientClosed):
                 return

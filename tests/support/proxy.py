@@ -90,7 +90,9 @@ class Proxy:
 
     def hold_after(self, count: int) -> trio.Event:
         """Like `hold`, for the request that follows `count` others, whatever its opcode."""
-        self._held_at, self._held, self._pass = len(self.requests) + count + 1, trio.Event(), trio.Event()
+        self._held_at = len(self.requests) + count + 1
+        self._held = trio.Event()
+        self._pass = trio.Event()
         return self._held
 
     def let_pass(self) -> None:

@@ -23,6 +23,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from coord import ACL, Client, CoordError, NodeExists, NoNode, Transaction, Unimplemented
+from coord.internal.backoff import count_conflict
 from coord.wire.paths import ROOT, parent_of
 
 PARENT_ERRORS: Final = (NoNode, NodeExists, Unimplemented)
@@ -50,6 +51,7 @@ class ContainerParent:
 
     async def recover(self, error: CoordError) -> None:
         """Prepare the next attempt after one of `PARENT_ERRORS`. Raises `error` if it has another cause."""
+        count_conflict(self._path)
         is_about_parent = error.path == self._path
         if isinstance(error, NodeExists) and is_about_parent:  # another client has just created it
             self.is_missing = False

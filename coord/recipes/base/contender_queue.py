@@ -41,6 +41,7 @@ from coord.client.compound_operations import (
     siblings_at_deletion,
 )
 from coord.client.contender_creation import Parent, create_and_list, guess_parent
+from coord.internal.backoff import Backoff, count_conflict
 from coord.internal.retry import Retry
 from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import (
@@ -132,7 +133,7 @@ class ContenderQueue:
     ) -> T:
         """Wait like `reach_front`, then return ``await serve(own_znode)``. On success, `serve` takes
         responsibility for the znode. If it returns None, the znode was lost, and we join the queue again."""
-        is_first_try = True
+        backoff: Backoff | None = None
         while True:
             guid = uuid4()
             own_znode = None
@@ -142,7 +143,7 @@ class ContenderQueue:
                 if not wait and await self.is_blocked():  # polling a busy lock needs no writes
                     raise trio.WouldBlock(f"{self._parent} is not free")
                 may_exist = True
-                own_znode, names = await self._enqueue(guid, data, is_first_try=is_first_try)
+                own_znode, names = await self._enqueue(guid, data, is_first_try=backoff is None)
                 first = own_znode and await self._wait_for_front(own_znode, names, wait, long_wait)
                 if first is not None and (result := await serve(first)) is not None:
                     return result
@@ -153,7 +154,8 @@ class ContenderQueue:
                     self._withdraw(guid, own_znode)
                 raise
             self._withdraw(guid, own_znode)
-            is_first_try = False
+            backoff = backoff or Backoff()
+            await backoff.after_conflict()
 
     async def is_blocked(self) -> bool:
         """Whether a new contender would have to wait. Raises `LayoutConflict`."""
@@ -170,6 +172,7 @@ class ContenderQueue:
 
         If there is a single holder, only its znode is watched, so new contenders do not trigger the watch.
         """
+        backoff = Backoff()
         while True:
             front = at_front(await self._select(ChildSelector.ENDS))
             is_shared = bool(front) and front[0].kind is Kind.READ
@@ -179,6 +182,7 @@ class ContenderQueue:
             holders = await read_contenders(self._client, self.path, kinds, watch)
             if len(holders) == len(front):
                 return tuple(holders)
+            await backoff.after_conflict()
 
     async def request_release(self, *, keep_data: bool = False) -> int:
         """Ask all current holders to release, as Curator's Revoker does; returns how many were asked. With
@@ -292,7 +296,8 @@ class ContenderQueue:
                 with self._client.watch() as watch:
                     try:
                         _, stat = await self._client.get(f"{self.path}/{other.name}", watch=watch)
-                    except NoNode:
+                    except NoNode as error:
+                        count_conflict(error.path)
                         break  # deleted since the listing: read the queue again
                     if other.sequence == mine.sequence and stat.czxid > own_znode.czxid:
                         continue  # it has our sequence number but was created later

@@ -40,6 +40,7 @@ from coord import (
     SessionState,
     Stat,
 )
+from coord.internal.backoff import Backoff
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.grant import (
@@ -135,7 +136,7 @@ class EphemeralNode:
 
         Call `delete` afterwards, even if this fails: the server may have created the znode.
         """
-        retry = Retry()
+        retry, backoff = Retry(), Backoff()
         while True:
             self.sessions.add(self._zk.session.id)
             with retry:
@@ -143,7 +144,7 @@ class EphemeralNode:
                     stat = await self._create_znode()
                 except NoNode:
                     await self._zk.ensure_path(self._parent)
-                    continue
+                    stat = None
                 except NodeExists:
                     stat = await self._resolve_conflict(retry.maybe_applied)
                 if stat is not None and stat.ephemeral_owner == self._zk.session.id:
@@ -151,6 +152,7 @@ class EphemeralNode:
                     self.czxid.value = stat.czxid
                     self.present.value = True
                     return OwnZnode(self.path, stat.czxid, stat.ephemeral_owner)
+                await backoff.after_conflict()
 
     async def delete(self) -> None:
         """Delete our znode and fail the pending updates. Without a connection, the janitor deletes it."""
@@ -235,7 +237,7 @@ class EphemeralNode:
             self.present.value = False
             while not self.present.value:
                 await self._wait_until_writable()
-                with suppress(NotReadOnly):
+                with Retry(NotReadOnly):
                     znode = await self.create()
 
     async def _track_presence(self, znode: OwnZnode) -> None:

@@ -209,7 +209,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
     ) -> AsyncIterator[Grant]:
         """Wait until `count` members have arrived, run the block, and leave together with the others.
 
-        `timeout` (in seconds; None or -1 for no limit) bounds only the wait for the others to arrive, and
+        `timeout` (in seconds; None or -1 for no limit) bounds entering, but not leaving, and
         raises `trio.TooSlowError`. With 0, the member enters only if it does not have to wait for anyone.
         When the membership can no longer be guaranteed, the block is cancelled and raises `BarrierLost`; the
         others then continue without us. A block that raises or is cancelled leaves at once. Entering raises
@@ -235,6 +235,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
                 what=what,
                 policy=self._policy,
                 backing_znodes=[own_znode],
+                limit=limit,
             ) as grant:
                 claim.grant = grant
                 yield grant

@@ -146,6 +146,7 @@ class QueuedRecipe(Acquirable[Grant]):
                         release=partial(release_znode, zk, first, other_paths=other_paths)
                         if others
                         else None,
+                        limit=limit,
                     ) as claim.grant:
                         yield claim.grant
                 except GrantLost:

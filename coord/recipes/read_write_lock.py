@@ -36,7 +36,7 @@ from coord.recipes.base.contender_names import KAZOO, Kind, Layout, downgraded_n
 from coord.recipes.base.contender_queue import Contender
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.reentrancy import Claim
-from coord.recipes.base.timeouts import WaitLimit
+from coord.recipes.base.timeouts import NO_LIMIT
 from coord.recipes.lock import Lock, OnLoss, check_options
 
 
@@ -109,7 +109,7 @@ class ReadWriteLock:
             raise ValueError(f"{grant!r} is not a grant of {self.write!r}")
         path = f"{parent}/{downgraded_name(self._layout, uuid4(), name)}"
         claim = Claim(self.read, self._zk, self.path, Kind.READ)
-        return self.read._hold(claim, lambda _: self._swap(grant, path), WaitLimit.start(None), on_loss, inf)
+        return self.read._hold(claim, lambda _: self._swap(grant, path), NO_LIMIT, on_loss, inf)
 
     async def _swap(self, grant: Grant, path: str) -> list[OwnZnode]:
         """Replace the writer's znode by a reader's at `path`."""

@@ -142,14 +142,25 @@ class Adapter:
 
     async def make_call(self):
         """Make the `WaitingCall` in the option `call`, and run the body with its result."""
-        call = self.options["call"]
-        async with call.target(self) as target:
-            result = call.make(self, target, *self.options["args"], **self.options["keywords"])
-            if hasattr(type(result), "__aenter__") or hasattr(type(result), "__enter__"):
-                async with result as handle:
-                    await self.body(handle)
-            else:
-                await self.body(await result)
+        async with self.options["call"].target(self) as target:
+            await self._make_call_on(target)
+
+    async def make_call_after_a_pause(self):
+        """Run the body when the call's target is ready, and again with the call's result or error."""
+        async with self.options["call"].target(self) as target:
+            await Adapter.body(self, None)  # an adapter's own body may need a grant
+            try:
+                await self._make_call_on(target)
+            except Exception as error:
+                await Adapter.body(self, error)
+
+    async def _make_call_on(self, target):
+        result = self.options["call"].make(self, target, *self.options["args"], **self.options["keywords"])
+        if hasattr(type(result), "__aenter__") or hasattr(type(result), "__enter__"):
+            async with result as handle:
+                await self.body(handle)
+        else:
+            await self.body(await result)
 
     async def make_call_twice(self):
         """Make the call inside its own block, under the option `deadline` if there is one."""

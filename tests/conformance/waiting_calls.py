@@ -45,6 +45,10 @@ class WaitingCall:
     """Whether the result stands for something that was acquired, and must therefore be truthy."""
     waits_for_contention: bool = False
     """Whether the attempt fails only after `CONTENTION_SECONDS`, given how the peer occupies the resource."""
+    sends_requests: bool = True
+    """Whether the call itself asks the server. If not, it waits for a change of local state."""
+    checks_session: bool = True
+    """Whether the call gets a grant, for which the client must confirm that its session is alive."""
 
     @property
     def method(self):
@@ -97,7 +101,7 @@ WAITING_CALLS = [
         is_exclusive=True,
     ),
     WaitingCall("Queue.take", adapters.QueueTake),
-    WaitingCall("RateLimiter.acquire", adapters.RateLimiter),
+    WaitingCall("RateLimiter.acquire", adapters.RateLimiter, checks_session=False),
     WaitingCall("DoubleBarrier.enter", adapters.DoubleBarrier, options=("timeout",)),
     WaitingCall(
         "BrokerRegistry.leave",
@@ -109,6 +113,7 @@ WAITING_CALLS = [
         occupy=None,
         acquires=False,
         waits_for_contention=True,
+        checks_session=False,
     ),
     _with_default("Lock", adapters.Lock, lambda lock, *args, **options: lock(*args, **options)),
     _with_default(
@@ -120,7 +125,7 @@ WAITING_CALLS = [
     _decorator("with_lock", adapters.Lock),
     _decorator("with_semaphore", adapters.Semaphore, 1),
     # The following calls have a timeout only in threads.
-    WaitingCall("Barrier.wait", adapters.Barrier, options=()),
+    WaitingCall("Barrier.wait", adapters.Barrier, options=(), checks_session=False),
     *(
         WaitingCall(
             f"{adapter.recipe}.{method}",
@@ -159,6 +164,8 @@ WAITING_CALLS = [
         allow="change",
         occupy=None,
         acquires=False,
+        sends_requests=False,
+        checks_session=False,
     ),
     WaitingCall(
         "LiveConfig.wait_value",
@@ -167,6 +174,8 @@ WAITING_CALLS = [
         target=lambda own: own.api.watch_config(own.zk, own.path, default=0),
         options=(),
         acquires=False,
+        sends_requests=False,
+        checks_session=False,
     ),
 ]
 

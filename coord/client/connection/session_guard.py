@@ -291,7 +291,10 @@ class _SuspensionInstrument(trio.abc.Instrument):
 _instrument: Final = trio.lowlevel.RunVar[_SuspensionInstrument | None]("suspension instrument", None)
 
 
-@internal_members("refresh", "end", "is_confirmed", "prepare_confirm", "report_losses", "mark_expired")
+@internal_members(
+    *("refresh", "end", "is_confirmed", "prepare_confirm", "report_losses", "mark_expired"),
+    *("is_responsive", "note_silence"),
+)
 class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
     expires, `id` changes and `generation` is incremented."""
@@ -311,6 +314,7 @@ class LiveSession:
         self._queried_until = -inf  # reading `valid_until` keeps liveness checks running until then
         self._updated: trio.Event | None = None  # set by `refresh`, to wake `confirm`
         self._guard_deadline = -inf  # shared by all guards
+        self._silence_noted_at = -inf
         self.state: AsyncValue[SessionState] = AsyncValue(core.state)
         self.server = ""
         """The connected server as ``host:port``, or "" without a connection."""
@@ -368,6 +372,16 @@ class LiveSession:
             self._queried_until = trio.current_time() + self.timeout
             self._request_checks()
         return self._core.lease.valid_until
+
+    def is_responsive(self) -> bool:
+        """Whether a brief wait for a reply is worthwhile: the client is connected, and the server has sent
+        something since the last `note_silence`."""
+        is_connected = self.state.value is SessionState.CONNECTED
+        return is_connected and self._core.lease.received_at >= self._silence_noted_at
+
+    def note_silence(self) -> None:
+        """Record that a wait for a reply has timed out, so that several brief waits do not add up."""
+        self._silence_noted_at = trio.current_time()
 
     def is_confirmed(self) -> bool:
         """Whether a recent reply shows that the session is alive, so that `confirm` need not wait."""

@@ -5,12 +5,13 @@ A recipe obtains the znode, usually from `contender_queue`, and runs the user's 
 - The block runs in the session's *guard*: a cancel scope whose deadline is extended only while the session is
   certain to be alive. There is no nursery around the block, so its exceptions propagate unchanged.
 - The block never starts with a grant that is already lost. The loss is raised instead.
+- If no recent reply shows that the session is alive, the client checks that first, within the call's timeout.
 - Deleting the znode ends the grant, because another client may acquire it immediately.
 - The loss of a grant is logged once, when it happens, and is raised without an exception group. The block's
   own exception takes precedence and gets a note. A cancellation from outside propagates unchanged.
-- Releasing never waits for a connection. A connected client makes one short, shielded attempt. The client's
-  *janitor* then retries in the background if needed. If the server denies the delete, the block raises
-  `NoAuth`, because the znode still excludes everyone else.
+- Releasing never waits for a connection, or for a server that is known to be silent. Otherwise the client
+  makes one short, shielded attempt. Its *janitor* then retries in the background if needed. If the server
+  denies the delete, the block raises `NoAuth`, because the znode still excludes everyone else.
 - Only the `Grant` object records what is held, and it is not valid after the block.
 
 All tasks of a client share its session, so a znode's owner does not identify the task that created it. If a
@@ -37,7 +38,7 @@ from uuid import uuid4
 
 import trio
 
-from coord import Client, CoordError, Guard, Loss, NoAuth, NoNode, SessionExpired, SessionState
+from coord import Client, CoordError, Guard, Loss, NoAuth, NoNode, SessionExpired
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.observer import Acquisition
 from coord.internal.proxy_markers import internal_members
@@ -45,6 +46,7 @@ from coord.internal.tasks import background_task, leaf_exceptions
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
 from coord.recipes.base.nested_guard import NestedGuard
+from coord.recipes.base.timeouts import NO_LIMIT, WaitLimit
 from coord.recipes.errors import GrantLost
 from coord.wire.records import in_hex
 
@@ -282,6 +284,16 @@ async def confirmed_guard(client: Client, policy: Loss) -> AbstractContextManage
     return client.session.guard(policy) if is_confirmed else _lost_guard(client, policy)
 
 
+async def _confirm_within(
+    limit: WaitLimit, client: Client, policy: Loss, what: str
+) -> AbstractContextManager[Guard]:
+    """Like `confirmed_guard`, but raise the error of `limit` if the confirmation takes too long."""
+    if policy is Loss.EXPIRED or client.session.is_confirmed():
+        return client.session.guard(policy)
+    async with limit.enforce_after_wait(client, what, "was not granted"):
+        return await confirmed_guard(client, policy)
+
+
 @contextmanager
 def _lost_guard(client: Client, policy: Loss) -> Iterator[Guard]:
     with client.session.guard(policy) as guard:
@@ -301,8 +313,9 @@ async def hold_grant(
     at_most: float = inf,
     backing_znodes: Sequence[OwnZnode] = (),
     release: Callable[[], Awaitable[object]] | None = None,
+    limit: WaitLimit = NO_LIMIT,
 ) -> AsyncIterator[Grant]:
-    """Hold a grant during the block, and release it afterwards.
+    """Hold a grant during the block, and release it afterwards. `limit` also applies to the session check.
 
     A loss raises `error` if `raise_loss` is true or the block has not begun. The grant is also lost if one of
     `backing_znodes` is deleted, and after `at_most` seconds, soon after which the znode is deleted even if
@@ -314,7 +327,7 @@ async def hold_grant(
     own_release = release or (lambda: _release_unless_given_up(client, own_znode, grant))
     try:
         async with _overdue_timer(client, deadline, own_release):
-            with await confirmed_guard(client, policy) as guard:
+            with await _confirm_within(limit, client, policy, what) as guard:
                 grant = Grant(client, own_znode, guard, error, what)
                 if at_most < inf:
                     guard.end_at(deadline, f"it reached its maximum hold time of {at_most:g} seconds")
@@ -333,8 +346,7 @@ async def hold_grant(
         if grant is not None:
             grant.end()
         if isinstance(refused := await own_release(), NoAuth):
-            session = in_hex(own_znode.session_id)
-            logger.error("%s stays held until session %s ends: %s", what, session, refused)
+            _log_refused_release(what, own_znode, refused)
     if grant.lost and raise_loss:
         raise grant.loss() from cause
     if isinstance(refused, NoAuth):
@@ -355,6 +367,10 @@ def _overdue_timer(
         await release()
 
     return nullcontext() if deadline == inf else background_task(release_overdue)
+
+
+def _log_refused_release(what: str, own_znode: OwnZnode, refusal: NoAuth) -> None:
+    logger.error("%s stays held until session %s ends: %s", what, in_hex(own_znode.session_id), refusal)
 
 
 def _check_exiting_task(task: trio.lowlevel.Task, what: str) -> None:
@@ -385,14 +401,14 @@ async def release_znode(
 ) -> NoAuth | None:
     """Delete our znode and `other_paths`. If the server does not reply within `seconds`, the janitor retries.
 
-    This never raises, cannot be cancelled, and returns at once if there is no connection. If the server
-    denies the delete, this returns `NoAuth`, and the znodes stay until the session ends.
+    This never raises, cannot be cancelled, and returns at once unless the server is responsive. If the
+    server denies the delete, this returns `NoAuth`, and the znodes stay until the session ends.
     """
     if client.session.id != own_znode.session_id:
         return None  # the server deletes the znodes of an ended session
     paths = (own_znode.path, *other_paths)
-    if client.session.state.value is SessionState.CONNECTED:
-        with trio.move_on_after(seconds, shield=True):
+    if client.session.is_responsive():
+        with trio.move_on_after(seconds, shield=True) as wait:
             try:
                 if other_paths:  # permits, whose names no other client uses
                     async with client.transaction() as transaction:
@@ -410,6 +426,8 @@ async def release_znode(
                 return refusal
             except CoordError:
                 pass
+        if wait.cancelled_caught:
+            client.session.note_silence()
     for path in paths:
         client.janitor.delete(path, mark=own_znode.attempt_id)
     return None
@@ -424,8 +442,8 @@ async def release_shared_name(client: Client, path: str, attempt_id: bytes = b""
     """Like `release_znode`, for a name that other clients also use. The znode is deleted only if our session
     owns it and its data contains `attempt_id`. This also works if the reply to the create was never read."""
     session_id = client.session.id
-    if client.session.state.value is SessionState.CONNECTED:
-        with trio.move_on_after(RELEASE_SECONDS, shield=True):
+    if client.session.is_responsive():
+        with trio.move_on_after(RELEASE_SECONDS, shield=True) as wait:
             try:
                 # A linearizable read: the connected server may not have seen the create yet.
                 stat = await client.exists(path, linearizable=True)
@@ -437,4 +455,6 @@ async def release_shared_name(client: Client, path: str, attempt_id: bytes = b""
                 return
             except CoordError:
                 pass
+        if wait.cancelled_caught:
+            client.session.note_silence()
     client.janitor.delete(path, mark=attempt_id)

@@ -22,9 +22,6 @@ from coord import Client
 from coord.recipes.base.run_dict import RunDict
 from coord.recipes.base.timeouts import Describe, WaitLimit
 
-MARGIN_SECONDS_MAX: Final = 0.25
-"""The longest extension of a deadline, and how recent a grant must be for a timeout to show overload. The
-margin of a call is also at most half of its timeout."""
 _MEAN_FRACTION: Final = 0.2  # the mean extension, as a fraction of the margin
 _FAILURE: Final = "was not granted"
 
@@ -32,7 +29,8 @@ _FAILURE: Final = "was not granted"
 class _TimedWait:
     def __init__(self, limit: WaitLimit) -> None:
         self.scope = trio.CancelScope(deadline=limit.deadline)
-        self.margin = min(MARGIN_SECONDS_MAX, limit.timeout / 2)
+        self.margin = limit.margin
+        """The longest extension, and how recent a grant must be for a timeout to show overload."""
         self.is_extended = False
 
     def extend(self) -> None:

@@ -7,6 +7,8 @@ A recipe turns the two arguments into a `WaitLimit`, and never interprets them i
   timeout, but not for other participants. They differ only in their errors. With a timeout of 0, every
   failure is a `trio.TooSlowError`. With ``wait=False``, it is `trio.WouldBlock` or `ConnectionLost`.
 - A positive timeout is a deadline. Once it has passed, nested calls fail; they do not make an attempt.
+- The limit applies until the user's block begins. Afterwards, a call that has failed may wait briefly for the
+  server, to explain its error or to clean up. If one such wait times out, the others are skipped.
 
 A typical error is "/jobs was not granted within 5 s: held by session …".
 """
@@ -23,7 +25,7 @@ from contextlib import (
     contextmanager,
     nullcontext,
 )
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Self, TypeVar
 
 import trio
@@ -41,6 +43,9 @@ LONG_WAIT_SECONDS: Final = 60.0
 
 REASON_SECONDS: Final = 0.5
 """How long a timeout error may be delayed to look up its reason, such as the current holder."""
+
+MARGIN_SECONDS_MAX: Final = 0.25
+"""The usual `WaitLimit.margin`, which is also at most half of the timeout."""
 
 Describe = Callable[[], Awaitable[str]]
 """Returns a part of a message. It may ask the server."""
@@ -107,6 +112,10 @@ class WaitLimit:
     """The trio time at which a positive timeout expires, or `math.inf`."""
     busy_error: type[Exception]
     """What an attempt raises if the resource is not free."""
+    began: float
+    """The trio time at which the call began. An attempt ends one session timeout later."""
+    margin: float = 0.0
+    """How many seconds beyond `deadline` the call may use to complete a handover."""
 
     @classmethod
     def start(cls, timeout: Duration | None, *, wait: bool = True) -> WaitLimit:
@@ -114,13 +123,17 @@ class WaitLimit:
         if isinstance(timeout, _SharedTimeout):
             return timeout.limit
         seconds = checked_timeout(timeout)
+        now = trio.current_time()
         if seconds == 0:
-            return cls(False, seconds, math.inf, trio.TooSlowError)
-        return cls(wait, seconds, trio.current_time() + seconds, trio.WouldBlock)
+            return cls(False, seconds, math.inf, trio.TooSlowError, now)
+        return cls(wait, seconds, now + seconds, trio.WouldBlock, now, min(MARGIN_SECONDS_MAX, seconds / 2))
 
     @property
     def is_bounded(self) -> bool:
         return not self.wait or self.deadline < math.inf
+
+    def with_margin(self, seconds: float) -> WaitLimit:
+        return self if self.deadline == math.inf else replace(self, margin=seconds)
 
     def as_timeout(self) -> float:
         """Return a `timeout` argument that makes a nested call share this limit."""
@@ -146,15 +159,28 @@ class WaitLimit:
             return nullcontext()
         return self._explain(zk, f"{path} {failure}", reason, self._bound(zk, path, grace, contention))
 
+    def enforce_after_wait(self, zk: Client, path: str, failure: str) -> AbstractAsyncContextManager[None]:
+        """Like `enforce`, for the requests that follow a successful wait. They get `margin` additional
+        seconds, so that a call whose turn comes just before its deadline does not waste it."""
+
+        async def blame_server() -> str:
+            return _report_silence(zk)
+
+        return self.enforce(zk, path, failure, reason=blame_server, grace=self.margin)
+
     @contextmanager
     def _bound(self, zk: Client, path: str, grace: float, contention: float) -> Iterator[None]:
         with trio.fail_at(self.deadline + grace):
-            with trio.CancelScope() if self.wait else one_attempt(zk.session.timeout, contention) as scope:
+            with trio.CancelScope() if self.wait else self._attempt(zk, contention) as scope:
                 yield
         if scope.cancelled_caught and self.timeout == 0:
             raise trio.TooSlowError
         if scope.cancelled_caught:
             raise ConnectionLost("no server has answered in time", path=path, operation="acquire")
+
+    def _attempt(self, zk: Client, contention: float) -> AbstractContextManager[trio.CancelScope]:
+        remaining = self.began + zk.session.timeout - trio.current_time()
+        return one_attempt(max(0, remaining), contention)
 
     @asynccontextmanager
     async def _explain(
@@ -171,6 +197,9 @@ class WaitLimit:
             if isinstance(busy, self.busy_error):
                 raise
             raise self.busy_error(*busy.args) from None
+
+
+NO_LIMIT: Final = WaitLimit(True, math.inf, math.inf, trio.WouldBlock, -math.inf)
 
 
 class _SharedTimeout(float):
@@ -190,6 +219,13 @@ async def _timeout_reason(zk: Client, reason: Describe | None) -> str:
         return f"{zk.session.server} has no quorum"
     if zk.session.state.value is not SessionState.CONNECTED:
         return f"no connection to {zk.session.outage or zk.hosts}"
-    with trio.move_on_after(REASON_SECONDS):
-        return "" if reason is None else await _try_describe(reason)
+    if zk.session.is_responsive():
+        with trio.move_on_after(REASON_SECONDS):
+            return "" if reason is None else await _try_describe(reason)
+    return _report_silence(zk)
+
+
+def _report_silence(zk: Client) -> str:
+    """Record that the server has not replied in time, and return that as the reason for a timeout."""
+    zk.session.note_silence()
     return f"{zk.session.server} does not answer"

@@ -26,7 +26,7 @@ import logging
 import random
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from datetime import date
 from functools import partial
@@ -140,7 +140,7 @@ class Once:
         """Return the block in which to run the job. It yields a grant, or None if this turn is already done.
 
         `name` identifies the turn, for example by its date. `timeout` (in seconds; 0 for one attempt; None or
-        -1 for no limit) bounds the wait for other workers, and raises `trio.TooSlowError`. If `wait` is
+        -1 for no limit) bounds the wait, not the block, and raises `trio.TooSlowError`. If `wait` is
         false, the block also yields None if another worker is running this turn, and raises `trio.WouldBlock`
         if the job is busy with a different turn.
 
@@ -154,7 +154,8 @@ class Once:
         async with AsyncExitStack() as stack:
             grant = await self._enter(stack, turn_key(name), limit)
             if grant is not None:
-                turn = await self._records.pending(grant, name, requested_at)
+                async with self._limit_reads(limit):
+                    turn = await self._records.pending(grant, name, requested_at)
             if grant is not None and turn is not None:
                 grant.ensure()
                 with delayed_exit:
@@ -205,7 +206,9 @@ class Once:
                 grant = await self._try_lock(stack, key, limit)
             if grant is None or not self._parallel:
                 return grant
-            if (other := await self._rival_znode(grant, key)) is None:
+            async with self._limit_reads(limit):
+                other = await self._rival_znode(grant, key)
+            if other is None:
                 return grant
             await stack.aclose()
             if limit.timeout == 0:
@@ -215,6 +218,10 @@ class Once:
             failure = "did not finish the same turn on another worker"
             async with limit.enforce(self._zk, self.path, failure, reason=partial(self._held_by, other)):
                 await self._wait_until_deleted(other)
+
+    def _limit_reads(self, limit: WaitLimit) -> AbstractAsyncContextManager[None]:
+        """Apply `limit` to requests that the worker makes with the lock, before its block begins."""
+        return limit.enforce_after_wait(self._zk, self.path, "was not granted")
 
     async def _held_by(self, znode: str) -> str:
         """Describe the parallel worker with this lock znode, for a message."""
@@ -244,6 +251,7 @@ class Once:
             if seconds > 0:
                 with suppress(trio.TooSlowError):
                     return await self._acquire(stack, key, WaitLimit.start(seconds))
+                limit = replace(limit, began=limit.began + seconds)  # that was not a wait for the server
 
     def _busy_message(self, *, is_same_turn: bool) -> str:
         if is_same_turn:

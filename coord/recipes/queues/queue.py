@@ -89,7 +89,7 @@ logger = logging.getLogger("recipes")
 SIZE_SAMPLE: Final = 100
 """If this many first children are all entries, `size` assumes that the others are entries, too."""
 CLAIM_SECONDS: Final = 1.0
-"""How long after its timeout `take` may still finish the requests that claim an available item."""
+"""How long after its timeout `take` may still finish the requests that claim an item, or refund it."""
 LAYOUT_SECONDS: Final = 1.0
 """A busy queue looks for items of the other layout this often."""
 
@@ -308,6 +308,7 @@ class Queue:
             policy=self._policy,
             backing_znodes=[claim.lock],
             release=release,
+            limit=limit.with_margin(grace),
         ) as grant:
             item = Item(self._zk, self._layout, claim, grant, self._dead_letters)
             delayed_exit = DelayedExit()
@@ -358,10 +359,13 @@ class Queue:
                     if len(ready) > 1:
                         consumer.close()  # there is more work, so let the next idle consumer watch
                     with self._front.choose(ready) as name:
-                        if claim := await self._read_and_claim(name, taken, ignore_delay=ignore_delay):
+                        claim = await self._read_and_claim(name, taken, deadline, ignore_delay=ignore_delay)
+                        if claim is not None:
                             return claim
 
-    async def _read_and_claim(self, name: str, taken: str, *, ignore_delay: bool) -> ItemClaim | None:
+    async def _read_and_claim(
+        self, name: str, taken: str, deadline: float, *, ignore_delay: bool
+    ) -> ItemClaim | None:
         """Returns None if the item has to be skipped, or if another consumer was faster."""
         if name.partition("-")[0] != self._layout.prefix(None).partition("-")[0]:
             raise self._conflict(name)  # such as an item of kazoo's Queue, which has no locks
@@ -370,7 +374,7 @@ class Queue:
             count_conflict(child_path(self._layout.entries, name))
         elif await self._should_skip(name, *node, ignore_delay=ignore_delay):
             return None
-        claim = None if node is None else await self._claim(name, taken, *node)
+        claim = None if node is None else await self._claim(name, taken, *node, deadline)
         self._front.note_race(won=claim is not None)
         return claim
 
@@ -432,7 +436,9 @@ class Queue:
             except NoNode:
                 await self._make_parents()
 
-    async def _claim(self, name: str, taken: str, raw: bytes, stat: Stat) -> ItemClaim | None:
+    async def _claim(
+        self, name: str, taken: str, raw: bytes, stat: Stat, deadline: float
+    ) -> ItemClaim | None:
         """Claim the entry that was read. Returns None if another consumer was faster."""
         attempt_id, path = uuid4().hex.encode(), child_path(taken, name)
         try:
@@ -441,7 +447,7 @@ class Queue:
             except (NoAuth, RequestTooLarge):
                 return await self._create_lock(name, Node(raw, stat), path, attempt_id, counted=False)
         except BaseException:
-            await self._refund(name, stat.version, path, attempt_id)
+            await self._refund(name, stat.version, path, attempt_id, deadline + CLAIM_SECONDS)
             raise
 
     async def _create_lock(
@@ -477,9 +483,12 @@ class Queue:
                 return OwnZnode(path, stat.czxid, stat.ephemeral_owner, attempt_id)
         return None  # it is missing, or belongs to another consumer or an earlier session
 
-    async def _refund(self, name: str, version: int, path: str, attempt_id: bytes | None) -> None:
+    async def _refund(
+        self, name: str, version: int, path: str, attempt_id: bytes | None, wait_until: float = math.inf
+    ) -> None:
         """Undo the claim of an entry at `version`, if it was applied, because its block will not begin. The
-        client's janitor (its background cleanup task) does this, so an outage only delays the refund."""
+        client's janitor (its background cleanup task) does this, so an outage only delays the refund. This
+        method waits for the janitor briefly, and not beyond the time `wait_until`."""
 
         async def undo() -> None:
             if await self._find_lock(path, attempt_id):
@@ -494,8 +503,8 @@ class Queue:
                     self._zk.janitor.delete(path, mark=attempt_id)
 
         self._zk.janitor.defer(path, undo)
-        if self._is_connected:  # the program may close its client next
-            with trio.move_on_after(RELEASE_SECONDS, shield=True):
+        if self._zk.session.is_responsive():  # the program may close its client next
+            with trio.move_on_at(min(wait_until, trio.current_time() + RELEASE_SECONDS), shield=True):
                 await self._zk.janitor.idle()
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 import sys
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
@@ -132,13 +132,27 @@ class Claim:
             del _claims[self._owner, self._where]
 
     @property
+    def _has_ended(self) -> bool:
+        return self not in _claims.get((self._owner, self._where), ())
+
+    @property
     def is_unbound(self) -> bool:
         """Whether its grant was acquired outside a `with` block, so that any thread may release it."""
         return self.grant is not None and self.grant.unbound
 
-    def conflict(self, held: Claim) -> str:
+    @property
+    def has_lapsed(self) -> bool:
+        """Whether its grant was lost or given up, although its block has not ended."""
+        return self.grant is not None and (self.grant.lost or self.grant.given_up)
+
+    @property
+    def valid_enclosing(self) -> list[Claim]:
+        """The `enclosing` claims whose grants are still held."""
+        return [held for held in self.enclosing if held.grant and not (held.has_lapsed or held._has_ended)]
+
+    def conflict(self, held: Claim, advice: str = "") -> str:
         """Return the error message for requesting this claim inside the block of `held`."""
-        advice = _ADVICE.get((held.kind, self.kind), "")
+        advice = advice or _ADVICE.get((held.kind, self.kind), "")
         return f"this task already holds or is waiting for {held.recipe!r}{advice}"
 
     def may_wait_forever(self, is_bounded: bool) -> bool:
@@ -148,22 +162,29 @@ class Claim:
         clients = [claim.zk for claim in (self, *self.enclosing)]
         return not has_deadline(clients, _claimed_grants())
 
+    def is_known_to_wait_forever(self, is_bounded: bool) -> bool:
+        """Like `may_wait_forever`, but false for an asyncio task, whose deadlines are not visible."""
+        is_asyncio = isinstance(self._owner, Caller) and not isinstance(self._owner.runner, threading.Thread)
+        return not is_asyncio and self.may_wait_forever(is_bounded)
+
+    def report_deadlock(self, blocking: Sequence[Claim], waits_forever: bool, advice: str = "") -> None:
+        """Raise RuntimeError because the caller's own claims `blocking` keep this one from being granted. If
+        a deadline or another thread may end the wait, only log a warning."""
+        path, why = getattr(self.recipe, "path", self._where), self.conflict(blocking[0], advice)
+        is_stuck = not any(held.is_unbound for held in blocking)
+        if is_stuck and waits_forever:
+            raise RuntimeError(why)
+        if is_stuck:
+            warn(logger, "%s will never be granted: %s", path, why)
+        elif path not in (warned := _warned.setdefault(self.zk, set())):
+            warned.add(path)
+            warn(logger, "%s will never be granted unless another thread releases it: %s", path, why)
+
     def check_deadlock(self, is_bounded: bool, limit: int = 1) -> None:
-        """Raise RuntimeError if the task would wait for itself forever. If a deadline or another thread may
-        end the wait, only log a warning. `limit` is the total number of permits."""
+        """Call `report_deadlock` if the task would wait for itself. `limit` is the number of permits."""
         owner = self._owner
         if self.enclosing and (blocking := self._blocking(self.enclosing, limit)):
-            # An asyncio task may have a deadline that is not visible here.
-            is_asyncio = isinstance(owner, Caller) and not isinstance(owner.runner, threading.Thread)
-            is_stuck = not any(held.is_unbound for held in blocking)
-            if is_stuck and not is_asyncio and self.may_wait_forever(is_bounded):
-                raise RuntimeError(self.conflict(blocking[0]))
-            path, why = getattr(self.recipe, "path", self._where), self.conflict(blocking[0])
-            if is_stuck:
-                warn(logger, "%s will never be granted: %s", path, why)
-            elif path not in (warned := _warned.setdefault(self.zk, set())):
-                warned.add(path)
-                warn(logger, "%s will never be granted unless another thread releases it: %s", path, why)
+            self.report_deadlock(blocking, self.is_known_to_wait_forever(is_bounded))
         if isinstance(owner, Caller) and owner.blocks_loop and self.may_wait_forever(is_bounded):
             same_loop = [
                 claim
@@ -180,7 +201,7 @@ class Claim:
 
     def _blocking(self, claims: Iterable[Claim], limit: int) -> list[Claim]:
         """Return the `claims` that this one has to wait for. The list is empty if enough permits remain."""
-        valid = [held for held in claims if not (held.grant and (held.grant.lost or held.grant.given_up))]
+        valid = [held for held in claims if not held.has_lapsed]
         blocking = [held for held in valid if held is not self and blocks(held.kind, self.kind)]
         return blocking if sum(held.permits for held in blocking) + self.permits > limit else []
 

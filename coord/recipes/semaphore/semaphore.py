@@ -7,6 +7,7 @@ Clients wait in a `ContenderQueue`, like those of a lock, and the head of the qu
   not changed. No permit is therefore issued beyond the stored limit, and nobody is overtaken.
 - Several permits are acquired together or not at all. A client that waits for many delays those behind it. A
   head that wants more than the limit raises an error, because it would block the queue.
+- A task that holds permits may ask for more. `demand` detects if it then blocks a waiter ahead of it.
 - An attempt that may not wait still passes through the queue, within the limits of `queue_wait`.
 - If the reply to the transaction is lost, the client looks for the GUIDs of its permits, and accepts only
   those that its current session owns.
@@ -61,6 +62,7 @@ from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import LayoutConflict, PermitLost, SemaphoreMismatch
 from coord.recipes.lock import DEFAULT_TIMEOUT, OnLoss, QueuedRecipe, check_options
 from coord.recipes.semaphore.declared_limit import DeclaredLimit
+from coord.recipes.semaphore.demand import DemandQueue
 from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths, whole_number
 from coord.recipes.semaphore.queue_wait import QueueWait
 
@@ -114,6 +116,7 @@ class Semaphore(QueuedRecipe):
         super().__init__(zk, path, data, policy, queue)
         self._set_default_timeout(timeout)
         self._layout = layout
+        self._strict = strict
         if limit is None and self._paths.limit is None:
             raise ValueError(f"limit is required because the layout {layout.name} does not store one")
         if limit is not None and self._paths.limit is not None:
@@ -144,7 +147,8 @@ class Semaphore(QueuedRecipe):
 
         Raises `SemaphoreMismatch` if the stored limit is not the given one, ValueError for more permits than
         the limit (also if it is lowered meanwhile), `LayoutConflict` for holders or contenders of another
-        layout, and RuntimeError if the task's own permits would make it wait forever.
+        layout, and RuntimeError if the task's own permits would make it wait forever: if too few
+        others exist, or if an earlier waiter cannot be served without them.
         """
         check_permits_not_false(permits)
         permits = whole_number(permits, "permits", self.path)
@@ -160,9 +164,12 @@ class Semaphore(QueuedRecipe):
                 with Retry():
                     await self._check_before_queueing(claim, wait_limit)
                     break
+            queue = self._queue
             if not wait_limit.wait:
-                long_wait = QueueWait(self._zk, self.path, self._queue, partial(self._check_free, permits))
-            return await self._queue.serve_at_front(
+                long_wait = QueueWait(self._zk, self.path, queue, partial(self._check_free, permits))
+            elif permits > 1 or claim.enclosing:
+                queue = self._demand_queue(claim, wait_limit)
+            return await queue.serve_at_front(
                 data,
                 lambda znode: self._take_permits(znode, permits, data, wait_limit.wait, long_wait),
                 True,
@@ -315,6 +322,21 @@ class Semaphore(QueuedRecipe):
             self._refuse_too_many(claim.permits, max(limit.value, 1))
         if self._limit:  # a limit of 0 only pauses the semaphore
             claim.check_deadlock(wait_limit.is_bounded, self._limit)
+
+    def _demand_queue(self, claim: Claim, wait_limit: WaitLimit) -> DemandQueue:
+        async def read_limit(watch: Watch) -> int:
+            return (await self._current_limit(watch)).value
+
+        return DemandQueue(
+            self._zk,
+            self._paths.queue,
+            self._layout,
+            claim,
+            read_limit,
+            is_bounded=wait_limit.is_bounded,
+            strict=self._strict,
+            acl=self._acl,
+        )
 
     async def _check_free(self, permits: int) -> None:
         """Raise `trio.WouldBlock` unless `permits` permits are free."""

@@ -230,15 +230,25 @@ class Lock(QueuedRecipe):
             held.ensure()
             return nullcontext(held)
         for other in claim.enclosing:
-            if other.recipe in self._siblings and claim.may_wait_forever(limit.is_bounded):
+            if self._excludes(other) and claim.may_wait_forever(limit.is_bounded):
                 raise RuntimeError(claim.conflict(other))
         if limit.wait:
             claim.check_deadlock(limit.is_bounded)
 
         async def take(long_wait: LongWait) -> list[OwnZnode]:
+            if claim.enclosing and (nested := await self._join_enclosing(claim, data)) is not None:
+                return [nested]
             return [await self._queue.reach_front(data, wait=limit.wait, long_wait=long_wait)]
 
         return self._hold(claim, take, limit, on_loss, hold_at_most)
+
+    def _excludes(self, enclosing: Claim) -> bool:
+        """Whether `enclosing` belongs to this object or its sibling, and keeps the task from entering it."""
+        return enclosing.recipe in self._siblings
+
+    async def _join_enclosing(self, _claim: Claim, _data: bytes) -> OwnZnode | None:
+        """Return a znode that holds the lock together with an enclosing block, or None to join the queue."""
+        return None
 
     def _enclosing_grant(self, claim: Claim) -> Grant | None:
         held = [other for other in claim.enclosing if other.grant is not None and other.kind is self._kind]

@@ -72,7 +72,8 @@ class ContenderQueue:
         timeout: Duration | None = None,
     ) -> AbstractAsyncContextManager[Grant]:
         """Join the queue with `data`, and run the block at its front. `shared` contenders do not wait for
-        each other. The other options and the errors, including `LockLost`, are those of `Lock.acquire`."""
+        each other, and can be nested like read locks. The other options and the errors, including `LockLost`,
+        are those of `Lock.acquire`."""
         side = self._lock.read if shared else self._lock.write
         return side.acquire(data=data, wait=wait, timeout=timeout)
 

@@ -2,6 +2,9 @@
 
 - A reader waits only for the nearest writer ahead of it, so readers that wait for the same writer start
   together. A writer waits for its nearest predecessor of either kind.
+- A task that holds the read lock gets it again without waiting, because a writer in between would wait for
+  the task itself. The nested block has its own znode with the outer block's sequence number. Either znode
+  excludes writers, so the blocks can end, or lose their grants, in any order.
 - `downgrade` turns a writer into a reader without admitting another writer. One transaction replaces the
   writer's znode by a reader's znode with the same sequence number.
 - A reader cannot upgrade, because two that tried would deadlock. A task that tries without a time limit gets
@@ -27,12 +30,12 @@ from math import inf
 from typing import Any, Final
 from uuid import uuid4
 
-from coord import ACL, Client, Loss, NodeExists, NoNode, SessionExpired
+from coord import ACL, Client, Loss, NoAuth, NodeExists, NoNode, SessionExpired
 from coord.internal.proxy_markers import returns_grant
 from coord.internal.retry import Retry
 from coord.internal.values import Duration
 from coord.recipes.base.acquire import acquire_method
-from coord.recipes.base.contender_names import KAZOO, Kind, Layout, downgraded_name
+from coord.recipes.base.contender_names import KAZOO, Kind, Layout, downgraded_name, nested_reader_name
 from coord.recipes.base.contender_queue import Contender
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.reentrancy import Claim
@@ -46,6 +49,42 @@ class ReadLock(Lock):
     _what = "read lock"
     _observed_name = "Reading"  # the metrics label
     _kind = Kind.READ
+
+    def _excludes(self, enclosing: Claim) -> bool:
+        is_downgraded = enclosing.grant is not None and enclosing.grant.given_up
+        return enclosing.kind is not Kind.READ and not is_downgraded and super()._excludes(enclosing)
+
+    async def _join_enclosing(self, claim: Claim, data: bytes) -> OwnZnode | None:
+        # A lost grant counts, too: writers wait for its znode for as long as that exists.
+        grants = [outer.grant for outer in claim.enclosing if outer.kind is Kind.READ and outer.grant]
+        for grant in reversed(grants):
+            if (znode := await self._create_beside(grant, data)) is not None:
+                return znode
+        return None
+
+    async def _create_beside(self, outer: Grant, data: bytes) -> OwnZnode | None:
+        """Create a reader's znode in the position of `outer`. Returns None if the znode of `outer` is gone,
+        has another layout, or cannot be read by this client."""
+        zk, queue = self._zk, self._queue
+        outer_name = outer.path.rpartition("/")[2]  # its client may have another chroot
+        while (name := nested_reader_name(queue._layout, uuid4(), outer_name)) is not None:
+            path = f"{queue.path}/{name}"
+            transaction = zk.transaction()
+            transaction.check(f"{queue.path}/{outer_name}")
+            transaction.create(path, data, ephemeral=True, acl=queue._acl, with_stat=True)
+            try:
+                with Retry():
+                    await transaction.commit()
+                    if (stat := transaction.stats.get(path) or await zk.exists(path)) is not None:
+                        # The znode is newer than those of waiting writers, whose tokens must be higher.
+                        return OwnZnode(path, stat.czxid, stat.ephemeral_owner, token=outer.token)
+            except BaseException as error:
+                zk.janitor.delete(path)
+                if isinstance(error, (NoNode, NoAuth)):
+                    return None
+                raise
+            zk.janitor.delete(path)  # the reply was lost, so it may exist
+        return None
 
 
 class WriteLock(Lock):
@@ -61,6 +100,9 @@ class ReadWriteLock:
 
     `read` and `write` are used like a `Lock`. The layout is kazoo's (ReadLock and WriteLock) or Curator's
     (InterProcessReadWriteLock).
+
+    A task that holds `read` can enter it again, also through another object, without waiting for writers.
+    The nested grant has the same token. Writers are excluded until the last of the blocks has ended.
     """
 
     def __init__(

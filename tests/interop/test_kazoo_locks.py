@@ -21,7 +21,7 @@ from recipes import Election, Grant, Lock, ReadWriteLock, Semaphore, SemaphoreMi
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import ServerProcess
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
-from tests.unit.recipes.contenders import until_waiting
+from tests.unit.recipes.contenders import outlast_outer_reader, until_waiting
 
 ROUNDS = 8
 
@@ -125,6 +125,18 @@ async def test_a_writer_of_kazoo_waits_for_our_downgraded_reader(hosts: str, pat
                 await until_waiting(zk, path, 2)
                 assert order == ["reader"]
         await until_gone_by("writer")
+
+
+async def test_a_writer_of_kazoo_waits_for_our_nested_reader(hosts: str, path: str, zk: Client) -> None:
+    wrote = threading.Event()
+
+    def write() -> None:
+        with kazoo_client(hosts) as client, client.WriteLock(path):
+            wrote.set()
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(outlast_outer_reader, ReadWriteLock(zk, path), wrote.is_set)
+        await trio.to_thread.run_sync(write)
 
 
 async def test_one_order_of_readers_and_writers(hosts: str, path: str, zk: Client) -> None:

@@ -258,3 +258,13 @@ def downgraded_name(layout: Layout, guid: UUID, writer: str) -> str:
     contender = parse_contender(writer)
     assert contender is not None
     return f"{layout.prefix(guid, Kind.READ)}{contender.sequence:010d}"
+
+
+def nested_reader_name(layout: Layout, guid: UUID, outer: str) -> str | None:
+    """Return the name of a reader in the position of the reader `outer`, or None if their families differ."""
+    contender = parse_contender(outer)
+    if contender is None or contender.family != layout.family(Kind.READ):
+        return None
+    # Apache ZooKeeper repeats its highest number. A waiting writer with that number would count as older.
+    sequence = min(contender.sequence, 2**31 - 2)
+    return f"{layout.prefix(guid, Kind.READ)}{sequence:010d}"

@@ -78,13 +78,20 @@ from coord.recipes.once.layout import (
     turn_key,
     turn_name,
 )
-from coord.recipes.read_write_lock import ReadWriteLock
 
 logger = logging.getLogger("recipes")
 
 T = TypeVar("T")
 
 REMEMBERED_SECONDS: Final = 90 * 24 * 3600.0
+
+
+class _ParallelLock(Lock):
+    """A read lock whose nested blocks join the end of the queue. The first reader of a turn runs it, so a
+    nested block in the outer block's position would pass a worker that is already running that turn."""
+
+    _what = "read lock"
+    _kind = Kind.READ
 
 
 class Once:
@@ -268,13 +275,10 @@ class Once:
 
     def _lock(self, key: str) -> Lock:
         layout = replace(KAZOO, head=f"{key}-")
-        policy = self._policy
-        acl = self._acl
-        if self._parallel:
-            return ReadWriteLock(
-                self._zk, self._lock_path, self._data, layout=layout, policy=policy, acl=acl
-            ).read
-        return Lock(self._zk, self._lock_path, self._data, layout=layout, policy=policy, acl=acl)
+        lock_class = _ParallelLock if self._parallel else Lock
+        return lock_class(
+            self._zk, self._lock_path, self._data, layout=layout, policy=self._policy, acl=self._acl
+        )
 
     async def _keys_of_holders(self) -> set[str]:
         """Return the keys of the turns for which workers hold the lock."""

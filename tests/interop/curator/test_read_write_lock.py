@@ -10,6 +10,7 @@ import trio
 from coord import Client
 from recipes import CURATOR, ReadWriteLock
 from tests.interop.curator.driver import Curator, CuratorClient, Mutex, needs_curator, until_waiting
+from tests.unit.recipes.contenders import outlast_outer_reader
 
 pytestmark = needs_curator
 
@@ -150,6 +151,16 @@ async def test_our_writer_becomes_a_reader(zk: Client, java: CuratorClient) -> N
             reading.ensure()
             assert not wrote.is_set()
     assert wrote.is_set()
+
+
+async def test_their_writer_waits_for_our_nested_reader(zk: Client, java: CuratorClient) -> None:
+    _, writes = await java.read_write(PATH)
+    wrote = trio.Event()
+    async with trio.open_nursery() as nursery:
+        await nursery.start(outlast_outer_reader, ours(zk), wrote.is_set)
+        assert await writes.acquire() is not None
+        wrote.set()
+    await writes.release()
 
 
 async def test_a_downgrade_before_a_writer_that_waits(zk: Client, java: CuratorClient) -> None:

@@ -81,6 +81,17 @@ async def read_write_lock(zk: Client, number: int, section: CriticalSection) -> 
                 await zk.exists("/")
 
 
+async def nested_readers(zk: Client, number: int, section: CriticalSection) -> None:
+    """The second contender writes, and the others read twice."""
+    both = ReadWriteLock(zk, PATH)
+    if number == 1:
+        await read_write_lock(zk, number, section)
+        return
+    async with both.read, both.read:
+        with section.entered("reader", {"reader": 2}):
+            await zk.exists("/")
+
+
 async def semaphore(zk: Client, number: int, section: CriticalSection) -> None:
     async with Semaphore(zk, PATH, 1):
         with section.entered("holder", {}):
@@ -134,6 +145,7 @@ CONTENDERS: Final = {
     "lock with a timeout": Scenario(lock_with_a_timeout, contenders=3),
     "read-write lock": Scenario(read_write_lock),
     "two readers": Scenario(two_readers, contenders=3),
+    "nested readers": Scenario(nested_readers),
     "semaphore": Scenario(semaphore),
     "election": Scenario(election),
     "queue": Scenario(queue, put_items),

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import trio
+
 import coord
 from coord import Client
+from recipes import ReadWriteLock
 from tests.support.waiting import time_limit
 
 
@@ -28,6 +31,28 @@ async def until_waiting(zk: Client, path: str, count: int) -> None:
 
 async def until_empty(zk: Client, path: str) -> None:
     await until_waiting(zk, path, 0)
+
+
+async def fail_if_stuck() -> None:
+    """Limit the time of a test from another task. A deadline around the test would make its waits bounded."""
+    with time_limit("every waiter has been served"):
+        await trio.sleep_forever()
+
+
+async def outlast_outer_reader(
+    lock: ReadWriteLock, has_written: Callable[[], bool], task_status: trio.TaskStatus[None]
+) -> None:
+    """Hold the read lock until a writer waits. Then give up the outer block's znode inside a nested block,
+    and assert that the writer keeps waiting."""
+    zk = lock._zk
+    async with lock.read as outer:
+        task_status.started()
+        await until_waiting(zk, lock.path, 2)
+        async with lock.read:
+            outer.give_up("the test has released it")
+            await zk.delete(outer.path)
+            await trio.sleep(0.3)  # time in which a wrong writer would enter
+            assert not has_written()
 
 
 async def end_session(hosts: str, zk: Client) -> None:

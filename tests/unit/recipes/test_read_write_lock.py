@@ -172,9 +172,6 @@ async def test_a_task_cannot_wait_for_itself(zk: Client) -> None:
         with pytest.raises(RuntimeError, match="a read lock cannot be upgraded"):
             async with rw.write:
                 pytest.fail("upgraded")
-        with pytest.raises(RuntimeError, match="already"):
-            async with rw.read:
-                pytest.fail("entered twice")
     async with rw.write:
         with pytest.raises(RuntimeError, match="downgrade"):
             async with rw.read:

@@ -20,6 +20,7 @@ Synopsis::
 
     election = Election(zk, "/service/leader", data=b"host7:8080")
     await election.run(serve)  # serve(term) while this candidate leads; again after every loss
+    election.stop()  # in another task: `run` returns
     await Election(zk, "/service/leader", preferred=True).run(serve)  # comes before the other candidates
 
     async with election.observe() as leaders:
@@ -113,6 +114,8 @@ class Election:
         layout = replace(layout, head=_PREFERRED) if preferred else layout
         self._queue = queue_class(zk, path, layout, strict=strict, acl=acl, grant_policy=policy)
         self._candidacy = _Candidacy(zk, path, data, policy, self._queue)
+        self._is_stopped = False
+        self._run_scopes: set[trio.CancelScope] = set()
 
     @returns_grant
     def lead(
@@ -137,8 +140,9 @@ class Election:
     @async_callbacks("fn")
     async def run(
         self, fn: Callable[[Grant], Awaitable[T]], *, pause: Duration = PAUSE_SECONDS, again: bool = False
-    ) -> T:
-        """Call `fn(term)` when elected and return its result; campaign again if the term is lost.
+    ) -> T | None:
+        """Call `fn(term)` when elected and return its result; campaign again if the term is lost. Returns
+        None if `stop` ends the call.
 
         `fn` is cancelled when its term ends, and called again in the next term. A result that arrives after
         the end of the term is dropped, because another leader may already be active. Exceptions of `fn`
@@ -152,13 +156,38 @@ class Election:
         if not 0 <= pause < math.inf:
             raise ValueError(f"pause must be a finite number of seconds, at least 0, got {pause}")
         timeout = 0 if end_attempt() else None
+        with trio.CancelScope() as scope:
+            self._run_scopes.add(scope)
+            try:
+                if not self._is_stopped:
+                    return await self._campaign(fn, timeout=timeout, pause=pause, again=again)
+                await trio.lowlevel.checkpoint()
+            finally:
+                self._run_scopes.remove(scope)
+        return None
+
+    def stop(self) -> None:
+        """Make `run` leave the election and return None. If this candidate leads, its function is stopped as
+        at the end of a term, and the leadership is released when the function has ended.
+
+        This method does not wait. It is permanent: a later `run` returns at once. `lead` is not affected.
+        """
+        self._is_stopped = True
+        for scope in self._run_scopes:
+            scope.cancel(reason="the election was stopped")
+
+    async def _campaign(
+        self, fn: Callable[[Grant], Awaitable[T]], *, timeout: float | None, pause: float, again: bool
+    ) -> T:
         while True:
             term: Grant | None = None
             try:
                 async with self.lead(timeout=timeout) as term:
                     return await fn(term)
             except (CoordError, ExceptionGroup) as failure:
-                if not _ends_only_term(failure, lost=term is not None and term.lost, again=again):
+                # In a thread, `term.ensure()` reports a stop as a loss.
+                is_lost = term is not None and (term.lost or self._is_stopped)
+                if not _ends_only_term(failure, lost=is_lost, again=again):
                     raise
             await trio.sleep(random.uniform(0, pause))
 

@@ -340,3 +340,24 @@ async def test_with_again_it_continues_after_losing_all_grants_of_the_session(
         else:
             with pytest.raises(LockLost):
                 await Election(zk, PATH).run(serve, pause=0)
+
+
+async def test_stop_cancels_the_leader_and_the_next_candidate_takes_over(zk: Client) -> None:
+    first, results = Election(zk, PATH), []
+
+    async def serve(term: Grant) -> None:
+        await until_waiting(zk, PATH, 2)
+        first.stop()
+        await trio.sleep_forever()
+
+    async def run_first() -> None:
+        results.append(await first.run(serve, again=True))
+
+    with time_limit("the second candidate leads"):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run_first)
+            await until_waiting(zk, PATH, 1)
+            async with Election(zk, PATH).lead() as term:
+                await term.verify()
+        assert results == [None]
+        assert await first.run(serve) is None

@@ -57,7 +57,10 @@ api_contrib = {
     "APScheduler": ("coord.contrib.apscheduler", ["OnceExecutor", "current_grant"]),
     "Celery": ("coord.contrib.celery", ["Scheduler"]),
     "Django": ("coord.contrib.django.apps", []),
-    "FastAPI and Starlette": ("coord.contrib.starlette", ["lifespan", "client", "blocking_client"]),
+    "FastAPI and Starlette": (
+        "coord.contrib.starlette",
+        ["lifespan", "async_client", "client", "blocking_client"],
+    ),
     "PyTorch": ("coord.contrib.torchrun", ["backend"]),
 }
 autodoc_mock_imports = ["apscheduler", "celery", "django", "kombu", "torch"]

@@ -6,7 +6,7 @@ Synopsis::
 
 
     @app.post("/orders/{order}/pay")
-    async def pay(order: int, zk: Annotated[aio.Client, Depends(client)]): ...
+    async def pay(order: int, zk: Annotated[aio.Client, Depends(async_client)]): ...
 
 
     @asynccontextmanager
@@ -47,6 +47,7 @@ class Clients:
         self._options = options
         self._client: asyncio.Future[aio.Client] = asyncio.get_running_loop().create_future()
         self._for_threads: blocking.Client | None = None
+        self._start_error: blocking.TooSlowError | None = None  # of the last attempt for threads
         self._lock = threading.Lock()
 
     async def connected(self) -> aio.Client:
@@ -60,15 +61,27 @@ class Clients:
         return self._client.result()
 
     def for_threads(self) -> blocking.Client:
-        """Return the blocking client, which connects on first use. Raises HTTPException like `now`."""
+        """Return the blocking client, which connects on first use. Raises HTTPException like `now`,
+        and `TooSlowError` if the connection attempt times out."""
         self.now()
+        earlier_error = self._start_error
         with self._lock:
             if self._for_threads is None:
-                # `connect` rejects `start_timeout` together with its former name, `patience`.
-                default = {} if "patience" in self._options else {"start_timeout": THREAD_SECONDS}
-                options: dict[str, Any] = {**default, **self._options}
-                self._for_threads = blocking.connect(self._server, **options).start()
+                # Threads that waited for a failed attempt share its result, so their timeouts do not add up.
+                if self._start_error is not None and self._start_error is not earlier_error:
+                    raise blocking.TooSlowError(*self._start_error.args)
+                self._for_threads = self._connect_for_threads()
             return self._for_threads
+
+    def _connect_for_threads(self) -> blocking.Client:
+        # `connect` rejects `start_timeout` together with its former name, `patience`.
+        default = {} if "patience" in self._options else {"start_timeout": THREAD_SECONDS}
+        options: dict[str, Any] = {**default, **self._options}
+        try:
+            return blocking.connect(self._server, **options).start()
+        except blocking.TooSlowError as error:
+            self._start_error = error
+            raise
 
     async def stay_connected(self) -> None:
         """Connect, and close the clients when this task is cancelled."""
@@ -115,8 +128,14 @@ def lifespan(
 
 
 def client(connection: HTTPConnection) -> aio.Client:
-    """The client for an asynchronous endpoint. In FastAPI it is a dependency, in Starlette a function."""
+    """Return the client for an asynchronous endpoint. As a FastAPI dependency, use `async_client` instead,
+    because FastAPI calls a plain function in its thread pool."""
     return _clients(connection).now()
+
+
+async def async_client(connection: HTTPConnection) -> aio.Client:
+    """The FastAPI dependency for an asynchronous endpoint. It needs no thread from the pool."""
+    return client(connection)
 
 
 def blocking_client(connection: HTTPConnection) -> blocking.Client:

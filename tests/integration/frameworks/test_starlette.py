@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import threading
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, asynccontextmanager
@@ -13,6 +14,7 @@ from typing import Annotated, Any
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
+import anyio.to_thread
 import pytest
 from fastapi import Depends, FastAPI, WebSocket
 from fastapi.testclient import TestClient
@@ -22,7 +24,7 @@ from starlette.responses import JSONResponse
 from starlette.routing import Mount, Route
 
 from coord import ConfigError, aio, blocking
-from coord.contrib.starlette import blocking_client, client, lifespan
+from coord.contrib.starlette import async_client, blocking_client, client, lifespan
 from coord.testing import ServerHandle
 from tests.support.servers import free_ports
 from tests.support.waiting import WAIT_SECONDS, wait_until
@@ -33,6 +35,10 @@ def shop(lifespan: Any) -> FastAPI:
 
     @app.get("/loop")
     async def in_event_loop(zk: Annotated[aio.Client, Depends(client)]) -> int:
+        return (await zk.exists("/")).num_children
+
+    @app.get("/without_pool")
+    async def without_pool(zk: Annotated[aio.Client, Depends(async_client)]) -> int:
         return (await zk.exists("/")).num_children
 
     @app.get("/thread")
@@ -51,7 +57,7 @@ def shop(lifespan: Any) -> FastAPI:
 def test_an_application_starts_without_a_server(coord_server: ServerHandle) -> None:
     coord_server.kill()
     with TestClient(shop(lifespan(coord_server.connect_string, startup_wait=0.1))) as visitor:
-        for path in ("/loop", "/thread"):
+        for path in ("/loop", "/without_pool", "/thread"):
             answer = visitor.get(path)
             assert (answer.status_code, answer.json()["detail"]) == (503, "coord has not answered yet")
         coord_server.start()
@@ -66,6 +72,42 @@ def test_the_first_request_finds_the_client(coord_server: ServerHandle) -> None:
     for path in ("/loop", "/thread") * 3:
         with TestClient(shop(lifespan(coord_server.connect_string, startup_wait=WAIT_SECONDS))) as visitor:
             assert visitor.get(path).status_code == 200
+
+
+def test_an_async_endpoint_gets_its_client_while_the_thread_pool_is_full(coord_server: ServerHandle) -> None:
+    app = shop(lifespan(coord_server.connect_string, startup_wait=WAIT_SECONDS))
+    is_full, may_return = threading.Event(), threading.Event()
+
+    async def shrink_pool() -> None:
+        anyio.to_thread.current_default_thread_limiter().total_tokens = 1
+
+    @app.get("/wait", dependencies=[Depends(shrink_pool)])
+    def wait() -> bool:
+        is_full.set()
+        return may_return.wait(WAIT_SECONDS)
+
+    with TestClient(app) as visitor, ThreadPoolExecutor() as pool:
+        waiting = pool.submit(visitor.get, "/wait")
+        wait_until(is_full.is_set)
+        assert visitor.get("/without_pool").json() == 1
+        may_return.set()
+        assert waiting.result().json() is True
+
+
+@pytest.mark.slow
+def test_threads_share_one_start_timeout(coord_server: ServerHandle) -> None:
+    """During an outage, a burst of requests does not make one connection attempt after another."""
+    app = shop(lifespan(coord_server.connect_string, startup_wait=WAIT_SECONDS, start_timeout=2))
+    with TestClient(app) as visitor, ThreadPoolExecutor(100) as pool:
+        coord_server.kill()
+        clients = visitor.app_state["coord"]
+        calls = [pool.submit(clients.for_threads) for _ in range(100)]
+        try:
+            wait_until(lambda: all(call.done() for call in calls), timeout=60)
+        finally:
+            coord_server.start()
+        assert {type(call.exception()) for call in calls} == {blocking.TooSlowError}
+        assert visitor.get("/thread").json() == 1
 
 
 def test_an_application_ends_without_a_server(coord_server: ServerHandle) -> None:

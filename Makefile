@@ -9,7 +9,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help demo quick test test-slow test-all verify test-console test-java test-docs test-nightly test-zookeeper matrix nightly coverage \
 	test-oldest test-oldest-torch \
 	lint format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
-	recipes-soak schedulers-soak systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
+	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
 .DEFAULT_GOAL := help
 
 help:  ## list the targets
@@ -75,7 +75,7 @@ test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (7 min
 test-all: lint  ## before a pull request: everything in `make test` and `make test-slow`
 	$(PYTEST)
 
-verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (12 minutes; ONLY="NAME ..." for some)
+verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (15 minutes; ONLY="NAME ..." for some)
 	$(BIN)/python -m tests.robustness.verify $(ONLY)
 
 test-console: $(VENV)/.ready  ## the console in a browser (needs Chromium)
@@ -104,7 +104,7 @@ matrix:  ## the wheel and `make test-all` on each supported Python, in fresh cop
 
 nightly: lint  ## all long runs, one at a time; a failure does not stop the others (several hours)
 	$(MAKE) --keep-going test-nightly test-zookeeper sim explore explore-large explore-recipes sim-mutants \
-		random-mutants crash nemesis nemesis-tls recipes-soak schedulers-soak test-oldest test-oldest-torch
+		random-mutants crash nemesis nemesis-tls recipes-soak schedulers-soak web-trial test-oldest test-oldest-torch
 
 coverage: $(VENV)/.ready  ## measure test coverage, including subprocesses; prints uncovered lines and writes htmlcov/
 	$(PYTEST) --cov --cov-report=html --cov-report=term:skip-covered
@@ -151,8 +151,10 @@ recipes-soak: $(VENV)/.ready  ## 31 processes of three libraries share locks, qu
 	$(BIN)/python -m tests.robustness.recipe_soak --seconds $(SOAK_SECONDS) --ensemble $(ENSEMBLE) --history histories/locks.edn
 
 schedulers-soak: $(VENV)/.ready  ## Celery beats, uvicorn workers, Django pods, crontabs and timetables, with a process killed or restarted every ten seconds (10 minutes)
-	$(BIN)/python -m pip install --quiet uvicorn
 	$(BIN)/python -m tests.robustness.scheduler_soak --seconds 600
+
+web-trial: $(VENV)/.ready  ## the manual's FastAPI, Flask and Django programs with Postgres, under bursts, reloads, kills and outages (10 minutes; SECONDS=N, ONLY=django)
+	$(BIN)/python -m tests.robustness.web_trial --seconds $(SECONDS) $(addprefix --only ,$(ONLY))
 
 systems: $(VENV)/.ready  ## Kafka, Solr, Flink, HDFS, ClickHouse and others on three members, whose leader is killed (20 minutes; SYSTEM=kafka for one)
 	$(BIN)/python -m tests.interop.systems $(SYSTEM)

@@ -76,7 +76,11 @@ CORE_TESTS = {
 """For each package, the tests that exercise coord's use of it."""
 
 FRAMEWORK_TESTS = {
-    name: ["tests/integration/frameworks", "tests/repository/docs/test_schedulers.py"]
+    name: [
+        "tests/integration/frameworks",
+        "tests/repository/docs/test_schedulers.py",
+        "tests/repository/docs/test_web_pages.py",
+    ]
     for name in FRAMEWORK_EXTRAS
 }
 
@@ -142,7 +146,7 @@ def environments(pyproject: Mapping[str, Any]) -> dict[str, Environment]:
         "frameworks": Environment(
             versions=lower_bounds(runtime) | frameworks,
             tests=_tests_of(frameworks, FRAMEWORK_TESTS),
-            tools=["flask", "gunicorn", "httpx<0.28", "hypercorn"],
+            tools=["flask", "gunicorn", "httpx<0.28", "hypercorn", "psycopg[binary]"],
             pytest_options=["-W", "ignore::DeprecationWarning", "-W", "ignore::ResourceWarning"],
         ),
     }

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import os
-import signal
 import socket
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
+from contextlib import ExitStack
 from urllib.request import urlopen
 
 import pytest
 
 from coord import blocking
 from tests.support.waiting import WAIT_SECONDS, wait_until
+from tests.support.workers import run_workers
 
 pytestmark = pytest.mark.slow
 
@@ -26,24 +22,9 @@ APPS = "tests.integration.frameworks.guarded"
 def serve(coord_server, tmp_path):
     """Runs a server until the block ends. All of its processes must then close their sessions."""
 
-    @contextmanager
     def serve(*arguments, pass_fds=()):
-        environment = os.environ | {
-            "COORD_SERVER": coord_server.connect_string,
-            "LOG": str(tmp_path / "log"),
-            "PYTHONPATH": str(Path(__file__).parents[3]),
-            "HOME": str(tmp_path),  # for gunicorn's control socket
-            "XDG_RUNTIME_DIR": str(tmp_path),
-        }
-        command = [sys.executable, "-m", *arguments]
-        with subprocess.Popen(command, env=environment, pass_fds=pass_fds, process_group=0) as process:
-            try:
-                yield
-                process.terminate()
-                process.wait(WAIT_SECONDS)
-            finally:
-                with suppress(ProcessLookupError):
-                    os.killpg(process.pid, signal.SIGKILL)
+        environment = {"COORD_SERVER": coord_server.connect_string, "LOG": str(tmp_path / "log")}
+        return run_workers(arguments, tmp_path, environment, pass_fds=pass_fds)
 
     yield serve
     assert coord_server.sessions() == ()

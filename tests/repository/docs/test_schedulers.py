@@ -7,7 +7,6 @@ tests need not wait.
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Callable
 from contextlib import closing
@@ -26,7 +25,8 @@ from coord.testing import ServerHandle
 from tests.repository.docs.documents import blocks
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
-NAMES = ("celery.md", "apscheduler.md", "fastapi.md", "django.md")
+NAMES = ("fastapi.md", "django.md", "celery.md", "apscheduler.md")
+"""If two pages have a file of the same name, the later page counts."""
 PAGES = [Path(__file__).parents[3] / "docs" / "howto" / name for name in NAMES]
 
 Worker = Callable[[str], ModuleType]
@@ -150,21 +150,12 @@ def test_fastapi_at_each_release(worker: Worker, capsys: pytest.CaptureFixture[s
 # -- a live configuration -------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
-def test_a_django_view_follows_a_configuration(
-    worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    from django.conf import settings
-
-    if not settings.configured:
-        settings.configure()
+def test_django_follows_a_configuration(worker: Worker) -> None:
     coordination = worker("shop/coordination.py")
-    monkeypatch.setitem(sys.modules, "shop.coordination", coordination)
-    views = worker("shop/views.py")
     with closing(coordination.zk) as zk, coordination.watches:
-        assert json.loads(views.pay(None, 13).content) == {"paid": 13, "discount": 0}
+        assert coordination.config().value == {"discount": 0}
         zk.create("/config/shop", b'{"discount": 10}', make_parents=True)
-        wait_until(lambda: json.loads(views.pay(None, 13).content) == {"paid": 13, "discount": 10})
+        wait_until(lambda: coordination.config().value == {"discount": 10})
 
 
 def test_fastapi_follows_a_configuration(worker: Worker, coord_server: ServerHandle) -> None:
@@ -177,74 +168,3 @@ def test_fastapi_follows_a_configuration(worker: Worker, coord_server: ServerHan
         assert visitor.get("/discount").json() == {"discount": 0}
         zk.create("/config/shop", b'{"discount": 10}', make_parents=True)
         wait_until(lambda: visitor.get("/discount").json() == {"discount": 10})
-
-
-# -- a web service --------------------------------------------------------------------------------------
-
-
-@pytest.mark.slow
-def test_a_web_service_charges_an_order_once_at_a_time(
-    worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Both kinds of endpoints: an order that is busy is 409, a server that is gone is 503."""
-    from fastapi.testclient import TestClient
-
-    orders = worker("orders.py")
-    with TestClient(orders.app) as visitor:
-        wait_until(lambda: visitor.post("/orders/13/pay").status_code == 200)
-        assert visitor.post("/orders/13/pay").json() == {"paid": 13}
-        assert visitor.post("/orders/13/refund").json() == {"refunded": 13}
-        monkeypatch.setattr(orders, "WAIT_SECONDS", 0.1)
-        with (
-            blocking.connect(coord_server.connect_string) as zk,
-            blocking.Lock(zk, "/orders/13", data=b"host7"),
-        ):
-            for what in ("pay", "refund"):
-                busy = visitor.post(f"/orders/13/{what}")
-                assert busy.status_code == 409
-                assert "host7" in busy.json()["detail"]
-        coord_server.kill()
-        wait_until(lambda: visitor.app_state["coord"].now().session.outage)
-        for what in ("pay", "refund"):
-            gone = visitor.post(f"/orders/13/{what}")
-            assert gone.status_code == 503
-            assert "no connection to" in gone.json()["detail"]
-
-
-@pytest.mark.slow
-def test_a_web_service_starts_and_ends_without_coord(worker: Worker, coord_server: ServerHandle) -> None:
-    from fastapi.testclient import TestClient
-
-    coord_server.kill()
-    with TestClient(worker("orders.py").app) as visitor:
-        assert visitor.post("/orders/13/pay").status_code == 503
-        coord_server.start()
-        wait_until(lambda: visitor.post("/orders/13/pay").status_code == 200)
-
-
-@pytest.mark.slow
-def test_flask_charges_an_order_once_at_a_time(
-    worker: Worker,
-    coord_server: ServerHandle,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    """The application starts without coord. It returns 503 while coord is down or the order is busy."""
-    coord_server.kill()
-    shop = worker("app.py")
-    visitor = shop.app.test_client()
-    monkeypatch.setattr(shop, "WAIT_SECONDS", 0.1)
-    assert visitor.post("/orders/13/pay").status_code == 503
-
-    coord_server.start()
-    monkeypatch.setattr(shop, "WAIT_SECONDS", WAIT_SECONDS)
-    assert visitor.post("/orders/13/pay").json == {"paid": 13}
-
-    monkeypatch.setattr(shop, "WAIT_SECONDS", 0.1)
-    with (
-        closing(shop.zk),
-        blocking.connect(coord_server.connect_string) as zk,
-        blocking.Lock(zk, "/orders/13"),
-    ):
-        assert visitor.post("/orders/13/pay").status_code == 503
-    assert capsys.readouterr().out == "charging order 13\n"

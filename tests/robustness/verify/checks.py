@@ -25,6 +25,7 @@ CHECKS: Final = (
     Check("recipe-explorer", _module("tests.robustness.recipe_exploration", "--seconds 20"), 600),
     Check("nemesis", _module("tests.robustness.nemesis", "--seconds 120"), 600),
     Check("recipes-soak", _module("tests.robustness.recipe_soak", "--seconds 60"), 600, "without Curator"),
+    Check("web-trial", _module("tests.robustness.web_trial", "--seconds 120"), 900),
     Check("mutants", _module("tests.robustness.simulation.mutants"), 1200),
     Check(
         "release", _module("pytest", f"-p tests.robustness.verify.report_skips -m '' {RELEASE_TESTS}"), 900

@@ -67,7 +67,9 @@ WORK = {
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize("work", WORK.values(), ids=WORK)
 def test_a_leader_leads_until_it_has_cleaned_up(zk, pool, caplog, work, again):
-    election, leading, candidates_in_cleanup = Election(zk, PATH), threading.Event(), []
+    election = Election(zk, PATH)
+    leading = threading.Event()
+    candidates_in_cleanup = []
     Barrier(zk, "/gate").close()
 
     def serve(term):

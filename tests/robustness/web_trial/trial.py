@@ -1,0 +1,123 @@
+"""Deploys one application of the manual, and runs rounds against it."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from os import environ
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import psycopg
+
+from coord import blocking
+from tests.robustness.web_trial.database import Database, create_database
+from tests.robustness.web_trial.programs import DJANGO, SITES, Application, Edit, schema, write_programs
+from tests.robustness.web_trial.rounds import ELECTION, Rounds
+from tests.robustness.web_trial.visitors import Visitors
+from tests.robustness.web_trial.web_server import serve
+from tests.support.servers import Flavour, ServerProcess
+from tests.support.waiting import WAIT_SECONDS
+from tests.support.workers import ROOT
+
+TIMEOUT_SECONDS: Final = 5
+"""How long the manual's programs wait for a lock."""
+LONG_TIMEOUT_SECONDS: Final = 30
+SLACK_SECONDS: Final = 25
+"""How much longer than that timeout a request may take: it also waits for a thread, or for a new worker."""
+SHORT_SESSIONS: Final = {"tickTime": "500", "maxSessionTimeout": "4000"}
+
+Round = Callable[[Rounds], None]
+
+
+def repeated(rounds: Sequence[Round], seconds: float, chance: Random) -> Iterator[Round]:
+    """Yield each round once, and then further ones until `seconds` have passed since the first."""
+    deadline = time.monotonic() + seconds
+    yield from rounds
+    while True:
+        for each in chance.sample(rounds, len(rounds)):
+            if time.monotonic() > deadline:
+                return
+            yield each
+
+
+def run_trial(
+    application: Application,
+    rounds: Iterable[Round],
+    postgres: str,
+    directory: Path,
+    *,
+    with_faults: bool,
+    edits: Sequence[Edit] = (),
+    long_timeout: int = LONG_TIMEOUT_SECONDS,
+) -> str:
+    """Return a summary. Raises AssertionError if a check fails. Only a trial `with_faults` may kill workers
+    or interrupt coord, and only that one keeps the programs' fencing and timeouts."""
+    if not with_faults:
+        edits = (*edits, *application.without_fencing)
+    timeout = TIMEOUT_SECONDS if with_faults else long_timeout
+    count = 0
+    with _deployment(application, postgres, directory, with_faults, edits, timeout) as trial:
+        trial.settle()
+        for each in rounds:
+            try:
+                each(trial)
+                trial.settle()
+            except AssertionError as error:
+                raise AssertionError(f"{each.__name__}: {error}") from error
+            count += 1
+    return f"{count} rounds, {len(trial.visitors.confirmed)} paid orders, {trial.visitors.summary()}"
+
+
+@contextmanager
+def _deployment(
+    application: Application,
+    postgres: str,
+    directory: Path,
+    with_faults: bool,
+    edits: Sequence[Edit],
+    timeout: int,
+) -> Iterator[Rounds]:
+    with ExitStack() as stack:
+        settings = SHORT_SESSIONS if with_faults else {}
+        coord = stack.enter_context(ServerProcess(directory / "coord", settings, flavour=Flavour.COORD))
+        zk = stack.enter_context(blocking.connect(coord.hosts))
+        address = create_database(postgres)
+        replacements = {
+            "127.0.0.1:2181": coord.hosts,
+            "dbname=shop": address,
+            f"timeout={TIMEOUT_SECONDS})": f"timeout={timeout})",
+            f"fail_after({TIMEOUT_SECONDS})": f"fail_after({timeout})",
+        }
+        write_programs(application.page, directory, edits, replacements)
+        environment = {
+            "PYTHONPATH": f"{ROOT}:{directory}",
+            "COORD_SERVER": coord.hosts,
+            "DATABASE": address,
+            "DJANGO_SETTINGS_MODULE": f"{SITES}.django_settings",
+        }
+        connection = stack.enter_context(psycopg.connect(address, autocommit=True))
+        if application is DJANGO:
+            migrate = [sys.executable, "-m", "django", "migrate_once", "--run-syncdb", "--skip-checks", "-v0"]
+            subprocess.run(migrate, env=environ | environment, check=True, timeout=WAIT_SECONDS)
+        else:
+            connection.execute(schema())
+        database = Database(connection, application)
+        pool = stack.enter_context(ThreadPoolExecutor(200))
+
+        with serve(application, directory, environment) as server:
+            statuses = {200, 409, 503} if with_faults else {200}
+            visitors = Visitors(server, pool, limit_seconds=timeout + SLACK_SECONDS, statuses=statuses)
+            yield Rounds(application, with_faults, coord, zk, database, server, visitors)
+            # A download that loses its lock ends with a traceback. The shutdown must not print one.
+            ignored_length = len(server.log()) if with_faults else 0
+
+        assert "Traceback" not in server.log()[ignored_length:], "the web server's log has a traceback"
+        assert not server.leaders(may_overlap=with_faults), "the leader has exited without stepping down"
+        assert not blocking.Election(zk, ELECTION).contenders(), "a worker has exited as a candidate"
+        database.check(visitors.confirmed)

@@ -43,6 +43,7 @@ import trio
 from coord import ACL, BadVersion, Client, GetChildren, Loss, NodeExists, NoNode, Watch
 from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
+from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import returns_grant
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, bytes_of, seconds_of
@@ -364,6 +365,7 @@ class Semaphore(QueuedRecipe):
                         return znodes
                     if await self._zk.exists(queue_znode.path, linearizable=True) is None:
                         break
+                    count_conflict(self.path)
             return None
         finally:
             if must_withdraw:  # delete, in the background, any permits that we may have created

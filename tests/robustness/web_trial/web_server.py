@@ -33,7 +33,15 @@ class WebServer:
 
     def workers(self) -> set[int]:
         assert self._process.poll() is None, "the web server has exited"
-        return {pid for pid in self.workers_that_recorded("started") if Path(f"/proc/{pid}").exists()}
+        return {pid for pid in self.workers_that_recorded("started") if self._is_child(pid)}
+
+    def _is_child(self, pid: int) -> bool:
+        """The id of a worker that has exited may belong to another process or thread by now."""
+        try:
+            status = Path(f"/proc/{pid}/status").read_text()
+        except OSError:
+            return False
+        return f"\nTgid:\t{pid}\n" in status and f"\nPPid:\t{self._process.pid}\n" in status
 
     def wait_for_workers(self, *, without: set[int]) -> None:
         def are_ready() -> bool:

@@ -61,7 +61,7 @@ def test_signatures_are_those_for_trio_plus_a_timeout() -> None:
     assert "timeout" not in inspect.signature(blocking.Client.transaction).parameters
 
 
-def uses_in_threads(zk: blocking.Client) -> int:
+def uses_in_threads(zk: blocking.Client) -> int | None:
     """Only for the type checker; never called."""
     assert_type(zk.get("/", timeout=1), tuple[bytes, Stat])
     with blocking.Lock(zk, "/lock") as grant:

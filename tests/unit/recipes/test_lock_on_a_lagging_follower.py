@@ -9,7 +9,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from coord.zab.configuration import Configuration, Majority
-from recipes import Lock
+from recipes import Lock, ReadWriteLock
 from tests.robustness.exploration.replica_member import ReplicaMember
 from tests.robustness.recipe_exploration.server import FIRST_CLIENT, Network
 
@@ -120,5 +120,45 @@ async def test_a_waiter_does_not_trust_a_follower_that_missed_the_deletion_of_it
             release[LAST].set()
             assert await settled_holders() == [WAITER]
             release[WAITER].set()
+        await stack.aclose()
+        serving.cancel_scope.cancel()
+
+
+async def test_a_nested_read_does_not_trust_a_follower_that_missed_the_deletion_of_the_outer_znode():
+    ensemble = Ensemble()
+    network = Network(3, ensemble)
+    writer_may_leave = trio.Event()
+    entered = []
+
+    async def write(task_status):
+        async with ReadWriteLock(clients[LAST], PATH).write:
+            task_status.started()
+            await writer_may_leave.wait()
+
+    async def catch_up_and_end_the_writer():
+        for lagging in ({FOLLOWER}, set()):
+            ensemble.lagging = lagging
+            network.expiry_tick()
+            network.pending.set()
+            await wait_all_tasks_blocked()
+            assert not entered
+        writer_may_leave.set()
+
+    async with trio.open_nursery() as serving, AsyncExitStack() as stack:
+        serving.start_soon(deliver, network, set())
+        clients = {
+            client: await stack.enter_async_context(network.client(client)) for client in network.numbers
+        }
+        lock = ReadWriteLock(clients[WAITER], PATH)
+        async with trio.open_nursery() as contending, lock.read.acquire(on_loss="move_on") as outer:
+            with trio.CancelScope(shield=True):  # like a thread, which the loss does not cancel
+                ensemble.lagging.add(FOLLOWER)
+                await clients[HOLDER].delete(outer.path)
+                await contending.start(write)
+                assert not outer.lost
+                contending.start_soon(catch_up_and_end_the_writer)
+                async with lock.read as inner:
+                    entered.append(inner)
+        assert inner.token > outer.token
         await stack.aclose()
         serving.cancel_scope.cancel()

@@ -104,7 +104,7 @@ matrix:  ## the wheel and `make test-all` on each supported Python, in fresh cop
 
 nightly: lint  ## all long runs, one at a time; a failure does not stop the others (several hours)
 	$(MAKE) --keep-going test-nightly test-zookeeper sim explore explore-large explore-recipes sim-mutants \
-		random-mutants crash nemesis nemesis-tls recipes-soak schedulers-soak test-oldest test-oldest-torch
+		random-mutants crash nemesis nemesis-tls recipes-soak schedulers-soak web-trial test-oldest test-oldest-torch
 
 coverage: $(VENV)/.ready  ## measure test coverage, including subprocesses; prints uncovered lines and writes htmlcov/
 	$(PYTEST) --cov --cov-report=html --cov-report=term:skip-covered

@@ -36,6 +36,7 @@ jobs:
           - nemesis-tls
           - recipes-soak
           - schedulers-soak
+          - web-trial
           - test-oldest
           - test-oldest-torch
     env:

@@ -162,7 +162,8 @@ class Client(Operations, AsyncWithOnly):
         with trio.CancelScope(shield=True):
             with trio.move_on_after(CLOSE_SECONDS):
                 if self._core.connected:
-                    await self.janitor.idle()
+                    with trio.move_on_after(CLOSE_SECONDS / 2):  # a backlog must not prevent the close
+                        await self.janitor.idle()
                 await self._connector.close_session()
             self._janitor_scope.cancel(reason="the client is closed")
             self._connector.stop()

@@ -148,3 +148,12 @@ async def test_a_server_without_containers_gets_a_persistent_parent(block, monke
         await use(block, world.zk, "/keys/key")
         assert await world.zk.exists("/keys/key")
         assert not world.server.server.replica.machine.tree.lifetimes
+
+
+async def test_a_client_closes_its_session_although_its_janitor_cannot_finish():
+    """After a burst of cancellations, the contenders would otherwise stay until the session expires."""
+    async with open_world(0) as world:
+        async with coord.connect(world.server.connect_string) as zk:
+            await zk.create("/contender", ephemeral=True)
+            zk.janitor.defer("/contender", trio.sleep_forever)
+        assert await world.zk.exists("/contender") is None

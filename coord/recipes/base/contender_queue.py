@@ -31,7 +31,7 @@ from uuid import UUID, uuid4
 
 import trio
 
-from coord import ACL, Client, Loss, NodeExists, NoNode, SessionExpired, Unimplemented, Watch
+from coord import ACL, Client, Loss, NoNode, SessionExpired, Watch
 from coord.client.compound_operations import (
     filter_persistent,
     get_many,
@@ -329,18 +329,6 @@ class ContenderQueue:
             self._client.janitor.delete(own_znode.path)
         else:
             self._client.janitor.delete_matching(self._parent, self._layout.guid(guid))
-
-
-async def make_parent(zk: Client, path: str, acl: Sequence[ACL] | None) -> None:
-    """Create a recipe's parent znode, unless it exists. It is a container if the server supports that, so
-    callers must expect `NoNode` at any time, also right after this call. It gets the ACL of its children,
-    because a parent's ACL decides who may delete them. Its ancestors are open to everyone."""
-    await zk.ensure_path(path.rpartition("/")[0] or "/")
-    try:
-        with Retry(NodeExists, NoNode, new_session=False):
-            await zk.create(path, acl=acl, container=True)
-    except Unimplemented:
-        await zk.ensure_path(path, acl=acl)
 
 
 async def find_created(zk: Client, parent: str, guids: Sequence[str]) -> list[str]:

@@ -40,7 +40,7 @@ from uuid import UUID, uuid4
 
 import trio
 
-from coord import ACL, BadVersion, Client, GetChildren, Loss, NodeExists, NoNode, Watch
+from coord import ACL, BadVersion, Client, CoordError, GetChildren, Loss, NodeExists, NoNode, Watch
 from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
 from coord.internal.backoff import count_conflict
@@ -48,12 +48,12 @@ from coord.internal.proxy_markers import returns_grant
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.acquire import acquire_method, check_permits_not_false
+from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
 from coord.recipes.base.contender_queue import (
     Contender,
     ContenderQueue,
     find_created,
-    make_parent,
     read_contenders,
     wait_while_queued,
 )
@@ -355,12 +355,14 @@ class Semaphore(QueuedRecipe):
         """At the head of the queue, wait for enough free permits, take them and leave the queue. Returns None
         if our znode in the queue was lost."""
         guids = [uuid4() for _ in range(permits)]
+        parent = ContainerParent(self._zk, self._paths.permits, self._acl)
         must_withdraw = False
         try:
             with self._zk.watch() as watch:  # our transaction triggers it, so it need not be removed
                 while limit := await self._wait_for_permits(queue_znode, permits, wait, watch, long_wait):
                     must_withdraw = True
-                    if len(znodes := await self._create_permits(queue_znode, limit, guids, data)) == permits:
+                    znodes = await self._create_permits(queue_znode, limit, guids, data, parent)
+                    if len(znodes) == permits:
                         must_withdraw = False  # the caller releases them
                         return znodes
                     if await self._zk.exists(queue_znode.path, linearizable=True) is None:
@@ -401,11 +403,12 @@ class Semaphore(QueuedRecipe):
         return None
 
     async def _create_permits(
-        self, queue_znode: OwnZnode, limit: _Limit, guids: list[UUID], data: bytes
+        self, queue_znode: OwnZnode, limit: _Limit, guids: list[UUID], data: bytes, parent: ContainerParent
     ) -> list[OwnZnode]:
         """Replace our znode in the queue by permits with these GUIDs. Returns the permits that we now own."""
         transaction = self._zk.transaction()
         transaction.delete(queue_znode.path)
+        parent.add_if_missing(transaction)
         if limit.version >= 0 and self._paths.limit is not None:
             transaction.check(self._paths.limit, limit.version)
         for guid in guids:
@@ -417,19 +420,20 @@ class Semaphore(QueuedRecipe):
         paths: list[str] | None = None
         try:
             with Retry(new_session=False):
-                paths = [path for path in await transaction.commit() if isinstance(path, str)]
+                results = await transaction.commit()
+                paths = [path for path in results[-len(guids) :] if isinstance(path, str)]
         except BadVersion:
             return []  # the limit has changed
-        except NoNode as error:
+        except PARENT_ERRORS as error:
             if error.path != queue_znode.path:
-                await self._make_permits_parent()
+                await self._recover_parent(parent, error)
                 return []
         if paths is None:  # the reply to this attempt or to an earlier one was lost
             paths = await find_created(self._zk, self._paths.permits, [*map(self._layout.guid, guids)])
         if len(paths) != len(guids):
             return []
-        if stats := transaction.stats:
-            return [OwnZnode(path, stat.czxid, stat.ephemeral_owner) for path, stat in stats.items()]
+        if paths[0] in (stats := transaction.stats):
+            return [OwnZnode(path, stats[path].czxid, stats[path].ephemeral_owner) for path in paths]
         znodes = []
         for deletion_watch in [
             DeletionWatch(self._zk, path) for path in paths
@@ -443,8 +447,8 @@ class Semaphore(QueuedRecipe):
                 )
         return znodes
 
-    async def _make_permits_parent(self) -> None:
-        if self._paths.permits == self._paths.limit:
+    async def _recover_parent(self, parent: ContainerParent, error: CoordError) -> None:
+        if self._paths.permits == self._paths.limit and isinstance(error, NoNode):
             await self._zk.ensure_path(self._paths.permits)  # not a container, because it stores the limit
         else:
-            await make_parent(self._zk, self._paths.permits, self._acl)
+            await parent.recover(error)

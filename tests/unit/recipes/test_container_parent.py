@@ -18,6 +18,7 @@ from coord.state.refused import Refused
 from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import (
+    CURATOR,
     ContenderQueue,
     Discovery,
     Election,
@@ -42,6 +43,7 @@ BLOCKS = {
     "election": lambda zk, path, **options: Election(zk, path, **options).lead(),
     "contender queue": lambda zk, path, **options: ContenderQueue(zk, path, **options).acquire(),
     "semaphore": lambda zk, path, **options: Semaphore(zk, path, 2, **options),
+    "Curator's semaphore": lambda zk, path, **options: Semaphore(zk, path, 2, layout=CURATOR, **options),
     "service": lambda zk, path, **options: Discovery(zk, path, **options).register(INSTANCE),
 }
 every_recipe = pytest.mark.parametrize("block", BLOCKS.values(), ids=BLOCKS)

@@ -60,7 +60,7 @@ class DeletionWatch:
         """Stop watching. The server removes its watch when the znode is deleted."""
         self._closed = True
         self._callback = None
-        if self._call is not None:
+        if self._call is not None and not self._call.xid:  # not sent; otherwise `_on_reply` drops the watch
             self._connector.abandon(self._call)
         self._connector.watches.drop(self)
 
@@ -91,8 +91,7 @@ class DeletionWatch:
         try:
             stat = read_stat(reply_of(self._call), REPLY_HEADER_BYTES)
         except NoNode:
-            # The server has set a watch for the creation of the znode. Its event will be ignored.
-            self._connector.watches.drop(self)
+            self._connector.remove_watcher_soon(self)  # the server now watches for the znode's creation
             self._mark_deleted()
         except CoordError:
             pass  # the session has ended, or the client is closed
@@ -102,6 +101,8 @@ class DeletionWatch:
                 self._stat = stat
             else:
                 self._mark_deleted()
+            if self._closed:
+                self._connector.watches.drop(self)
         self._first_reply.set()
 
     def _mark_deleted(self) -> None:

@@ -607,7 +607,7 @@ class Session:
             call.error = call.error or error
         else:
             call.reply = frame
-        if call.watch is not None and not call.abandoned:
+        if call.watch is not None:
             self._register_watch(call, error)
         self._finish(call)
 
@@ -621,10 +621,15 @@ class Session:
         assert call.watch is not None
         kind, path, watcher = call.watch
         if error == 0:
-            if watched_path := call.watched_path():
-                self.watches.add(kind, watched_path, watcher)
+            path = call.watched_path()
         elif error == ErrorCode.NO_NODE and call.op == Op.EXISTS:
-            self.watches.add(WatchKind.EXISTS, path, watcher)
+            kind = WatchKind.EXISTS
+        else:
+            return
+        if path and call.abandoned:  # the server has set the watch, but nobody wants it any more
+            self.watches.mark_unneeded(kind, path)
+        elif path:
+            self.watches.add(kind, path, watcher)
 
     # -- finishing calls and sessions ---------------------------------------------------------------
 
@@ -632,7 +637,8 @@ class Session:
         """Mark the call as finished, and release what the watch bookkeeping holds for it."""
         call.finished = True
         if call.watch is not None:
-            self.watches.end_read(call.watch[1])
+            if self.watches.end_read(call.watch[1]):
+                self._remove_watches()
         elif call.op == Op.REMOVE_WATCHES:
             self._removals.ended()
             self._remove_watches()

@@ -83,6 +83,8 @@ class WatchTable:
         self.unconfirmed: set[WatchReceiver] = set()
         """The receivers whose addWatch no server has accepted yet. Their watches are not restored, because a
         server that lacks addWatch would close every new connection."""
+        self._postponed: dict[str, list[WatchKind]] = {}
+        """The unneeded watches that wait for the end of the reads in flight on their path."""
 
     @property
     def is_empty(self) -> bool:
@@ -92,10 +94,15 @@ class WatchTable:
         """Record that a read in flight may set a watch on `path`, until `end_read` is called."""
         self._reads_in_flight[path] = self._reads_in_flight.get(path, 0) + 1
 
-    def end_read(self, path: str) -> None:
+    def end_read(self, path: str) -> bool:
+        """Return whether `next_unneeded` may have a result now."""
         remaining = self._reads_in_flight.pop(path) - 1
         if remaining:
             self._reads_in_flight[path] = remaining
+        elif self._postponed:
+            for kind in self._postponed.pop(path, ()):
+                self.mark_unneeded(kind, path)
+        return bool(self._unneeded)
 
     def add(self, kind: WatchKind, path: str, watcher: WatchReceiver) -> None:
         self._tables[kind].setdefault(path, set()).add(watcher)
@@ -115,13 +122,21 @@ class WatchTable:
         """Like `drop`, but queue the unused watches for removal from the server (`next_unneeded`)."""
         self._unneeded.update(dict.fromkeys(self.drop(watcher)))
 
+    def mark_unneeded(self, kind: WatchKind, path: str) -> None:
+        """Queue a watch for removal from the server, unless a receiver uses it by then."""
+        self._unneeded[kind, path] = None
+
     def next_unneeded(self) -> tuple[str, WatcherType] | None:
         """Return the arguments of a removeWatches request for an unused watch, if there is one. A watch is
-        skipped if a read in flight may set it again, or if the request would also remove a watch in use."""
+        postponed while a read in flight may set it again, and skipped if the request would also remove a
+        watch in use."""
         while self._unneeded:
             (kind, path), _ = self._unneeded.popitem()
             watcher_type, surviving = _REMOVAL_TYPES[kind]
-            if path not in self._reads_in_flight and surviving.issuperset(self.kinds(path)):
+            if path in self._reads_in_flight:
+                if kind not in (postponed := self._postponed.setdefault(path, [])):
+                    postponed.append(kind)
+            elif surviving.issuperset(self.kinds(path)):
                 return path, watcher_type
         return None
 
@@ -177,6 +192,7 @@ class WatchTable:
         """Yield the requests that restore all watches on a new connection, each within the servers' size
         limit. The older setWatches is used where it suffices, because some servers lack setWatches2."""
         self._unneeded.clear()  # they ended with the last connection
+        self._postponed.clear()
         chunk: list[tuple[WatchKind, str]] = []
         size = 0
         for kind, path in self.registered():

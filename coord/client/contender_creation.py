@@ -120,6 +120,14 @@ _Listing = tuple[list[str], Stat, str]
 """The names, the parent's Stat, and the path of the watched child or ""."""
 
 
+class _TentativeCreate(Call):
+    """A plain create that the multi follows."""
+
+    __slots__ = ()
+
+    expected_error = ErrorCode.NO_NODE
+
+
 class _ListCall(Call):
     """A `NEWEST` selection. It may set a watch on a child, whose name only the reply reveals."""
 
@@ -226,7 +234,8 @@ def _write_calls(
         check_acl(acl, paths.prefix, "create")
         packed_acl = pack_vector([entry.encode() for entry in acl])
     contender = pack_create(paths.server_prefix, data, packed_acl, _EPHEMERAL_SEQUENTIAL)
-    create = Call(Op.CREATE2, contender, path=paths.prefix, operation="create")
+    kind = _TentativeCreate if expected is Parent.UNKNOWN else Call
+    create = kind(Op.CREATE2, contender, path=paths.prefix, operation="create")
     if expected is Parent.EXISTS:
         return create, None
     container = pack_create(paths.server_parent, b"", packed_acl, _CONTAINER)

@@ -256,7 +256,7 @@ class ObservedConnector(Connector):
 
 
 def _error_name(call: Call) -> str:
-    if call.error is None or (call.operation, call.error) in EXPECTED_ERRORS:
+    if call.error in (None, call.expected_error) or (call.operation, call.error) in EXPECTED_ERRORS:
         return ""
     error = error_of(call.error) if isinstance(call.error, int) else call.error
     return type(error).__name__

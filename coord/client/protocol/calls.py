@@ -12,7 +12,7 @@ from functools import partial
 from itertools import count
 from math import inf
 from struct import Struct
-from typing import Any, Final, NamedTuple, Self
+from typing import Any, ClassVar, Final, NamedTuple, Self
 
 from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver
 from coord.errors import CoordError, ErrorCode
@@ -80,6 +80,9 @@ class Call:
         "xid",
         "zxid",
     )  # fmt: skip
+
+    expected_error: ClassVar[int] = 0
+    """An error code that is a normal result of this kind of call, and is not reported to an observer."""
 
     def __init__(
         self,

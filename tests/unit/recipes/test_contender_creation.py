@@ -200,10 +200,11 @@ async def test_on_another_server_the_liveness_check_overlaps_the_list(policy, mo
         member.proxy.let_pass()
 
 
-async def test_an_observer_sees_no_error_for_the_early_create():
+@pytest.mark.parametrize("existing", [PATH, "/locks"], ids=["an existing path", "a new path"])
+async def test_an_observer_sees_no_error_for_the_write_that_must_fail(existing):
     seen = Recorder()
     async with open_world(0) as world, coord.connect(world.server.connect_string, observer=seen) as zk:
-        await world.zk.ensure_path(PATH)
+        await world.zk.ensure_path(existing)
         async with Lock(zk, PATH):
             pass
         assert not zk._connector._started

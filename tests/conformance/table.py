@@ -7,7 +7,7 @@ any check must be in `NOT_APPLICABLE`, with the reason.
 from __future__ import annotations
 
 import recipes
-from tests.conformance import limits, restarts  # noqa: F401  # they register their checks
+from tests.conformance import cleanup, limits, restarts  # noqa: F401  # they register their checks
 from tests.conformance.adapters import ADAPTERS
 from tests.conformance.checks import CHECKS, Rule
 

@@ -1,7 +1,8 @@
 """Runs the real recipes and clients against a real ensemble of three, in virtual time.
 
 A seed chooses one of the `scenarios`, its `faults`, and everything else that is random, including trio's
-scheduling. The scenario asserts its recipe's guarantee. It must also finish, and leave no ephemeral znode.
+scheduling. The scenario asserts its recipe's guarantee. It must also finish, and leave no ephemeral znode,
+empty container or watch on any member.
 """
 
 from __future__ import annotations
@@ -25,8 +26,11 @@ from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS, Faults
 from tests.robustness.simulation.recipes.network import SESSION_SECONDS, Network
 from tests.robustness.simulation.recipes.scenarios import SCENARIOS
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
+from tests.support.leftovers import leftovers
 
 TICK_SECONDS: Final = 2.0
+SCAN_MS: Final = 2000
+"""The scans for empty containers are frequent, so that their deletions race with the clients."""
 FINISH_SECONDS: Final = FAULTY_SECONDS + 120
 SECONDS_PER_TICK: Final = 0.05
 """The unit of `now`, as in the other parts of the simulator."""
@@ -68,7 +72,10 @@ class RecipeRun:
 
     async def _main(self) -> None:
         self._note(f"the scenario is {self.scenario}")
-        async with embedded_ensemble(tick_time=TICK_SECONDS) as ensemble, AsyncExitStack() as stack:
+        async with (
+            embedded_ensemble(tick_time=TICK_SECONDS, container_check_interval_ms=SCAN_MS) as ensemble,
+            AsyncExitStack() as stack,
+        ):
             network = Network(ensemble, random.Random(self._seed), self._note, self.injected)
             self.messages = network.messages
             names = [f"client {number}" for number in range(CLIENTS)]
@@ -85,14 +92,18 @@ class RecipeRun:
 
 
 async def _check_nothing_is_left(ensemble: EmbeddedEnsemble) -> None:
-    """The clients are still open, so a leaked znode stays. Those of expired sessions go in time."""
+    """The clients are still open, so whatever they have leaked stays. Expired sessions go in time."""
     with trio.move_on_after(4 * SESSION_SECONDS):
         while True:
             await ensemble.wait_leader()
-            if not _ephemerals(ensemble):
+            if not _leftovers(ensemble):
                 return
             await trio.sleep(0.5)
-    raise AssertionError(f"all clients have finished, but {_ephemerals(ensemble)} still exist")
+    raise AssertionError(f"all clients have finished, but these remain: {_leftovers(ensemble)}")
+
+
+def _leftovers(ensemble: EmbeddedEnsemble) -> list[str]:
+    return sorted({left for member in ensemble.members for left in leftovers(member.server.replica)})
 
 
 def _ephemerals(ensemble: EmbeddedEnsemble) -> list[str]:

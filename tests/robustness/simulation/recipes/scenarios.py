@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import combinations_with_replacement
+from itertools import combinations_with_replacement, count
 from typing import Final
 
 import trio
 
-from coord import Client, NodeExists, SessionHandle
+from coord import READ_ACL, Client, NoAuth, NodeExists, SessionHandle
 from recipes import (
     Barrier,
     DoubleBarrier,
@@ -49,6 +49,21 @@ async def lock(work: Workload) -> None:
             await work.write_exclusively(zk, grant)
 
     await work.contend(attempt)
+
+
+async def lock_per_key(work: Workload) -> None:
+    """Most paths are new, and many callers are cancelled or refused. Only the final checks apply."""
+    keys = count()
+
+    async def attempt(zk: Client) -> None:
+        path = f"{PATH}/{next(keys) * 2 // 3}"  # sometimes two callers race to create it
+        acl = READ_ACL if work.random.random() < 0.1 else None
+        seconds = work.random.choice([0, 0.001, 0.01, 0.1, 1]) * work.random.random()
+        with trio.move_on_after(seconds), suppress(NoAuth):
+            async with Lock(zk, path, acl=acl) as grant:
+                work.record_grant(zk, grant, "grants on new paths")
+
+    await work.contend(attempt, times=10)
 
 
 async def election(work: Workload) -> None:
@@ -309,9 +324,10 @@ async def watches(work: Workload) -> None:
     seen = {(zk, register.path): 0 for zk in readers for register in work.registers}
 
     async def follow(zk: Client, path: str) -> None:
-        async for node in zk.watch_data(path):
-            assert node.stat.version >= seen[zk, path], "a watcher goes back to an older version"
-            seen[zk, path] = node.stat.version
+        async with zk.watch_data(path) as nodes:
+            async for node in nodes:
+                assert node.stat.version >= seen[zk, path], "a watcher goes back to an older version"
+                seen[zk, path] = node.stat.version
 
     async def write_all() -> int:
         while True:
@@ -361,4 +377,5 @@ SCENARIOS: Final[dict[str, Callable[[Workload], Awaitable[None]]]] = {
     "watches": watches,
     "resumed session": resumed_session,
     "partition leaders": partition_leaders,
+    "lock per key": lock_per_key,
 }

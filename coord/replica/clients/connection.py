@@ -82,6 +82,7 @@ from coord.wire.frames import (
     pack_frame,
     pack_reply_header,
 )
+from coord.wire.handshake import CLIENT_MARKER, COORD_PROTOCOL_VERSION
 from coord.wire.jute import Reader, pack_buffer, pack_int
 from coord.wire.log_entry import Identities
 from coord.wire.records import (
@@ -157,6 +158,7 @@ class Connection:
         self.close_reason = ""
         self.is_drained = False  # closed by a graceful shutdown; the transport discards further input
         self.is_dirty = self.sends_read_only = False  # awaits a flush; its handshake has a readOnly field
+        self._protocol_version = 0  # for the ConnectReply
         self._frames = FrameBuffer(frame_limit)
         self._pipeline = Pipeline()
         self._sync_in_flight = False  # the head is a sync that waits for a quorum
@@ -695,6 +697,8 @@ class Connection:
         if frame is None:
             return None
         request, self.sends_read_only = decode_connect_request(frame)
+        if request.password == CLIENT_MARKER:
+            self._protocol_version = COORD_PROTOCOL_VERSION
         self.phase = ConnectionPhase.OPENING
         return request
 
@@ -717,7 +721,7 @@ class Connection:
         self.set_session_kind(kind)
         self.session_id = session_id
         self.timeout_ms = timeout_ms
-        reply = ConnectReply(0, timeout_ms, session_id, password, self.read_only)
+        reply = ConnectReply(self._protocol_version, timeout_ms, session_id, password, self.read_only)
         self.send(pack_frame(encode_connect_reply(reply, with_read_only=self.sends_read_only)))
         self.receive(b"")
         self.answer_pending()

@@ -14,13 +14,10 @@ import hmac
 from typing import Final
 
 from coord.state.machine import Machine
+from coord.wire.handshake import zookeeper_password
 from coord.wire.records import UNSIGNED
 
 NO_PASSWORD: Final = bytes(16)
-
-_ZOOKEEPER_SEED: Final = 0xB3415C00
-_MULTIPLIER: Final = 0x5DEECE66D
-_STATE_MASK: Final = (1 << 48) - 1
 
 
 def password_of(session_id: int, secret: bytes) -> bytes:
@@ -50,13 +47,3 @@ def is_valid_password(session_id: int, password: bytes | None, machine: Machine)
 
 def is_zookeeper_password(session_id: int, password: bytes | None) -> bool:
     return hmac.compare_digest(zookeeper_password(session_id), password or NO_PASSWORD)
-
-
-def zookeeper_password(session_id: int) -> bytes:
-    """Return ZooKeeper's password: 16 bytes from Java's `Random`, seeded with the id XOR a constant."""
-    state = (session_id ^ _ZOOKEEPER_SEED ^ _MULTIPLIER) & _STATE_MASK
-    numbers = []
-    for _ in range(4):
-        state = (state * _MULTIPLIER + 0xB) & _STATE_MASK
-        numbers.append((state >> 16).to_bytes(4, "little"))
-    return b"".join(numbers)

@@ -15,10 +15,15 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from coord.client.protocol.calls import NO_PASSWORD
 from coord.errors import ErrorCode
 from coord.wire.frames import pack_frame
+from coord.wire.handshake import CLIENT_MARKER
 from coord.wire.records import (
     MULTI_WRITE_OPS,
+    REQUEST_OF,
+    ConnectReply,
+    ConnectRequest,
     Op,
     PathRequest,
     encode_multi_failure,
@@ -105,6 +110,37 @@ class Relay:
             return error, b""
         earlier = [ErrorCode.OK for _ in operations_of(body, MULTI_WRITE_OPS)][1:]
         return ErrorCode.OK, encode_multi_failure([*earlier, error])
+
+
+class OlderCoord(Relay):
+    """Hides the client marker, which coord 0.3 ignores."""
+
+    def change_connect_request(self, frame):
+        return frame.replace(CLIENT_MARKER, NO_PASSWORD)
+
+
+class StrictServer(OlderCoord):
+    """Imitates ClickHouse Keeper: it opens a new session for each connection, echoes the path of a sync, and
+    closes the connection if extra fields follow a request."""
+
+    password = NO_PASSWORD
+    """The password of all sessions. With None, it is that of the real server."""
+
+    def change_connect_request(self, frame):
+        request = ConnectRequest.from_bytes(frame)
+        return ConnectRequest(0, 0, request.timeout_ms, 0, NO_PASSWORD, False).encode()
+
+    def change_connect_reply(self, frame):
+        reply = ConnectReply.from_bytes(frame)
+        reply.password = self.password or reply.password
+        return reply.encode()
+
+    def change_request(self, op, body):
+        if op in REQUEST_OF and REQUEST_OF[op].from_bytes(body).encode() != body:
+            return None
+        if op == Op.MULTI and self.closes_at & {inner for inner, _ in operations_of(body, MULTI_WRITE_OPS)}:
+            return None
+        return PathRequest("/").encode() if op == Op.SYNC else super().change_request(op, body)
 
 
 @asynccontextmanager

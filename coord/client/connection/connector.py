@@ -46,6 +46,7 @@ from coord.client.protocol.calls import (
     WatchFired,
 )
 from coord.client.protocol.lease import PING_TIMEOUT
+from coord.client.protocol.request_gate import ServerKind
 from coord.client.protocol.session import Session
 from coord.client.protocol.watch_table import WatchReceiver, WatchTable
 from coord.errors import (
@@ -284,7 +285,12 @@ class Connector:
     @property
     def is_foreign_server(self) -> bool:
         """Whether the server is known not to be a coord server."""
-        return self._core.lease.acks_reliable is False
+        return self._core.lease.acks_reliable is False or self._core.gate.server is ServerKind.OTHER
+
+    @property
+    def is_coord_server(self) -> bool:
+        """Whether the current connection is known to lead to a coord server."""
+        return self._core.connected and self._core.gate.server is ServerKind.COORD
 
     def __reduce__(self) -> NoReturn:
         """Reject pickling, also of clients and recipes, which all refer to their connector."""

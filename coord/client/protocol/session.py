@@ -56,6 +56,7 @@ from coord.client.protocol.calls import (
 from coord.client.protocol.lease import SessionLease
 from coord.client.protocol.liveness import LivenessRequests
 from coord.client.protocol.missing_operations import MissingOperations
+from coord.client.protocol.request_gate import RequestGate
 from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver, WatchTable
 from coord.errors import (
     AuthFailed,
@@ -70,6 +71,7 @@ from coord.limits import FRAME_BYTES_MAX, PENDING_REQUESTS_MAX, REPLY_FRAME_BYTE
 from coord.wire.client_names import pack_announcement
 from coord.wire.fast_client import read_event, suffix_of_event
 from coord.wire.frames import FrameBuffer, FrameTooLarge, pack_frame
+from coord.wire.handshake import CLIENT_MARKER
 from coord.wire.records import (
     REPLY_HEADER_BYTES,
     SHUTDOWN_NOTICE_ERROR,
@@ -172,6 +174,7 @@ class Session:
         self._outcomes: list[Outcome] = []
         self._removals = _WatchRemovals(self.watches)
         self._missing = MissingOperations()
+        self.gate = RequestGate(self._queue, self._pending, self.lease, self._missing)
         self._sync: Call | None = None  # the unanswered sync for `_must_sync`
         self._xid = 0
         self._attached_at = -inf  # when the handshake of the current connection began
@@ -194,8 +197,9 @@ class Session:
         It is also false while each call must be checked before it is sent. Any thread may read this, because
         `outgoing` adds a call to `_pending` before it dequeues it."""
         busy = self._must_announce or self._queue or self._outbox or self._pending or self.direct_calls
+        checks_calls = self._missing.any or self.gate.needs_trials
         # The xids from FIRST_DIRECT_XID on are those of `direct_calls`, so ours must stay below them.
-        return not (busy or self._missing.any) and self._xid < FIRST_DIRECT_XID - PENDING_REQUESTS_MAX
+        return not (busy or checks_calls) and self._xid < FIRST_DIRECT_XID - PENDING_REQUESTS_MAX
 
     @property
     def expects_nothing(self) -> bool:
@@ -206,7 +210,9 @@ class Session:
     @property
     def has_outgoing(self) -> bool:
         may_send = self._phase is _Phase.OPEN and len(self._pending) < PENDING_REQUESTS_MAX
-        return bool(self._outbox or (may_send and self._queue))
+        if self._outbox or not (may_send and self._queue):
+            return bool(self._outbox)
+        return not (self.gate.is_active and self.gate.must_wait())
 
     @property
     def next_tick(self) -> float:
@@ -270,7 +276,8 @@ class Session:
         self._frames = FrameBuffer(REPLY_FRAME_BYTES_MAX)
         timeout_ms = round(self.requested_timeout * 1000)
         read_only = self.read_only and not self._must_sync  # a server without a quorum cannot sync
-        request = ConnectRequest(0, self.last_zxid, timeout_ms, self.id, self.password, read_only)
+        password = self.password if self.id else CLIENT_MARKER
+        request = ConnectRequest(0, self.last_zxid, timeout_ms, self.id, password, read_only)
         self._outbox = [pack_frame(request.encode())]
 
     def detach(self) -> None:
@@ -284,6 +291,9 @@ class Session:
             self._sync = None
         if (call := self._liveness_requests.disconnected()) is not None:
             self.abandon(call)
+        if self.gate.probe is not None:
+            self.abandon(self.gate.probe)
+        self.gate.disconnected(is_announced=self.failing_over)
         if self._is_read_only:
             self._is_read_only = False
             self.id, self.password = 0, NO_PASSWORD
@@ -330,9 +340,12 @@ class Session:
             size = sum(map(len, parts))
             queue = self._queue
             pending = self._pending
+            gate = self.gate if self.gate.is_active else None
             xid = self._xid
             while queue and size < SEND_BYTES and len(pending) < PENDING_REQUESTS_MAX:
-                call = next(iter(queue))
+                if gate is not None and gate.must_wait():
+                    break
+                call = next(iter(queue)) if gate is None else gate.release()
                 call.xid = xid = xid + 1 if xid < XID_MAX else 1
                 call.sent_at = now
                 pending.append(call)
@@ -368,6 +381,8 @@ class Session:
         reply, or cannot reach its leader."""
         if now < self.next_tick:
             return
+        if now >= self.gate.trial_deadline:
+            raise ConnectionLost("the server has ignored a request")
         self._send_first(self._liveness_requests.tick(now))
         if now < self.lease.next_tick:
             return
@@ -479,6 +494,7 @@ class Session:
         self._phase = _Phase.OPEN
         self.failing_over = False
         self._missing.connected(now)
+        self.gate.connected(reply, new=new)
         self.state = SessionState.CONNECTED_READ_ONLY if reply.read_only else SessionState.CONNECTED
         for credential in self._credentials:
             self._send_auth(credential)
@@ -610,6 +626,8 @@ class Session:
         if call.watch is not None:
             self._register_watch(call, error)
         self._finish(call)
+        if self.gate.is_active:
+            self.gate.on_reply(call)
 
     def _finish_sync(self, error: int) -> None:
         self._sync = None

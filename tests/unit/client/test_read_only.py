@@ -13,6 +13,7 @@ from coord import Loss, SessionState
 from coord.client.protocol.calls import ConnectionOpened, SessionEnded, SessionHandle
 from coord.client.protocol.session import Session
 from coord.errors import ErrorCode
+from coord.wire.handshake import CLIENT_MARKER
 from coord.wire.records import ConnectRequest, EventType, Op
 from tests.unit.client.scripted import PASSWORD, client_of, open_scripted
 from tests.unit.client.test_session import connect_reply, get, opened, reply, sent
@@ -45,7 +46,7 @@ def test_a_read_only_session_is_forgotten_with_its_connection() -> None:
     session.detach()
     assert (session.id, session.state) == (0, SessionState.SUSPENDED)
     request = connect_request(session, 1)
-    assert (request.session_id, request.password, request.last_zxid_seen) == (0, bytes(16), 5)
+    assert (request.session_id, request.password, request.last_zxid_seen) == (0, CLIENT_MARKER, 5)
     session.receive(connect_reply(session_id=7), 1)
     assert (session.id, session.generation, session.state) == (7, 2, SessionState.CONNECTED)
     outcomes = session.take_outcomes()

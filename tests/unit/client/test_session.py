@@ -30,6 +30,7 @@ from coord.errors import (
     SessionExpired,
 )
 from coord.wire.frames import FrameBuffer, FrameTooLarge, pack_frame
+from coord.wire.handshake import CLIENT_MARKER, COORD_PROTOCOL_VERSION
 from coord.wire.records import (
     ACK_PROBE_PATH,
     SHUTDOWN_NOTICE_ERROR,
@@ -63,7 +64,9 @@ class RecordingReceiver:
 
 
 def connect_reply(session_id: int = 7, timeout_ms: int = 12_000, read_only: bool = False) -> bytes:
-    return pack_frame(ConnectReply(0, timeout_ms, session_id, PASSWORD, read_only).encode())
+    return pack_frame(
+        ConnectReply(COORD_PROTOCOL_VERSION, timeout_ms, session_id, PASSWORD, read_only).encode()
+    )
 
 
 def reply(xid: int, zxid: int = 1, err: int = 0, body: bytes = b"") -> bytes:
@@ -117,7 +120,7 @@ def test_the_handshake_opens_a_session() -> None:
     session.attach(100.0)
     frame = session.outgoing(100.0)
     assert frame[:4] == struct.pack(">i", 45)
-    assert ConnectRequest.from_bytes(frame[4:]) == ConnectRequest(0, 0, 12_000, 0, bytes(16), False)
+    assert ConnectRequest.from_bytes(frame[4:]) == ConnectRequest(0, 0, 12_000, 0, CLIENT_MARKER, False)
     assert not session.connected
     session.receive(connect_reply(timeout_ms=6_000), 101.0)
     assert (session.id, session.password, session.lease.timeout) == (7, PASSWORD, 6.0)

@@ -12,6 +12,7 @@ from datetime import datetime
 from typing import Final
 
 from coord import ACL, BadVersion, Client, ConnectionLost, NodeExists, NoNode, Stat
+from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry, is_reply_lost
 from coord.internal.run_outcomes import DONE
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
@@ -62,6 +63,7 @@ class JobZnode:
 
     async def _create_parents(self) -> None:
         """Create the state znode and both rings. A caller that still gets `NoNode` calls this again."""
+        count_conflict(self.path)
         for ring in (RUNS, TROUBLES):
             with Retry(new_session=False):  # only suppresses a lost reply
                 await self._zk.ensure_path(f"{self.path}/{ring}", acl=self._acl)
@@ -99,6 +101,7 @@ class JobZnode:
                 await self.read(linearizable=True)
                 raise StateChanged from error
             except (BadVersion, NoNode, NodeExists) as error:
+                count_conflict(error.path)
                 if isinstance(error.results[_STATE_INDEX], (BadVersion, NoNode)):
                     await self.read()
                     raise StateChanged from error

@@ -29,6 +29,7 @@ import trio
 
 from coord import ACL, Client, CoordError, Loss, NodeExists, NoNode, RequestFailed, SessionExpired
 from coord.client.observer import Acquisition
+from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
 from coord.internal.run_outcomes import INTERRUPTED, RUNNING, SKIPPED
 from coord.internal.tasks import background_task
@@ -228,8 +229,8 @@ class JobWorker:
         if isinstance(step, Idle):
             self._warn_of_clock()
             await self._sleep_until(step.until_ms, woken)
-        elif not await self._claim_and_run():
-            await self._wait_until_unclaimed()
+        elif not (await self._claim_and_run() or await self._wait_until_unclaimed()):
+            count_conflict(self.znode.claim)
 
     def _is_unrecorded(self) -> bool:
         """Whether the state still shows a run that has ended at this worker."""

@@ -1,0 +1,107 @@
+"""No recipe spins if one kind of request fails every time. Its requests must slow down, or it must raise."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import pytest
+import trio
+
+import coord
+import recipes
+from coord.errors import ErrorCode
+from coord.testing import embedded_server
+from coord.wire.records import Op
+from tests.conformance.adapters import ADAPTERS
+from tests.support.brief_actor import BriefActor
+from tests.support.faulty_relay import Relay, open_relay
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+SECONDS = 3
+REPETITIONS_MAX = 100
+"""How often the failing request may be sent in `SECONDS`. A spinning loop exceeds this in no time."""
+
+CLOSED = "closed"
+CONFLICTS = {
+    Op.CREATE: (ErrorCode.NO_NODE, ErrorCode.NODE_EXISTS),
+    Op.CREATE2: (ErrorCode.NO_NODE, ErrorCode.NODE_EXISTS),
+    Op.CREATE_CONTAINER: (ErrorCode.NO_NODE, ErrorCode.NODE_EXISTS),
+    Op.SET_DATA: (ErrorCode.NO_NODE, ErrorCode.BAD_VERSION),
+    Op.DELETE: (ErrorCode.NOT_EMPTY, ErrorCode.BAD_VERSION),
+    Op.MULTI: (ErrorCode.NO_NODE, ErrorCode.NODE_EXISTS, ErrorCode.BAD_VERSION),
+    Op.GET_DATA: (ErrorCode.NO_NODE,),
+    Op.GET_CHILDREN: (ErrorCode.NO_NODE,),
+    Op.GET_CHILDREN2: (ErrorCode.NO_NODE,),
+}
+
+
+class SpinDetector(Relay):
+    """Cancels `scope` when `op` was sent too often, because virtual time stands still while a loop spins."""
+
+    op = None
+    scope = None
+
+    @property
+    def has_spun(self):
+        return self.count(self.op) > REPETITIONS_MAX
+
+    def on_request(self, op):
+        if op == self.op and self.has_spun:
+            self.scope.cancel()
+
+
+async def run_recipe(server, adapter, path, op=None, fault=None):
+    """Use the recipe while `op` fails, together with a peer that has a sound connection. Return the relay."""
+
+    async def run(zk, program):
+        with suppress(*recipes.RECIPE_ERRORS, ExceptionGroup):
+            await getattr(adapter(recipes, zk, path, BriefActor(), {}), program)()
+
+    async with (
+        open_relay(server.connect_string, SpinDetector) as relay,
+        coord.connect(relay.hosts) as zk,
+        coord.connect(server.connect_string) as peer,
+    ):
+        if fault is CLOSED:
+            relay.closes_at.add(op)
+        elif fault is not None:
+            relay.errors[op] = fault
+        relay.op = op
+        with trio.move_on_after(SECONDS) as relay.scope:
+            async with trio.open_nursery() as nursery:
+                if adapter.needs_partner:
+                    nursery.start_soon(run, peer, "allow")
+                await run(zk, "use")
+                await zk.janitor.idle()
+                nursery.cancel_scope.cancel()
+    return relay
+
+
+async def spinning_faults(adapter, faults_of):
+    """Inject each fault into each kind of request that the recipe sends. Return those that make it spin."""
+    async with embedded_server() as server:
+        sound = await run_recipe(server, adapter, "/sound/recipe")
+        ops = sorted({Op(op) for op, _ in sound.requests} - {Op.PING, Op.CLOSE_SESSION})
+        assert ops
+        return [
+            (op, fault)
+            for op in ops
+            for fault in faults_of(op)
+            if (await run_recipe(server, adapter, f"/{op}{fault}/recipe", op, fault)).has_spun
+        ]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("adapter", ADAPTERS, ids=lambda adapter: adapter.__name__)
+async def test_no_recipe_spins_on_lost_connections_or_sessions(adapter):
+    assert await spinning_faults(adapter, lambda op: (CLOSED, ErrorCode.SESSION_EXPIRED)) == []
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("adapter", ADAPTERS, ids=lambda adapter: adapter.__name__)
+async def test_no_recipe_spins_on_conflicts(adapter):
+    spinning = await spinning_faults(adapter, lambda op: CONFLICTS.get(op, ()))
+    if adapter.recipe == "Counter":  # its own pause is a multiple of a round trip, which takes no time here
+        spinning.remove((Op.SET_DATA, ErrorCode.BAD_VERSION))
+    assert spinning == []

@@ -187,7 +187,11 @@ def _class(original: type) -> Iterator[str]:
     members = []
     inherited = []
     parent = original.__mro__[1]
-    if parent.__name__ in ("Operations", "QueuedRecipe"):  # the stub inlines these base classes
+    if parent.__name__ in (
+        "Operations",
+        "QueuedRecipe",
+        "TopicOperations",
+    ):  # the stub inlines these base classes
         lines = _members(original, _definition(parent))
         inherited = [line for line in lines if not line.startswith("def __init__")]
     for base in _definition(parent).bases if inherited else node.bases:
@@ -222,6 +226,8 @@ def _members(owner: type, node: ast.ClassDef) -> Iterator[str]:
                 yield from _attributes(owner, member)
             if member.name in overloaded and not _is_overload(member):
                 continue
+            if "abstractmethod" in map(ast.unparse, member.decorator_list) and node.name != owner.__name__:
+                continue  # the subclass declares it
             if member.name == "__aenter__":
                 yield from ("def __enter__(self) -> Self: ...", EXIT)
             elif (owner.__name__, member.name) in REPLACED_MEMBERS:

@@ -105,9 +105,11 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.kafka.brokers import BrokerRegistry, Registration
     from coord.recipes.kafka.controller import Controller
     from coord.recipes.kafka.controller_term import Term
+    from coord.recipes.kafka.move_plans import Move
     from coord.recipes.kafka.partition_grant import PartitionGrant
     from coord.recipes.kafka.partition_rules import assign
     from coord.recipes.kafka.records import BrokerInfo, Listener, PartitionState, TopicPartition, TopicRecord
+    from coord.recipes.kafka.reports import ClusterReport, PartitionReport
     from coord.recipes.kafka.topics import Topics
     from coord.recipes.kafka.views import Broker, BrokerView, TopicsView
     from coord.recipes.lease import Held, Lease, MultiLease
@@ -169,6 +171,7 @@ __all__ = [
     "Cache",
     "CacheEvents",
     "CachedTree",
+    "ClusterReport",
     "Contender",
     "ContenderQueue",
     "Controller",
@@ -197,12 +200,14 @@ __all__ = [
     "Member",
     "MemberNameTaken",
     "Membership",
+    "Move",
     "MultiLease",
     "MultiLock",
     "NotLeader",
     "Once",
     "OutcomeUnknown",
     "PartitionGrant",
+    "PartitionReport",
     "PartitionState",
     "Partitioner",
     "Party",

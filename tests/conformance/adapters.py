@@ -559,6 +559,22 @@ class Topics(Adapter):
         topic = self.options.get("topic", uuid4().hex)
         await self.body(await self.make().create(topic, {0: self.options.get("replicas", [1])}))
 
+    async def occupy(self):
+        """Leave work for a controller."""
+        topics = self.make()
+        for topic in ("orders", "moved", "old"):
+            await topics.create(topic, {0: [1, 2], 1: [1, 2]})
+        await topics.reassign({("orders", 0): [2, 1]})
+        await topics.delete("old")
+        await self.body(None)
+
+    async def control(self):
+        registry = self.api.BrokerRegistry(self.zk, self.path)
+        with suppress(NodeExists):
+            await self.make().create("orders", {0: [1]})
+        async with registry.register(self.api.BrokerInfo(1)):
+            await registry.run_controller(1, self.api.Controller(self.zk, self.path).run)
+
     def shows_change(self, state):
         return bool(state.topics)
 

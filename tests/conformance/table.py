@@ -21,7 +21,7 @@ NOT_RECIPES = {
         Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
         Member PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
-        Retry TopicsView Updated assign znode_name""",
+        ClusterReport Move PartitionReport Retry TopicsView Updated assign znode_name""",
     "decorators, which use a recipe that is checked": "with_lock with_semaphore",
 }
 """The other names in `recipes.__all__`, by kind."""
@@ -54,7 +54,7 @@ NOT_APPLICABLE = {
     },
     Rule.CONVENTIONS: {
         "None of its calls waits for a resource. `waiting_calls.OTHER_CALLS` has the reason for each.": """
-            Counter Discovery EphemeralNode Partitioner Party ServiceProvider Timetable Topics""",
+            Counter Discovery EphemeralNode Partitioner Party ServiceProvider Timetable""",
         "Its waiting calls need a controller, so they are checked with `Controller`.": "BrokerRegistry",
     },
 }

@@ -86,6 +86,18 @@ def _registered_broker(own):
     return _registry(own).register(own.api.BrokerInfo(id=2, listeners=[("PLAINTEXT", "host", 9092)]))
 
 
+def _topics_call(method, *arguments, **keywords):
+    """A call that waits until a controller has done the work that `adapters.Topics.occupy` requests."""
+    return WaitingCall(
+        f"Topics.{method}",
+        adapters.Topics,
+        lambda _, topics, **options: getattr(topics, method)(*arguments, **keywords, **options),
+        options=("timeout",),
+        allow="control",
+        acquires=False,
+    )
+
+
 WAITING_CALLS = [
     WaitingCall("Lock.acquire", adapters.Lock, is_exclusive=True),
     WaitingCall("ReadLock.acquire", adapters.ReadLock),
@@ -115,6 +127,10 @@ WAITING_CALLS = [
         waits_for_contention=True,
         checks_session=False,
     ),
+    _topics_call("wait_for_leaders", "orders"),
+    _topics_call("wait_for_moves"),
+    _topics_call("wait_for_deletion", "old"),
+    _topics_call("execute_plan", [(("moved", number), (1, 2), (2, 1)) for number in (0, 1)], batch_size=1),
     _with_default("Lock", adapters.Lock, lambda lock, *args, **options: lock(*args, **options)),
     _with_default(
         "ReadWriteLock", adapters.ReadLock, lambda both, *args, **options: both(*args, **options).read
@@ -193,6 +209,7 @@ OTHER_CALLS = {
         Timetable.remove Timetable.resume Timetable.skip Timetable.start Topics.add_partitions
         Topics.assignments Topics.cancel_reassignment Topics.change_isr Topics.create Topics.delete
         Topics.elect_preferred Topics.reassign Topics.records Topics.settle Topics.state Topics.states
+        Topics.describe Topics.elect_unclean Topics.extend Topics.plan_moves
         PartitionGrant.change_isr PartitionGrant.verify
         Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
         BrokerRegistry.watch Topics.watch CacheEvents.aclose PartyChanges.aclose ServiceChanges.aclose""",

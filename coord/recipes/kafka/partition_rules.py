@@ -123,9 +123,7 @@ def origin_of(record: TopicRecord, partition: int) -> Replicas:
 
 def target_of(record: TopicRecord, partition: int) -> Replicas:
     """Return a partition's replicas without those that a reassignment is removing."""
-    return tuple(
-        broker for broker in record.replicas[partition] if broker not in record.removing.get(partition, ())
-    )
+    return record.target(partition)
 
 
 def end_reassignment(

@@ -230,6 +230,11 @@ class TopicRecord:
         """The partitions that are being reassigned."""
         return frozenset(number for part in (self.adding, self.removing) for number in part)
 
+    def target(self, partition: int) -> Replicas:
+        """The partition's replicas without those that a reassignment is removing."""
+        removing = self.removing.get(partition, ())
+        return tuple(broker for broker in self.replicas[partition] if broker not in removing)
+
 
 def is_valid_topic(topic: str) -> bool:
     return topic not in (".", "..") and re.fullmatch(r"[a-zA-Z0-9._-]{1,249}", topic) is not None

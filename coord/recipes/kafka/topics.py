@@ -6,6 +6,7 @@
 - After a lost reply, a method checks whether its write was applied, or retries if that is harmless. The
   writes do not depend on a session, so a method continues in the next one.
 - `kafka.isr_changes` writes a leader's changes to the in-sync replicas (ISR).
+- `kafka.operations` has the methods for operators: reports, plans, unclean elections and waits.
 
 Synopsis::
 
@@ -51,6 +52,7 @@ from coord.recipes.kafka import partition_leaders, views
 from coord.recipes.kafka.batches import READ_BATCH, REQUEST_BYTES
 from coord.recipes.kafka.controller_term import Term, check_chroot
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
+from coord.recipes.kafka.operations import TopicOperations
 from coord.recipes.kafka.partition_rules import (
     ClusterState,
     assign,
@@ -105,7 +107,7 @@ _INLINE_ASSIGNMENT_MAX: Final = 200_000
 """Above this product of partitions and brokers, an assignment can take seconds, so a thread computes it."""
 
 
-class Topics:
+class Topics(TopicOperations):
     """The topics below `chroot` ("" for none)."""
 
     def __init__(self, zk: Client, chroot: str = "") -> None:

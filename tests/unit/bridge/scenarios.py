@@ -466,6 +466,30 @@ async def brokers(c: Any, zk: Any) -> None:
             assert (await zk.get("/led"))[0].decode() == view.topics["orders"].topic_id
 
 
+async def topic_operations(c: Any, zk: Any) -> None:
+    registry, topics = c.BrokerRegistry(zk), c.Topics(zk)
+    orders = c.TopicPartition("orders", 0)
+    async with registry.register(c.BrokerInfo(2)):
+        await topics.create("orders", {0: [1]})
+        try:
+            await topics.wait_for_leaders("orders", timeout=0)
+        except Exception as error:
+            timed_out = str(error)
+        assert timed_out.endswith("there is no controller")
+        await topics.wait_for_moves(timeout=60)
+        await topics.wait_for_deletion("payments", timeout=60)
+        plan = await topics.plan_moves(drain=[1])
+        assert plan == [c.Move(orders, (1,), (2,))]
+        assert await topics.execute_plan(plan, timeout=60) == []
+        assert (await topics.elect_unclean(orders, 2, leader_epoch=5)).leader == 2
+        await topics.wait_for_leaders("orders", timeout=60)
+        report = await topics.describe()
+        assert (report.moving, report.dead_brokers) == ([orders], {1: 1})
+        await topics.create("payments", {0: [2]})
+        await topics.extend("payments", partitions=2)
+        assert len((await topics.describe(["payments"])).partitions) == 2
+
+
 SCENARIOS: dict[str, Scenario] = {
     name: one
     for name, one in list(globals().items())

@@ -1,0 +1,198 @@
+"""Reads the condition of topics for `Topics.describe`, and waits for it to change.
+
+The waits set one-shot watches on a few znodes, so their cost does not depend on the other topics.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final
+
+import trio
+
+from coord import Client, NoNode, Watch
+from coord.client.compound_operations import read_or_watch
+from coord.internal.retry import Retry
+from coord.recipes.base.timeouts import LongWait, WaitLimit
+from coord.recipes.kafka import views
+from coord.recipes.kafka.batches import READ_BATCH, split
+from coord.recipes.kafka.records import (
+    CONTROLLER,
+    DELETE_TOPICS,
+    REASSIGN_PARTITIONS,
+    Replicas,
+    TopicPartition,
+    TopicRecord,
+    decode_controller,
+    decode_reassignment,
+    deletion_marker_path,
+    state_path,
+    topic_path,
+)
+from coord.recipes.kafka.reports import ClusterReport, PartitionReport, report_partition
+
+_NO_CONTROLLER: Final = "there is no controller"
+
+
+class Inspector:
+    """Reads the cluster below `chroot`.
+
+    The reassignment request is always read before the records. The controller records a move before it
+    removes the move from the request, so one of the two reads finds it.
+    """
+
+    def __init__(self, zk: Client, chroot: str) -> None:
+        self._zk = zk
+        self._chroot = chroot
+
+    # -- reading ----------------------------------------------------------------------------------------
+
+    async def requested_moves(self, watch: Watch | None = None) -> dict[TopicPartition, Replicas]:
+        node = await read_or_watch(self._zk, self._zk.get, self._chroot + REASSIGN_PARTITIONS, watch)
+        return {} if node is None else views.decode_or_none(decode_reassignment, node[0]) or {}
+
+    async def records(
+        self, topics: Iterable[str] | None, watch: Watch | None = None
+    ) -> dict[str, TopicRecord]:
+        stored = await views.read_topics(self._zk, self._chroot, watch, only=topics)
+        return {topic: record for topic, (record, _) in stored.items()}
+
+    async def deleting(self) -> frozenset[str]:
+        return frozenset(
+            await read_or_watch(self._zk, self._zk.children, self._chroot + DELETE_TOPICS, None) or ()
+        )
+
+    async def _controller(self) -> int | None:
+        node = await read_or_watch(self._zk, self._zk.get, self._chroot + CONTROLLER, None)
+        return None if node is None else views.decode_or_none(decode_controller, node[0])
+
+    async def report(self, topics: Collection[str] | None, watch: Watch | None = None) -> ClusterReport:
+        """Raises `NoNode` if one of the `topics` does not exist. `watch` is set on records and brokers."""
+        requested = await self.requested_moves()
+        records = await self.records(topics, watch)
+        for topic in sorted(set(topics or ()) - records.keys()):
+            raise NoNode(f"there is no topic {topic}", path=self._chroot + topic_path(topic))
+        partitions = await self._report_partitions(
+            list(views.assignments_of(records)), records, requested, watch
+        )
+        deleting = await self.deleting()
+        return ClusterReport(partitions, await self._controller(), deleting.intersection(records))
+
+    async def _report_partitions(
+        self,
+        keys: list[TopicPartition],
+        records: Mapping[str, TopicRecord],
+        requested: Mapping[TopicPartition, Replicas],
+        watch: Watch | None = None,
+    ) -> dict[TopicPartition, PartitionReport]:
+        stored = await views.read_states(self._zk, self._chroot, keys)
+        # The brokers are read last, so that a leader that has just registered does not count as dead.
+        live = frozenset(await views.read_brokers(self._zk, self._chroot, watch))
+        reports = {}
+        for batch in split(keys, READ_BATCH):
+            await trio.lowlevel.checkpoint()
+            for key in batch:
+                state = stored[key][0] if key in stored else None
+                reports[key] = report_partition(
+                    records[key.topic], key.partition, state, live, requested.get(key)
+                )
+        return reports
+
+    async def explain_move(self, key: TopicPartition) -> str:
+        """Say what the partition's move is waiting for, or return "" if the partition is not moving."""
+        if await self._controller() is None:
+            return _NO_CONTROLLER
+        requested = await self.requested_moves()
+        records = await self.records([key.topic])
+        if key.topic not in records or key.partition not in records[key.topic].replicas:
+            return ""
+        report = (await self._report_partitions([key], records, requested))[key]
+        return f"{key} is waiting for {report.waiting_for}" if report.is_moving else ""
+
+    # -- waiting ----------------------------------------------------------------------------------------
+
+    async def wait_for_leaders(self, topic: str, limit: WaitLimit) -> None:
+        offline: list[TopicPartition] = []
+
+        async def reason() -> str:
+            if await self._controller() is None:
+                return _NO_CONTROLLER
+            more = f" and {len(offline) - 1} more are" if len(offline) > 1 else " is"
+            return f"{offline[0]}{more} offline" if offline else ""
+
+        long_wait = LongWait(f"the partitions of the topic {topic} to have leaders")
+        async with limit.enforce(self._zk, f"the topic {topic}", "did not get its leaders", reason=reason):
+            while True:
+                with Retry(), self._zk.watch() as watch:
+                    await self._zk.sync()
+                    # One offline partition is enough to watch. The controller elects the last one last.
+                    watched = offline[-1] if offline else None
+                    if watched is not None:
+                        await self._zk.exists(self._chroot + state_path(*watched), watch=watch)
+                    offline = (await self.report([topic], watch)).offline
+                    if not offline:
+                        return
+                    if watched in offline:
+                        await long_wait.wait(watch.wait)
+
+    async def wait_for_moves(self, selected: Collection[TopicPartition] | None, limit: WaitLimit) -> None:
+        moving: list[TopicPartition] = []
+
+        async def reason() -> str:
+            return await self.explain_move(min(moving)) if moving else ""
+
+        long_wait = LongWait("the moves of partitions to end")
+        async with limit.enforce(self._zk, "the moves", "did not end", reason=reason):
+            while True:
+                with Retry(), self._zk.watch() as watch:
+                    await self._zk.sync()
+                    moving = await self._some_moving(selected, watch)
+                    if not moving:
+                        return
+                    await long_wait.wait(watch.wait)
+
+    async def _some_moving(
+        self, selected: Collection[TopicPartition] | None, watch: Watch
+    ) -> list[TopicPartition]:
+        """Some of the `selected` partitions that are moving, if any is. The records are read only if the
+        request lists none."""
+        requested = await self.requested_moves(watch)
+        if listed := [key for key in requested if selected is None or key in selected]:
+            return listed
+        records = await self.records(None if selected is None else {key.topic for key in selected}, watch)
+        recorded = (TopicPartition(topic, n) for topic, record in records.items() for n in record.reassigning)
+        return [key for key in recorded if selected is None or key in selected]
+
+    async def wait_for_deletion(self, topic: str, limit: WaitLimit) -> None:
+        marker = self._chroot + deletion_marker_path(topic)
+
+        async def reason() -> str:
+            if await self._zk.exists(marker) is None:
+                return "it is not marked for deletion"
+            return _NO_CONTROLLER if await self._controller() is None else ""
+
+        long_wait = LongWait(f"the topic {topic} to be deleted")
+        async with limit.enforce(self._zk, f"the topic {topic}", "was not deleted", reason=reason):
+            while True:
+                with Retry(), self._zk.watch() as watch:
+                    await self._zk.sync()
+                    # The name can be used again only when both znodes are gone.
+                    paths = (marker, self._chroot + topic_path(topic))
+                    if not any([await self._zk.exists(path, watch=watch) for path in paths]):
+                        return
+                    await long_wait.wait(watch.wait)
+
+
+def targets_of(
+    records: Mapping[str, TopicRecord], requested: Mapping[TopicPartition, Replicas]
+) -> dict[TopicPartition, Replicas]:
+    """The replicas that each partition will have when the recorded and the requested moves have ended."""
+    targets = views.assignments_of(records)
+    for topic, record in records.items():
+        for number in record.reassigning.intersection(record.replicas):
+            targets[TopicPartition(topic, number)] = record.target(number)
+    for key, target in requested.items():
+        is_valid = 0 < len(target) == len(set(target))  # the controller drops any other move
+        if key in targets and is_valid:
+            targets[key] = target
+    return targets

@@ -1,0 +1,204 @@
+"""`TopicOperations`, the methods of `Topics` with which an operator inspects and repairs a cluster.
+
+`coord topics` calls them. They check their arguments, and leave the work to `inspection`, `move_plans`,
+`plan_execution` and `unclean_election`. See docs/design/topic_operations.md.
+"""
+
+from __future__ import annotations
+
+import random
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
+
+import trio
+
+from coord import Client, NoNode
+from coord.internal.retry import idempotent
+from coord.internal.values import Duration
+from coord.recipes.base.timeouts import WaitLimit
+from coord.recipes.kafka import move_plans, unclean_election, views
+from coord.recipes.kafka.batches import REQUEST_BYTES
+from coord.recipes.kafka.inspection import Inspector, targets_of
+from coord.recipes.kafka.move_plans import Move
+from coord.recipes.kafka.partition_rules import assign
+from coord.recipes.kafka.plan_execution import PlanExecution
+from coord.recipes.kafka.records import (
+    PartitionState,
+    Replicas,
+    TopicPartition,
+    TopicRecord,
+    check_int,
+    check_topic,
+    checked_replicas,
+    topic_path,
+)
+from coord.recipes.kafka.reports import ClusterReport
+
+
+class TopicOperations(ABC):
+    zk: Client
+    chroot: str
+
+    @abstractmethod
+    async def add_partitions(self, topic: str, assignment: Mapping[int, Sequence[int]]) -> None: ...
+
+    @abstractmethod
+    async def reassign(self, targets: Mapping[TopicPartition, Sequence[int]]) -> None: ...
+
+    @abstractmethod
+    async def _record(self, topic: str) -> tuple[TopicRecord, int] | None: ...
+
+    @abstractmethod
+    async def _kafka_is_controller(self) -> bool: ...
+
+    @property
+    def _inspector(self) -> Inspector:
+        return Inspector(self.zk, self.chroot)
+
+    @idempotent()
+    async def _racks(self) -> dict[int, str | None]:
+        await self.zk.sync()
+        return views.BrokerView(await views.read_brokers(self.zk, self.chroot)).racks
+
+    @idempotent()
+    async def describe(self, topics: Collection[str] | None = None) -> ClusterReport:
+        """Report which partitions are offline, under-replicated or moving, for all topics if None.
+
+        Raises `NoNode` if one of the `topics` does not exist.
+        """
+        if isinstance(topics, str):
+            raise TypeError(f"describe() expects a list of topics, such as [{topics!r}], got a string")
+        for topic in topics or ():
+            check_topic(topic)
+        await self.zk.sync()
+        return await self._inspector.report(topics)
+
+    async def extend(self, topic: str, *, partitions: int) -> None:
+        """Increase the topic's number of partitions to `partitions`, and spread the new ones over the
+        registered brokers and their racks. Does nothing if the topic has that many.
+
+        Raises `NoNode` if there is no such topic, and ValueError if it has more partitions.
+        """
+        check_topic(topic)
+        check_int("the number of partitions", partitions, 1, REQUEST_BYTES)
+        if (stored := await self._record(topic)) is None or not stored[0].replicas:
+            raise NoNode(f"there is no topic {topic}", path=self.chroot + topic_path(topic))
+        record = stored[0]
+        count = len(record.replicas)
+        if partitions < count:
+            raise ValueError(f"the topic {topic} has {count} partitions and cannot shrink, got {partitions}")
+        if partitions == count:
+            return
+        racks, replication = await self._racks(), len(record.target(min(record.replicas)))
+        compute = partial(assign, racks, racks=racks, replication=replication, start=random.getrandbits(32))
+        added = await trio.to_thread.run_sync(
+            partial(compute, partitions=partitions - count, first=count), abandon_on_cancel=True
+        )
+        await self.add_partitions(topic, added)
+
+    # -- plans ----------------------------------------------------------------------------------------
+
+    async def plan_moves(self, *, drain: Collection[int] = (), fill: Collection[int] = ()) -> list[Move]:
+        """Plan the moves that take all replicas off the brokers in `drain`, which may be dead, and that give
+        the brokers in `fill` their share. Nothing is written: pass the result to `execute_plan`.
+
+        A plan keeps each partition's replication factor, spreads its replicas over racks, and starts from
+        the targets of pending moves. Raises ValueError if too few brokers are registered.
+        """
+        for broker in (*drain, *fill):
+            check_int("a broker id", broker)
+        racks = await self._racks()
+        return move_plans.plan_moves(await self._targets(), racks, drain, fill)
+
+    @idempotent()
+    async def _targets(self) -> dict[TopicPartition, Replicas]:
+        inspector = self._inspector
+        requested = await inspector.requested_moves()
+        records = await inspector.records(None)
+        for topic in await inspector.deleting():
+            records.pop(topic, None)
+        return targets_of(records, requested)
+
+    async def execute_plan(
+        self, moves: Iterable[Move], *, batch_size: int = 1000, timeout: Duration | None = None
+    ) -> list[Move]:
+        """Submit the moves of a plan, so that at most `batch_size` of them are pending at a time, or fewer if
+        they do not fit into a znode. Returns when the last one is submitted; see `wait_for_moves`.
+
+        A move is skipped if its partition has been deleted or given other replicas since the plan was made.
+        The result lists these moves. If the call is interrupted, the submitted moves continue, and a new plan
+        contains the rest. Raises `trio.TooSlowError` after `timeout` seconds, and ValueError like `reassign`.
+        """
+        limit = WaitLimit.start(timeout)
+        check_int("the batch size", batch_size, 1)
+        checked = [
+            Move(_checked_partition(key), tuple(current), checked_replicas(str(key), target))
+            for key, current, target in moves
+        ]
+        return await PlanExecution(self.zk, self._inspector, self.reassign, checked, batch_size).run(limit)
+
+    # -- elections ------------------------------------------------------------------------------------
+
+    async def elect_unclean(
+        self, partition: TopicPartition, broker: int | None = None, *, leader_epoch: int | None = None
+    ) -> PartitionState:
+        """Make an out-of-sync replica the leader of an offline partition, and return the new state. **The
+        writes that this replica lacks are lost.** `broker` defaults to the first replica that is registered.
+
+        With `leader_epoch`, `broker` leads in that epoch, even if the partition has a leader or has lost its
+        state. The broker need not be registered, and becomes a replica if it is none. Use this after a
+        restore, with an epoch that is greater than any that a replica has seen.
+
+        Raises `NoNode` for an unknown partition. Raises ValueError if the election is not needed or not
+        possible, or if the controller is a real Kafka broker.
+        """
+        which = _checked_partition(partition)
+        if broker is not None:
+            check_int("a broker id", broker)
+        if leader_epoch is not None:
+            check_int("a leader epoch", leader_epoch)
+            if broker is None:
+                raise ValueError("an election with a leader epoch also needs the broker that is to lead")
+        if await self._kafka_is_controller():
+            raise ValueError(
+                "Kafka's brokers accept a leader only from their own controller: use "
+                "kafka-leader-election.sh --election-type unclean"
+            )
+        election = unclean_election.UncleanElection(which, broker, leader_epoch)
+        return await unclean_election.elect(self.zk, self.chroot, election)
+
+    # -- waiting --------------------------------------------------------------------------------------
+
+    async def wait_for_leaders(self, topic: str, *, timeout: Duration | None = None) -> None:
+        """Wait until every partition of the topic has a leader that is registered.
+
+        Raises `NoNode` if there is no such topic, and `trio.TooSlowError` after `timeout` seconds.
+        """
+        check_topic(topic)
+        await self._inspector.wait_for_leaders(topic, WaitLimit.start(timeout))
+
+    async def wait_for_moves(
+        self, partitions: Collection[TopicPartition] | None = None, *, timeout: Duration | None = None
+    ) -> None:
+        """Wait until none of the `partitions` is moving, or no partition at all if None.
+
+        Raises `trio.TooSlowError` after `timeout` seconds, which says what a move is waiting for.
+        """
+        selected = None if partitions is None else set(map(_checked_partition, partitions))
+        await self._inspector.wait_for_moves(selected, WaitLimit.start(timeout))
+
+    async def wait_for_deletion(self, topic: str, *, timeout: Duration | None = None) -> None:
+        """Wait until the topic does not exist, so that its name can be used again.
+
+        Raises `trio.TooSlowError` after `timeout` seconds.
+        """
+        check_topic(topic)
+        await self._inspector.wait_for_deletion(topic, WaitLimit.start(timeout))
+
+
+def _checked_partition(partition: TopicPartition) -> TopicPartition:
+    topic, number = partition
+    check_topic(topic)
+    check_int("a partition number", number)
+    return TopicPartition(topic, number)

@@ -1,0 +1,111 @@
+"""What `Topics.describe` returns: the condition of each partition, derived from Kafka's records. Sans-I/O.
+
+The command line, the console and the controller's metrics share these definitions.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+
+from coord.recipes.kafka.partition_rules import (
+    is_reassigning,
+    origin_of,
+)
+from coord.recipes.kafka.records import PartitionState, Replicas, TopicPartition, TopicRecord
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionReport:
+    """The condition of one partition."""
+
+    replicas: Replicas
+    """During a move, these are both the old and the new replicas."""
+    state: PartitionState | None
+    dead: Replicas
+    """The replicas on brokers that are not registered."""
+    is_offline: bool
+    """Whether the partition has no leader that is registered."""
+    is_under_replicated: bool
+    """Whether fewer registered brokers are in sync than the partition has replicas, without those that a
+    move is adding."""
+    target: Replicas | None = None
+    """The replicas after the pending move, or None if the partition is not moving."""
+    waiting_for: str = ""
+    """What the pending move is waiting for, in words."""
+
+    @property
+    def is_moving(self) -> bool:
+        return self.target is not None
+
+
+@dataclass(frozen=True)
+class ClusterReport:
+    """The condition of some or all topics, and of the brokers that they depend on."""
+
+    partitions: dict[TopicPartition, PartitionReport]
+    controller: int | None
+    """The controller's broker ID."""
+    deleting: frozenset[str]
+    """The topics that are marked for deletion."""
+
+    @property
+    def offline(self) -> list[TopicPartition]:
+        return [key for key, partition in self.partitions.items() if partition.is_offline]
+
+    @property
+    def under_replicated(self) -> list[TopicPartition]:
+        return [key for key, partition in self.partitions.items() if partition.is_under_replicated]
+
+    @property
+    def moving(self) -> list[TopicPartition]:
+        return [key for key, partition in self.partitions.items() if partition.is_moving]
+
+    @property
+    def dead_brokers(self) -> dict[int, int]:
+        """The number of replicas on each broker that is not registered."""
+        counts = Counter(broker for partition in self.partitions.values() for broker in partition.dead)
+        return dict(sorted(counts.items()))
+
+
+def report_partition(
+    record: TopicRecord,
+    number: int,
+    state: PartitionState | None,
+    live: frozenset[int],
+    requested: Replicas | None = None,
+) -> PartitionReport:
+    """`requested` is the partition's target in the reassignment request, if it is listed there."""
+    replicas = record.replicas[number]
+    dead = () if live.issuperset(replicas) else tuple(broker for broker in replicas if broker not in live)
+    is_offline = state is None or state.leader not in live
+    in_sync = 0 if state is None else len(live.intersection(state.isr))
+    if requested in (None, replicas) and not is_reassigning(record, number):
+        return PartitionReport(replicas, state, dead, is_offline, in_sync < len(replicas))
+    origin, target = origin_of(record, number), requested or record.target(number)
+    if target != record.target(number):
+        waiting_for = "the controller to begin the move"
+    else:
+        waiting_for = _obstacle(origin, target, state, live)
+    return PartitionReport(replicas, state, dead, is_offline, in_sync < len(origin), target, waiting_for)
+
+
+def _obstacle(origin: Replicas, target: Replicas, state: PartitionState | None, live: Collection[int]) -> str:
+    """Why `end_reassignment` cannot end a move that has begun."""
+    isr = () if state is None else state.isr
+    behind = [broker for broker in target if broker not in isr]
+    is_cancelled = set(target) == set(origin)
+    if is_cancelled and (state is None or len(behind) < len(target)):
+        return "the controller to end the move"
+    if dead := [broker for broker in target if broker not in live]:
+        return f"{name_brokers(dead)} to register"
+    if state is None or state.leader not in live:
+        return "a leader"
+    return f"{name_brokers(behind)} to catch up" if behind else "the controller to end the move"
+
+
+def name_brokers(brokers: Iterable[int]) -> str:
+    """Return "broker 1" or "brokers 1, 2"."""
+    ids = [str(broker) for broker in brokers]
+    return f"{'broker' if len(ids) == 1 else 'brokers'} {', '.join(ids)}"

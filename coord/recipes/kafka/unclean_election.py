@@ -1,0 +1,159 @@
+"""An operator's election of a leader that may be out of sync, for `Topics.elect_unclean`.
+
+The caller writes the partition's state itself, so the election needs no controller. The write is a
+compare-and-set, and also checks that the topic's record is unchanged, and that no broker has registered.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from typing import Final
+
+from coord import BadVersion, Client, Node, NodeExists, NoNode, Transaction
+from coord.client.compound_operations import get_many
+from coord.internal.retry import Retry
+from coord.recipes.kafka import views
+from coord.recipes.kafka.records import (
+    CONTROLLER_EPOCH,
+    TOPICS,
+    PartitionState,
+    Replicas,
+    TopicPartition,
+    TopicRecord,
+    decode_epoch,
+    decode_state,
+    decode_topic,
+    encode_state,
+    encode_topic,
+    partition_path,
+    partitions_path,
+    state_path,
+    topic_path,
+)
+from coord.recipes.kafka.reports import name_brokers
+
+logger = logging.getLogger("recipes")
+
+_ELECTED: Final = (
+    "unclean election for %s on request: broker %d leads in epoch %d, and is the only in-sync replica"
+)
+
+
+@dataclass(frozen=True)
+class UncleanElection:
+    """The arguments of `Topics.elect_unclean`. With `leader_epoch`, `broker` is given, too."""
+
+    which: TopicPartition
+    broker: int | None
+    leader_epoch: int | None
+
+    def decide(
+        self, replicas: Replicas, state: PartitionState | None, live: Collection[int]
+    ) -> tuple[int, int]:
+        """Return the new leader and leader epoch, or raise ValueError if the election is not allowed."""
+        if self.broker is not None and self.leader_epoch is not None:
+            if state is not None and self.leader_epoch <= state.leader_epoch:
+                raise ValueError(
+                    f"the leader epoch of {self.which} must be greater than its current one "
+                    f"({state.leader_epoch}), got {self.leader_epoch}"
+                )
+            return self.broker, self.leader_epoch
+        if state is None:
+            raise ValueError(
+                f"{self.which} has no valid state, so its leader epoch is unknown: name a broker, and a "
+                "leader epoch that is greater than any that its replicas have seen"
+            )
+        if state.leader in live:
+            raise ValueError(f"{self.which} is not offline: broker {state.leader} leads it")
+        if in_sync := [broker for broker in state.isr if broker in live]:
+            raise ValueError(
+                f"{self.which} needs no unclean election: the controller can elect {name_brokers(in_sync)} "
+                "without losing writes"
+            )
+        return self._live_replica(replicas, live), state.leader_epoch + 1
+
+    def _live_replica(self, replicas: Replicas, live: Collection[int]) -> int:
+        candidates = [broker for broker in replicas if broker in live]
+        if not candidates:
+            raise ValueError(
+                f"none of the replicas {list(replicas)} of {self.which} is registered: start one of these "
+                "brokers, or move the partition to another one first"
+            )
+        if self.broker is not None and self.broker not in candidates:
+            raise ValueError(
+                f"the leader of {self.which} must be one of its registered replicas {candidates}, "
+                f"got {self.broker}"
+            )
+        return candidates[0] if self.broker is None else self.broker
+
+
+async def elect(zk: Client, chroot: str, election: UncleanElection) -> PartitionState:
+    """Write the result of `election`, and return it."""
+    which, retry = election.which, Retry(BadVersion, NodeExists, NoNode)
+    paths = [TOPICS, topic_path(which.topic), CONTROLLER_EPOCH, state_path(*which)]
+    sent: PartitionState | None = None
+    while True:
+        with retry:
+            await zk.sync()
+            registrations = await views.read_all_registrations(zk, chroot)
+            parent, topic, epoch, stored = await get_many(zk, [chroot + path for path in paths])
+            record = TopicRecord({}) if topic is None else decode_topic(which.topic, topic.data)
+            if parent is None or topic is None or which.partition not in record.replicas:
+                break
+            state = None if stored is None else views.decode_or_none(decode_state, *which, stored.data)
+            if not (retry.maybe_applied and sent is not None and _follows_from(state, sent)):
+                leader, leader_epoch = election.decide(
+                    record.replicas[which.partition], state, registrations.epochs
+                )
+                controller_epoch = 0 if epoch is None else decode_epoch(epoch.data)
+                sent = PartitionState(leader, leader_epoch, controller_epoch, (leader,))
+                transaction = zk.transaction()
+                transaction.check(chroot + TOPICS, parent.stat.version)  # fails if the topic was recreated
+                registrations.check_unchanged(transaction)
+                _ensure_replica(transaction, chroot, which, record, topic.stat.version, leader)
+                await _write_state(zk, transaction, chroot, which, stored, sent)
+                await transaction.commit()
+            logger.warning(_ELECTED, which, sent.leader, sent.leader_epoch)
+            return sent
+    raise NoNode(f"there is no partition {which}", path=chroot + topic_path(which.topic))
+
+
+def _follows_from(state: PartitionState | None, sent: PartitionState) -> bool:
+    """Whether `state` shows that the write of `sent` was applied. Others may have changed it since."""
+    return state is not None and state.leader_epoch >= sent.leader_epoch and sent.leader in state.isr
+
+
+def _ensure_replica(
+    transaction: Transaction,
+    chroot: str,
+    which: TopicPartition,
+    record: TopicRecord,
+    version: int,
+    leader: int,
+) -> None:
+    path, replicas = chroot + topic_path(which.topic), record.replicas[which.partition]
+    if leader in replicas:
+        transaction.check(path, version)
+    else:
+        extended = replace(record, replicas={**record.replicas, which.partition: (*replicas, leader)})
+        transaction.set(path, encode_topic(extended), version=version)
+
+
+async def _write_state(
+    zk: Client,
+    transaction: Transaction,
+    chroot: str,
+    which: TopicPartition,
+    stored: Node | None,
+    state: PartitionState,
+) -> None:
+    if stored is not None:
+        transaction.set(chroot + state_path(*which), encode_state(state), version=stored.stat.version)
+        return
+    parents = [chroot + partitions_path(which.topic), chroot + partition_path(*which)]
+    for path, node in zip(parents, await get_many(zk, parents), strict=True):
+        if node is None:
+            transaction.create(path)
+    transaction.create(chroot + state_path(*which), encode_state(state))

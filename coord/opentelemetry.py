@@ -79,6 +79,14 @@ class OpenTelemetry(Observer):
         self._changes = meter.create_counter(
             "coord.session.changes", "{change}", "Number of session state changes."
         )
+        self._partitions = {
+            condition: meter.create_up_down_counter(
+                f"coord.partitions.{condition}",
+                "{partition}",
+                f"Number of partitions that are {condition.replace('_', '-')}.",
+            )
+            for condition in ("offline", "under_replicated", "moving")
+        }
 
     # -- the client -----------------------------------------------------------------------------------
 
@@ -113,6 +121,9 @@ class OpenTelemetry(Observer):
 
     def lost(self, recipe: str, path: str, held: float, why: str) -> None:
         self._end_hold(recipe, path, held, LOST, why)
+
+    def partitions_counted(self, chroot: str, condition: str, count: int, change: int) -> None:
+        self._partitions[condition].add(change, {"coord.chroot": chroot})
 
     def _end_wait(self, recipe: str, path: str, waited: float, error: str) -> None:
         label, error_type = self._label(recipe, path), _type_of(error)

@@ -74,6 +74,13 @@ class Observer:
     def lost(self, recipe: str, path: str, held: float, why: str) -> None:
         """The block has ended, and the grant was lost before that. `why` is the reason in words."""
 
+    def partitions_counted(self, chroot: str, condition: str, count: int, change: int) -> None:
+        """The `Controller` of the cluster below `chroot` has `count` partitions in `condition`, which is
+        "offline", "under_replicated" or "moving". `change` is the difference from its previous report.
+
+        A controller reports its counts when its term begins and whenever they change, and 0 when it ends.
+        """
+
 
 class ObserverNotifier:
     """Calls an observer, and replaces it with one that does nothing if it raises an exception."""
@@ -95,6 +102,12 @@ class ObserverNotifier:
 
 
 # -- for recipes ----------------------------------------------------------------------------------------
+
+
+def notifier_of(client: Operations) -> ObserverNotifier | None:
+    """Return the notifier of the client's observer, or None if it has none."""
+    connector = client._connector
+    return connector.notifier if isinstance(connector, ObservedConnector) else None
 
 
 _current_acquisition: ContextVar[Acquisition | None] = ContextVar("acquisition", default=None)

@@ -23,6 +23,7 @@ Synopsis::
 from __future__ import annotations
 
 from collections import deque
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Final, NoReturn, Protocol
 
@@ -36,6 +37,7 @@ from coord.internal.tasks import background_task
 from coord.recipes.base.names import stripped_path
 from coord.recipes.kafka.controller_requests import IsrNotifications, PreferredElection, Shutdowns
 from coord.recipes.kafka.controller_term import Term, check_chroot
+from coord.recipes.kafka.partition_counts import PartitionCounts
 from coord.recipes.kafka.partition_leaders import CONFLICTS, LeaderElector
 from coord.recipes.kafka.partition_rules import ClusterState
 from coord.recipes.kafka.reassignments import Reassignments
@@ -97,8 +99,8 @@ class Controller:
         check_chroot(term, self._chroot)
         inputs = _OutdatedInputs(self._chroot)
         async with watch_topics(self._zk, self._chroot, inputs.note_event) as cache:
-            with self._zk.watch() as watch:
-                await _ControlLoop(cache, term, watch, inputs, self._options).run()
+            with self._zk.watch() as watch, closing(PartitionCounts(cache)) as counts:
+                await _ControlLoop(cache, term, watch, inputs, self._options, counts).run()
 
 
 class _OutdatedInputs:
@@ -138,10 +140,17 @@ class _ControlLoop:
     """The controller's state and rounds during one term."""
 
     def __init__(
-        self, cache: TopicCache, term: Term, watch: Watch, outdated: _OutdatedInputs, options: _Options
+        self,
+        cache: TopicCache,
+        term: Term,
+        watch: Watch,
+        outdated: _OutdatedInputs,
+        options: _Options,
+        counts: PartitionCounts,
     ) -> None:
         self._zk, self._chroot = cache.zk, cache.chroot
         self._cache = cache
+        self._counts = counts
         self._watch = watch
         self._outdated = outdated
         self._options = options
@@ -172,6 +181,7 @@ class _ControlLoop:
         await self._take_events()
         await self._read_inputs()
         changed = await self._cache.refresh()
+        self._counts.update(changed, self._elector.cluster.live)
         self._elector.enqueue(changed)
         self._reassignments.note_changes(changed)
         await self._take_events()
@@ -243,7 +253,9 @@ class _ControlLoop:
         cluster = ClusterState(
             epochs.keys(), caught_up, leaving, options.unclean, epochs, options.assume_in_sync
         )
-        self._reassignments.note_changes(self._elector.set_cluster(cluster, registrations))
+        affected = self._elector.set_cluster(cluster, registrations)
+        self._reassignments.note_changes(affected)
+        self._counts.update(affected, cluster.live)
 
     async def _read_request(self, path: str) -> Node | None:
         node = await read_or_watch(self._zk, self._zk.get, self._chroot + path, self._watch)

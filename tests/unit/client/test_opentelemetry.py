@@ -18,8 +18,10 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 import coord
 from coord.opentelemetry import OpenTelemetry
 from coord.recipes.errors import LockLost
-from recipes import Lock
+from recipes import Lock, Topics
+from tests.support.waiting import until
 from tests.unit.client.conftest import LiveServer
+from tests.unit.recipes.kafka_cluster import ORDERS, broker, controlled
 
 
 class Sdk:
@@ -149,3 +151,28 @@ def test_without_the_extra_it_says_what_is_missing(monkeypatch: pytest.MonkeyPat
     monkeypatch.setitem(sys.modules, "opentelemetry.metrics", None)
     with pytest.raises(ModuleNotFoundError, match=r"pip install opentelemetry-api"):
         import_module("coord.opentelemetry")
+
+
+async def test_the_controller_counts_degraded_and_moving_partitions(server: LiveServer, sdk: Sdk) -> None:
+    def counts() -> list[int]:
+        conditions = ("offline", "under_replicated", "moving")
+        return [point.value for name in conditions for point in sdk.points(f"coord.partitions.{name}")]
+
+    async with coord.connect(server.connect_string, observer=sdk.observer()) as zk, broker(zk, 1):
+        topics = Topics(zk)
+        async with broker(zk, 3):
+            async with controlled(zk):
+                await until(lambda: counts() == [0, 0, 0], counts)
+                async with broker(zk, 2):
+                    await topics.create("orders", {0: [1, 3], 1: [1, 2]})
+                    await topics.create("single", {0: [2]})
+                    await topics.wait_for_leaders("single")
+                    await topics.reassign({ORDERS: [3, 2]})
+                    await until(lambda: counts() == [0, 0, 1], counts)
+                await until(lambda: counts() == [1, 2, 1], counts)
+            assert counts() == [0, 0, 0]
+        async with controlled(zk):
+            await until(lambda: counts() == [1, 3, 1], counts)  # broker 3 has stopped, too
+            await topics.delete("orders")
+            await until(lambda: counts() == [1, 1, 0], counts)
+    assert dict(sdk.points("coord.partitions.moving")[0].attributes) == {"coord.chroot": "/"}

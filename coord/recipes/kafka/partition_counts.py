@@ -1,0 +1,62 @@
+"""Counts the controller's offline, under-replicated and moving partitions for the client's `Observer`.
+
+Only the partitions that have changed are examined, and none if the client has no observer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from coord.client.observer import notifier_of
+from coord.recipes.kafka.records import TopicPartition
+from coord.recipes.kafka.reports import report_partition
+from coord.recipes.kafka.topic_cache import TopicCache
+
+CONDITIONS: Final = ("offline", "under_replicated", "moving")
+
+
+class PartitionCounts:
+    def __init__(self, cache: TopicCache) -> None:
+        self._cache = cache
+        self._notifier = notifier_of(cache.zk)
+        self._partitions: dict[str, set[TopicPartition]] = {condition: set() for condition in CONDITIONS}
+        self._reported: dict[str, int] = {}
+
+    def update(self, keys: Iterable[TopicPartition], live: Collection[int]) -> None:
+        """Examine the partitions whose records, states or brokers have changed."""
+        if self._notifier is None:
+            return
+        brokers = frozenset(live)
+        for key in keys:
+            for partitions, applies in zip(
+                self._partitions.values(), self._conditions(key, brokers), strict=True
+            ):
+                if applies:
+                    partitions.add(key)
+                else:
+                    partitions.discard(key)
+        self._report()
+
+    def close(self) -> None:
+        """Report zeros at the end of a term, so that the sum over all brokers stays right."""
+        for partitions in self._partitions.values():
+            partitions.clear()
+        self._report()
+
+    def _conditions(self, key: TopicPartition, live: frozenset[int]) -> tuple[bool, bool, bool]:
+        if self._cache.replicas(key) is None:
+            return False, False, False
+        record, stored = self._cache.topics[key.topic].record, self._cache.states.get(key)
+        report = report_partition(record, key.partition, None if stored is None else stored.state, live)
+        return report.is_offline, report.is_under_replicated, report.is_moving
+
+    def _report(self) -> None:
+        if (notifier := self._notifier) is None:
+            return
+        for condition, partitions in self._partitions.items():
+            before, count = self._reported.get(condition), len(partitions)
+            if count != before:
+                self._reported[condition] = count
+                chroot, change = self._cache.chroot or "/", count - (before or 0)
+                notifier.notify(notifier.observer.partitions_counted, chroot, condition, count, change)

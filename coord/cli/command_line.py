@@ -36,7 +36,7 @@ from coord.wire.records import ACL
 
 MODULES: Final = (
     *("znodes.options", "locks.options", "timetables.options", "znodes.multi"),
-    *("subtree_commands", "views.options"),
+    *("subtree_commands", "views.options", "topics.options"),
     *("servers.options", "bench.options", "shell.options", "console_command"),
 )
 """The modules that define commands, in import order. The commands that scripts run most often come first."""

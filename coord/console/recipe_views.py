@@ -15,9 +15,9 @@ from coord import Client, Stat
 from coord.console.arguments import get_str, invalid_argument
 from coord.console.errors import ApiError
 from coord.console.streaming import Emit
-from coord.recipes import BrokerRegistry, Topics, TopicsView
-from coord.recipes.kafka.records import BROKERS, CONTROLLER, TopicPartition
-from coord.tools.brokers import BrokerLine, read_controller_value
+from coord.recipes import BrokerRegistry, ClusterReport, Topics
+from coord.recipes.kafka.records import BROKERS, TopicPartition
+from coord.tools.brokers import BrokerLine
 from coord.tools.lock_release import CannotUnlock, delete_holder, find_holders
 from coord.tools.lock_search import LockSearch, read_lock_status
 from coord.tools.lock_status import ContenderStatus, LockStatus
@@ -126,25 +126,36 @@ async def read_cluster(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
     """Return the brokers, the controller and the topics of one cluster."""
     chroot = get_str(query, "chroot", "").rstrip("/")
     brokers = await BrokerRegistry(zk, chroot).brokers()
-    view = await Topics(zk, chroot).view()
-    controller = await read_controller_value(zk, chroot + CONTROLLER)
+    report = await Topics(zk, chroot).describe()
     return {
         "chroot": chroot,
         "brokers": [
-            BrokerLine(broker, len(view.led_by(broker.id)), broker.id == controller).json()
+            BrokerLine(broker, len(report.view.led_by(broker.id)), broker.id == report.controller).json()
             for broker in brokers.values()
         ],
-        "controller": controller,
-        "topics": [{"name": name, "partitions": _partitions(view, name)} for name in sorted(view.topics)],
+        "controller": report.controller,
+        "topics": [
+            {"name": name, "partitions": _partitions(report, name)} for name in sorted(report.view.topics)
+        ],
     }
 
 
-def _partitions(view: TopicsView, topic: str) -> list[dict[str, Any]]:
-    """Return the partitions of a topic. `leader` is null for a partition without a leader."""
+def _partitions(cluster: ClusterReport, topic: str) -> list[dict[str, Any]]:
+    """Return the partitions of a topic. `leader` is null for a partition without a leader, and `move` for one
+    that is not moving."""
     partitions = []
-    for number, replicas in sorted(view.topics[topic].replicas.items()):
-        state = view.states.get(TopicPartition(topic, number))
-        leader = state.leader if state and state.leader >= 0 else None
-        isr = list(state.isr) if state else []
-        partitions.append({"number": number, "leader": leader, "replicas": list(replicas), "isr": isr})
+    for number in sorted(cluster.view.topics[topic].replicas):
+        report = cluster.partitions[TopicPartition(topic, number)]
+        state, target = report.state, report.target
+        partitions.append(
+            {
+                "number": number,
+                "leader": state.leader if state and state.leader >= 0 else None,
+                "replicas": list(report.replicas),
+                "isr": list(state.isr) if state else [],
+                "offline": report.is_offline,
+                "under_replicated": report.is_under_replicated,
+                "move": target and {"target": list(target), "waiting_for": report.waiting_for},
+            }
+        )
     return partitions

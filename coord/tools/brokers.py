@@ -1,28 +1,24 @@
-"""`coord brokers`: lists Kafka's brokers, the controller, and the partitions that have no leader.
+"""`coord brokers`: lists Kafka's brokers, the controller, and the partitions that need attention.
 
 The command only reads Kafka's znodes, through the recipes `BrokerRegistry` and `Topics`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from coord import Client, NoNode
-from coord.recipes import Broker, BrokerRegistry, Topics, TopicsView
+from coord.recipes import Broker, BrokerRegistry, ClusterReport, TopicPartition, Topics
 from coord.recipes.errors import BadRecord
-from coord.recipes.kafka.records import (
-    CONTROLLER,
-    CONTROLLER_EPOCH,
-    decode_controller,
-    decode_epoch,
-)
+from coord.recipes.kafka.records import CONTROLLER_EPOCH, decode_epoch
 from coord.tools.command_io import Output
 from coord.tools.formats import printable
 
 UNHEALTHY = 1
 """The exit code if there is no controller, or if a partition has no leader."""
-LEADERLESS_SHOWN = 20
+PARTITIONS_SHOWN = 20
 
 
 @dataclass(frozen=True)
@@ -62,56 +58,61 @@ class BrokerLine:
 
 @dataclass(frozen=True)
 class Summary:
-    """The result for the whole cluster. `controller` is a broker id, and `epoch` is the controller epoch."""
+    """The result for the whole cluster. `epoch` is the controller epoch."""
 
     brokers: int
-    topics: TopicsView
-    controller: int | None
+    report: ClusterReport
     epoch: int | None
 
     def text(self) -> str:
-        leaderless = self.topics.leaderless
-        controller = "no controller" if self.controller is None else f"controller {self.controller}"
+        report = self.report
+        controller = "no controller" if report.controller is None else f"controller {report.controller}"
         if self.epoch is not None:
             controller += f" (epoch {self.epoch})"
-        partitions = sum(len(record.replicas) for record in self.topics.topics.values())
-        text = (
-            f"{self.brokers} brokers, {controller}, {len(self.topics.topics)} topics, {partitions} partitions"
-        )
-        if not leaderless:
-            return text
-        shown = ", ".join(map(str, leaderless[:LEADERLESS_SHOWN]))
-        more = f" and {len(leaderless) - LEADERLESS_SHOWN} more" if len(leaderless) > LEADERLESS_SHOWN else ""
-        return f"{text}\nwithout a leader: {shown}{more}"
+        sizes = f"{len(report.view.topics)} topics, {len(report.partitions)} partitions"
+        leaderless = report.view.leaderless
+        unlisted = set(report.under_replicated).difference(leaderless)
+        lists = {
+            "under-replicated": sorted(unlisted),
+            "moving": report.moving,
+            "without a leader": leaderless,
+        }
+        lines = [printable(f"{title}: {_first_of(keys)}") for title, keys in lists.items() if keys]
+        return "\n".join([f"{self.brokers} brokers, {controller}, {sizes}", *lines])
 
     def json(self) -> dict[str, Any]:
+        report = self.report
         return {
-            "controller": self.controller,
+            "controller": report.controller,
             "controller_epoch": self.epoch,
-            "topics": len(self.topics.topics),
-            "partitions": sum(len(record.replicas) for record in self.topics.topics.values()),
-            "leaderless": [list(partition) for partition in self.topics.leaderless],
+            "topics": len(report.view.topics),
+            "partitions": len(report.partitions),
+            "leaderless": [list(partition) for partition in report.view.leaderless],
+            "under_replicated": [list(partition) for partition in report.under_replicated],
+            "moving": [list(partition) for partition in report.moving],
         }
+
+
+def _first_of(partitions: Sequence[TopicPartition]) -> str:
+    more = f" and {len(partitions) - PARTITIONS_SHOWN} more" if len(partitions) > PARTITIONS_SHOWN else ""
+    return ", ".join(map(str, partitions[:PARTITIONS_SHOWN])) + more
 
 
 async def list_brokers(zk: Client, out: Output, chroot: str = "") -> int:
     """Print a line for each broker below `chroot`, and then a summary. Return the exit code."""
     chroot = chroot.rstrip("/")
     brokers = await BrokerRegistry(zk, chroot).brokers()
-    topics = await Topics(zk, chroot).view()
-    controller = await read_controller_value(zk, chroot + CONTROLLER)
+    report = await Topics(zk, chroot).describe()
     for broker in brokers.values():
-        out(BrokerLine(broker, len(topics.led_by(broker.id)), broker.id == controller))
-    out(Summary(len(brokers), topics, controller, await read_controller_value(zk, chroot + CONTROLLER_EPOCH)))
-    return 0 if controller is not None and not topics.leaderless else UNHEALTHY
+        out(BrokerLine(broker, len(report.view.led_by(broker.id)), broker.id == report.controller))
+    out(Summary(len(brokers), report, await _read_controller_epoch(zk, chroot)))
+    return 0 if report.controller is not None and not report.view.leaderless else UNHEALTHY
 
 
-async def read_controller_value(zk: Client, path: str) -> int | None:
-    """Return the controller's broker id or the controller epoch, depending on which of the two znodes `path`
-    names. Return None if the znode is missing or malformed."""
-    decode = decode_epoch if path.endswith(CONTROLLER_EPOCH) else decode_controller
+async def _read_controller_epoch(zk: Client, chroot: str) -> int | None:
+    """Return None if the znode is missing or malformed."""
     try:
-        data, _ = await zk.get(path)
-        return decode(data)
+        data, _ = await zk.get(chroot + CONTROLLER_EPOCH)
+        return decode_epoch(data)
     except (NoNode, BadRecord):
         return None

@@ -31,7 +31,9 @@ class Commands(SphinxDirective):
             anchor = "-".join(title.split())
             section = nodes.section(ids=[anchor], names=[anchor])
             section += nodes.title("", "", nodes.literal("", title))
-            block = nodes.literal_block("", help_of(name))
+            subcommands = getattr(cli.commands.get(name), "commands", ())
+            texts = [help_of(name), *(help_of(f"{name} {subcommand}") for subcommand in subcommands)]
+            block = nodes.literal_block("", "\n\n\n".join(texts))
             block["language"] = "text"
             section += block
             self.state.document.note_explicit_target(section)
@@ -43,7 +45,7 @@ def help_of(command: str) -> str:
     """Return the output of ``coord COMMAND --help`` on a terminal with 88 columns."""
     out = io.StringIO()
     with patch.dict(os.environ, {"COLUMNS": "88"}), redirect_stdout(out), suppress(SystemExit):
-        main([*([command] if command else []), "--help"])
+        main([*command.split(), "--help"])
     return out.getvalue().rstrip()
 
 

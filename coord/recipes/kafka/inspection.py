@@ -6,17 +6,19 @@ The waits set one-shot watches on a few znodes, so their cost does not depend on
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
 import trio
 
-from coord import Client, NoNode, Watch
+from coord import Client, NoAuth, NoNode, Watch
 from coord.client.compound_operations import read_or_watch
 from coord.internal.retry import Retry
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.kafka import views
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.records import (
+    BROKERS,
     CONTROLLER,
     DELETE_TOPICS,
     REASSIGN_PARTITIONS,
@@ -29,7 +31,7 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
-from coord.recipes.kafka.reports import ClusterReport, PartitionReport, report_partition
+from coord.recipes.kafka.reports import ClusterReport, report_partition
 
 _NO_CONTROLLER: Final = "there is no controller"
 
@@ -66,37 +68,33 @@ class Inspector:
         node = await read_or_watch(self._zk, self._zk.get, self._chroot + CONTROLLER, None)
         return None if node is None else views.decode_or_none(decode_controller, node[0])
 
-    async def report(self, topics: Collection[str] | None, watch: Watch | None = None) -> ClusterReport:
-        """Raises `NoNode` if one of the `topics` does not exist. `watch` is set on records and brokers."""
-        requested = await self.requested_moves()
-        records = await self.records(topics, watch)
-        for topic in sorted(set(topics or ()) - records.keys()):
-            raise NoNode(f"there is no topic {topic}", path=self._chroot + topic_path(topic))
-        partitions = await self._report_partitions(
-            list(views.assignments_of(records)), records, requested, watch
-        )
-        deleting = await self.deleting()
-        return ClusterReport(partitions, await self._controller(), deleting.intersection(records))
-
-    async def _report_partitions(
-        self,
-        keys: list[TopicPartition],
-        records: Mapping[str, TopicRecord],
-        requested: Mapping[TopicPartition, Replicas],
-        watch: Watch | None = None,
-    ) -> dict[TopicPartition, PartitionReport]:
-        stored = await views.read_states(self._zk, self._chroot, keys)
-        # The brokers are read last, so that a leader that has just registered does not count as dead.
-        live = frozenset(await views.read_brokers(self._zk, self._chroot, watch))
-        reports = {}
-        for batch in split(keys, READ_BATCH):
+    async def report(self, topics: Collection[str] | None) -> ClusterReport:
+        """Raises `NoNode` if one of the `topics` does not exist."""
+        requested: Mapping[TopicPartition, Replicas] = {}
+        deleting: frozenset[str] = frozenset()
+        with suppress(NoAuth):  # without access to `/admin`, the records still show the moves that have begun
+            requested = await self.requested_moves()
+            deleting = await self.deleting()
+        view = await self._view(topics)
+        if unknown := sorted(set(topics or ()).difference(view.topics)):
+            raise NoNode(f"there is no topic {unknown[0]}", path=self._chroot + topic_path(unknown[0]))
+        live = await self._live()  # read last, so that a leader that has just registered is not called dead
+        partitions = {}
+        for keys in split(list(views.assignments_of(view.topics)), READ_BATCH):
             await trio.lowlevel.checkpoint()
-            for key in batch:
-                state = stored[key][0] if key in stored else None
-                reports[key] = report_partition(
-                    records[key.topic], key.partition, state, live, requested.get(key)
-                )
-        return reports
+            for key in keys:
+                record, state = view.topics[key.topic], view.states.get(key)
+                partitions[key] = report_partition(record, key.partition, state, live, requested.get(key))
+        return ClusterReport(view, partitions, await self._controller(), deleting.intersection(view.topics))
+
+    async def _view(self, topics: Collection[str] | None) -> views.TopicsView:
+        records = await self.records(topics)
+        stored = await views.read_states(self._zk, self._chroot, views.assignments_of(records))
+        return views.TopicsView(records, {key: state for key, (state, _) in stored.items() if state})
+
+    async def _live(self, watch: Watch | None = None) -> frozenset[int]:
+        names = await read_or_watch(self._zk, self._zk.children, self._chroot + BROKERS, watch) or []
+        return frozenset(int(name) for name in names if name.isdecimal())
 
     async def explain_move(self, key: TopicPartition) -> str:
         """Say what the partition's move is waiting for, or return "" if the partition is not moving."""
@@ -106,7 +104,10 @@ class Inspector:
         records = await self.records([key.topic])
         if key.topic not in records or key.partition not in records[key.topic].replicas:
             return ""
-        report = (await self._report_partitions([key], records, requested))[key]
+        state, _ = (await views.read_states(self._zk, self._chroot, [key])).get(key, (None, None))
+        report = report_partition(
+            records[key.topic], key.partition, state, await self._live(), requested.get(key)
+        )
         return f"{key} is waiting for {report.waiting_for}" if report.is_moving else ""
 
     # -- waiting ----------------------------------------------------------------------------------------
@@ -129,7 +130,9 @@ class Inspector:
                     watched = offline[-1] if offline else None
                     if watched is not None:
                         await self._zk.exists(self._chroot + state_path(*watched), watch=watch)
-                    offline = (await self.report([topic], watch)).offline
+                    await self._zk.exists(self._chroot + topic_path(topic), watch=watch)
+                    await self._live(watch)
+                    offline = (await self.report([topic])).offline
                     if not offline:
                         return
                     if watched in offline:

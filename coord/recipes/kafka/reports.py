@@ -1,4 +1,4 @@
-"""What `Topics.describe` returns: the condition of each partition, derived from Kafka's records. Sans-I/O.
+"""What `Topics.describe` returns: the condition of each partition, derived from Kafka's records.
 
 The command line, the console and the controller's metrics share these definitions.
 """
@@ -14,6 +14,7 @@ from coord.recipes.kafka.partition_rules import (
     origin_of,
 )
 from coord.recipes.kafka.records import PartitionState, Replicas, TopicPartition, TopicRecord
+from coord.recipes.kafka.views import TopicsView
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +45,8 @@ class PartitionReport:
 class ClusterReport:
     """The condition of some or all topics, and of the brokers that they depend on."""
 
+    view: TopicsView
+    """The records and states from which the report was made."""
     partitions: dict[TopicPartition, PartitionReport]
     controller: int | None
     """The controller's broker ID."""

@@ -121,7 +121,7 @@ async def test_extend_keeps_the_replication_factor_and_never_shrinks(zk):
 # -- plans ------------------------------------------------------------------------------------------------
 
 
-async def test_dead_brokers_that_are_drained_one_after_the_other_add_no_replicas(zk):
+async def test_dead_brokers_that_are_drained_one_at_a_time_add_no_replicas(zk):
     async with brokers(zk, 1, 4, 5), controlled(zk, assume_in_sync=True) as topics:
         await topics.create("orders", {0: [1, 2, 3]})
         await topics.execute_plan(await topics.plan_moves(drain=[3]))

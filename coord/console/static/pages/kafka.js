@@ -41,8 +41,8 @@ export class KafkaPage {
 
     cluster({ chroot, brokers, controller, topics }) {
         const partitions = topics.flatMap((topic) => topic.partitions);
-        const leaderless = partitions.filter(isLeaderless).length;
-        const lagging = partitions.filter(isLagging).length;
+        // Only the first topics are shown, so those that need attention come first.
+        const sorted = [...topics.filter(needsAttention), ...topics.filter((topic) => !needsAttention(topic))];
         const summary = [
             count(brokers.length, "broker"),
             count(topics.length, "topic"),
@@ -55,10 +55,7 @@ export class KafkaPage {
                 element("h1", {}, chroot ? `Kafka in ${chroot}` : "Kafka"),
                 element("p", { class: "soft" }, summary.join(" · ")),
                 controller === null && element("span", { class: "badge badge-bad" }, "no controller"),
-                leaderless > 0 &&
-                    element("span", { class: "badge badge-bad" }, `${number(leaderless)} without a leader`),
-                lagging > 0 &&
-                    element("span", { class: "badge badge-warn" }, `${number(lagging)} under-replicated`),
+                badges(partitions),
             ),
             element("div", { class: "brokers" }, brokers.map(brokerCard)),
             element(
@@ -66,7 +63,7 @@ export class KafkaPage {
                 { class: "card topics" },
                 element("div", { class: "card-head" }, element("h2", {}, "Topics")),
                 topics.length === 0 && element("p", { class: "empty" }, "There are no topics."),
-                topics.slice(0, TOPICS_SHOWN).map((topic) => this.topic(topic)),
+                sorted.slice(0, TOPICS_SHOWN).map((topic) => this.topic(topic)),
                 topics.length > TOPICS_SHOWN &&
                     element(
                         "p",
@@ -78,8 +75,6 @@ export class KafkaPage {
     }
 
     topic({ name, partitions }) {
-        const leaderless = partitions.filter(isLeaderless).length;
-        const lagging = partitions.filter(isLagging).length;
         const rows = element("div", { class: "partitions" });
         const fill = () => rows.childElementCount || rows.append(table(partitions));
         const node = element(
@@ -89,8 +84,7 @@ export class KafkaPage {
                 "summary",
                 {},
                 element("span", { class: "topic-name" }, name),
-                leaderless > 0 && element("span", { class: "badge badge-bad" }, `${leaderless} without a leader`),
-                lagging > 0 && element("span", { class: "badge badge-warn" }, `${lagging} under-replicated`),
+                badges(partitions),
                 element("span", { class: "soft" }, count(partitions.length, "partition")),
             ),
             rows,
@@ -104,9 +98,28 @@ export class KafkaPage {
     }
 }
 
-const isLeaderless = (partition) => partition.leader === null;
-const isLagging = (partition) =>
-    partition.leader !== null && partition.isr.length < partition.replicas.length;
+const isLeaderless = (partition) => partition.offline;
+const isLagging = (partition) => partition.under_replicated && !partition.offline;
+const isMoving = (partition) => partition.move !== null;
+
+const CONDITIONS = [
+    { applies: isLeaderless, style: "badge-bad", label: "without a leader" },
+    { applies: isLagging, style: "badge-warn", label: "under-replicated" },
+    { applies: isMoving, style: "badge-accent", label: "moving" },
+];
+
+const needsAttention = (topic) => CONDITIONS.some(({ applies }) => topic.partitions.some(applies));
+
+function badges(partitions) {
+    return CONDITIONS.flatMap(({ applies, style, label }) => {
+        const total = partitions.filter(applies).length;
+        return total ? [element("span", { class: `badge ${style}` }, `${number(total)} ${label}`)] : [];
+    });
+}
+
+function moveText(move) {
+    return move === null ? "" : `to ${move.target.join(", ")}, waiting for ${move.waiting_for}`;
+}
 
 function brokerCard({ broker, rack, endpoints, leads, controller }) {
     return element(
@@ -128,9 +141,9 @@ function brokerCard({ broker, rack, endpoints, leads, controller }) {
 }
 
 function table(partitions) {
-    const head = ["Partition", "Leader", "Replicas", "In sync"].map((name) =>
-        element("th", { scope: "col" }, name),
-    );
+    const hasMoves = partitions.some(isMoving);
+    const columns = ["Partition", "Leader", "Replicas", "In sync", ...(hasMoves ? ["Move"] : [])];
+    const head = columns.map((name) => element("th", { scope: "col" }, name));
     const rows = partitions.map((partition) =>
         element(
             "tr",
@@ -139,6 +152,7 @@ function table(partitions) {
             element("td", {}, partition.leader ?? "none"),
             element("td", {}, partition.replicas.join(", ")),
             element("td", {}, partition.isr.join(", ") || "none"),
+            hasMoves && element("td", {}, moveText(partition.move)),
         ),
     );
     return element("table", {}, element("thead", {}, element("tr", {}, head)), element("tbody", {}, rows));

@@ -1,0 +1,161 @@
+"""Runs the subcommands of `coord topics`. Each calls a method of `Topics`, and prints the result."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+import trio
+
+from coord import Client, NoNode
+from coord.cli.job import ExitWith
+from coord.cli.topics.results import MoveLine, Outcome, PartitionLine, Summary, TopicLine, counted, id_list
+from coord.recipes import BrokerRegistry, Move, TopicPartition, Topics
+from coord.recipes.kafka.records import Replicas
+from coord.recipes.kafka.reports import name_brokers
+from coord.tools.command_io import Output
+from coord.tools.results import Note
+
+FAILED: Final = 1
+
+
+async def list_topics(zk: Client, out: Output, chroot: str) -> None:
+    report = await Topics(zk, chroot).describe()
+    for name, record in report.view.topics.items():
+        partitions = [report.partitions[TopicPartition(name, number)] for number in record.replicas]
+        out(TopicLine(name, record, partitions, name in report.deleting))
+
+
+async def describe(
+    zk: Client, out: Output, chroot: str, names: Collection[str] | None, conditions: Collection[str]
+) -> int:
+    """`conditions` names the lists of a `ClusterReport` to show. If it is empty, all partitions are shown."""
+    report = await Topics(zk, chroot).describe(names)
+    selected = {key for condition in conditions for key in getattr(report, condition)}
+    for key, partition in report.partitions.items():
+        if key in selected or not conditions:
+            out(PartitionLine(key, partition))
+    out(Summary(report))
+    is_degraded = report.controller is None or report.offline or report.under_replicated
+    return FAILED if (selected if conditions else is_degraded) else 0
+
+
+async def create(
+    zk: Client,
+    out: Output,
+    chroot: str,
+    topic: str,
+    assignment: Mapping[int, Replicas] | None,
+    partitions: int | None,
+    replication: int | None,
+) -> None:
+    await Topics(zk, chroot).create(topic, assignment, partitions=partitions, replication=replication)
+    out(Outcome(f"created the topic {topic}", {"created": topic}))
+
+
+async def extend(zk: Client, out: Output, chroot: str, topic: str, partitions: int) -> None:
+    await Topics(zk, chroot).extend(topic, partitions=partitions)
+    sentence = f"the topic {topic} has {counted(partitions, 'partition')}"
+    out(Outcome(sentence, {"topic": topic, "partitions": partitions}))
+
+
+async def delete(zk: Client, out: Output, chroot: str, topic: str) -> None:
+    await Topics(zk, chroot).delete(topic)
+    out(Outcome(f"marked the topic {topic} for deletion", {"deleting": topic}))
+
+
+async def move(zk: Client, out: Output, chroot: str, key: TopicPartition, target: Replicas) -> None:
+    await Topics(zk, chroot).reassign({key: target})
+    out(Outcome(f"moving {key} to {id_list(target)}", {**key._asdict(), "target": list(target)}))
+
+
+async def cancel(zk: Client, out: Output, chroot: str, partitions: Collection[TopicPartition] | None) -> None:
+    cancelled = await Topics(zk, chroot).cancel_reassignment(partitions)
+    if not cancelled:
+        raise ExitWith(FAILED, "there is no move to cancel")
+    for key in cancelled:
+        out(Outcome(f"cancelled the move of {key}", {**key._asdict(), "cancelled": True}))
+
+
+async def plan(
+    zk: Client,
+    out: Output,
+    chroot: str,
+    drain: Collection[int],
+    fill: Collection[int],
+    *,
+    execute: bool,
+    batch_size: int,
+) -> int:
+    topics = Topics(zk, chroot)
+    moves = await topics.plan_moves(drain=drain, fill=fill)
+    for planned in moves:
+        out(MoveLine(planned))
+        await out.drain()
+    _warn_of_dead_targets(out, moves, await BrokerRegistry(zk, chroot).brokers())
+    if not execute or not moves:
+        hint = ": add --execute to submit the plan" if moves else ""
+        out(Outcome(f"planned {counted(len(moves), 'move')}{hint}", {"moves": len(moves), "submitted": 0}))
+        return 0
+    skipped = await topics.execute_plan(moves, batch_size=batch_size)
+    for planned in skipped:
+        out(MoveLine(planned, is_skipped=True))
+    submitted = len(moves) - len(skipped)
+    out(Outcome(f"submitted {counted(submitted, 'move')}", {"moves": len(moves), "submitted": submitted}))
+    return FAILED if skipped else 0
+
+
+def _warn_of_dead_targets(out: Output, moves: Sequence[Move], live: Collection[int]) -> None:
+    if dead := sorted({broker for planned in moves for broker in planned.target}.difference(live)):
+        out(
+            Note(
+                f"warning: some of these moves cannot end until the dead {name_brokers(dead)} can catch up. "
+                f"Add --drain {id_list(dead)} if that will not happen."
+            )
+        )
+
+
+async def elect(
+    zk: Client,
+    out: Output,
+    chroot: str,
+    key: TopicPartition,
+    broker: int | None,
+    leader_epoch: int | None,
+    *,
+    force: bool,
+) -> None:
+    topics = Topics(zk, chroot)
+    who = "the new leader" if broker is None else f"broker {broker}"
+    warning = f"{key} loses every write that {who} lacks, even if it was acknowledged"
+    if not force:
+        if (partition := (await topics.describe([key.topic])).partitions.get(key)) is None:
+            raise NoNode(f"there is no partition {key}")
+        out(PartitionLine(key, partition))
+        raise ExitWith(FAILED, f"in this election, {warning}: add --force to accept that")
+    out(Note(f"warning: in this election, {warning}"))
+    state = await topics.elect_unclean(key, broker, leader_epoch=leader_epoch)
+    fields = {**key._asdict(), "leader": state.leader, "leader_epoch": state.leader_epoch}
+    out(Outcome(f"broker {state.leader} leads {key} in epoch {state.leader_epoch}", fields))
+
+
+async def wait(
+    zk: Client,
+    out: Output,
+    chroot: str,
+    leaders: str | None,
+    deletion: str | None,
+    moves: Collection[TopicPartition] | None,
+    timeout: float | None,
+) -> None:
+    """Wait for the topic that `leaders` or `deletion` names, or else for the `moves`."""
+    topics = Topics(zk, chroot)
+    try:
+        if leaders is not None:
+            await topics.wait_for_leaders(leaders, timeout=timeout)
+        elif deletion is not None:
+            await topics.wait_for_deletion(deletion, timeout=timeout)
+        else:
+            await topics.wait_for_moves(moves, timeout=timeout)
+    except trio.TooSlowError as error:
+        raise ExitWith(FAILED, str(error)) from None

@@ -1,0 +1,261 @@
+"""The subcommands of `coord topics`, and their options. The names follow Kafka's tools where they fit."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import click
+from click.core import ParameterSource
+
+from coord.cli.command_line import TRAILING_GLOBAL_OPTIONS, cli
+from coord.cli.job import Job, long_running, with_client
+from coord.cli.topics import commands
+from coord.recipes.kafka.records import INT_MAX, Replicas, TopicPartition
+
+SECTION = "Locks, jobs and monitoring"
+
+_CHROOT: Final = "coord.topics.chroot"
+"""The key of `--chroot` in `click.Context.meta`, because the option may precede or follow the subcommand."""
+
+NUMBER: Final = click.IntRange(0, INT_MAX)
+COUNT: Final = click.IntRange(1, INT_MAX)
+
+
+def _store_chroot(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+    if value is not None:
+        ctx.meta[_CHROOT] = value
+
+
+def _chroot() -> str:
+    return str(click.get_current_context().meta.get(_CHROOT, ""))
+
+
+CHROOT_OPTION: Final = click.Option(
+    ["--chroot"],
+    expose_value=False,
+    callback=_store_chroot,
+    metavar="PATH",
+    help="Path that contains Kafka's znodes, e.g. /kafka.",
+)
+
+
+def parse_partition(text: str) -> TopicPartition:
+    if (match := re.fullmatch(r"(.+)-([0-9]{1,10})", text)) is None:
+        raise click.UsageError(
+            f"expected a partition such as orders-0, got {text!r}", click.get_current_context()
+        )
+    return TopicPartition(match[1], int(match[2]))
+
+
+def parse_brokers(text: str, separator: str = ",") -> Replicas:
+    ids = text.split(separator)
+    if not all(re.fullmatch(r"[0-9]{1,10}", broker) for broker in ids):
+        raise click.UsageError(
+            f"expected broker IDs such as 1{separator}2, got {text!r}", click.get_current_context()
+        )
+    return tuple(map(int, ids))
+
+
+class _Subcommands(click.Group):
+    """Lists the subcommands in order of definition, and gives each `--chroot` and the global options."""
+
+    def add_command(self, cmd: click.Command, name: str | None = None) -> None:
+        taken = {option for param in cmd.params for option in param.opts}
+        cmd.params += [
+            option for option in (CHROOT_OPTION, *TRAILING_GLOBAL_OPTIONS) if taken.isdisjoint(option.opts)
+        ]
+        super().add_command(cmd, name)
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self.commands)
+
+
+@cli.group(cls=_Subcommands, invoke_without_command=True, params=[CHROOT_OPTION])
+def topics() -> Job:
+    """Inspect, change and repair Kafka topics.
+
+    Example: coord topics describe --chroot /kafka --offline
+
+    A partition is written as TOPIC-NUMBER, such as orders-0. Without a subcommand, the topics are listed. Run
+    `coord topics COMMAND --help` for details.
+    """
+    return with_client(commands.list_topics, _chroot())
+
+
+@topics.command("list")
+def list_topics() -> Job:
+    """List the topics, and count their problems."""
+    return with_client(commands.list_topics, _chroot())
+
+
+@topics.command()
+@click.option("--offline", is_flag=True, help="Show the partitions without a live leader.")
+@click.option("--under-replicated", is_flag=True, help="Show the partitions with too few in-sync replicas.")
+@click.option("--moving", is_flag=True, help="Show the partitions with a pending move.")
+@click.argument("names", metavar="[TOPIC]...", nargs=-1)
+def describe(names: tuple[str, ...], **filters: bool) -> Job:
+    """Show partitions, their moves and dead brokers.
+
+    The exit code is 1 if there is no controller, or if a partition is offline or under-replicated. With
+    filters, it is 1 if any partition is shown. It is always 1 if a record is damaged, or if the controller
+    reports an error.
+    """
+    conditions = [condition for condition, is_set in filters.items() if is_set]
+    return with_client(commands.describe, _chroot(), names or None, conditions)
+
+
+@topics.command()
+@click.option("--partitions", type=COUNT, metavar="N", help="Number of partitions.")
+@click.option("--replication-factor", "replication", type=COUNT, metavar="N", help="Replicas per partition.")
+@click.option(
+    "--replica-assignment",
+    metavar="1:2,2:3",
+    help="The brokers of each partition, instead of the two numbers.",
+)
+@click.argument("topic")
+def create(
+    topic: str, partitions: int | None, replication: int | None, replica_assignment: str | None
+) -> Job:
+    """Create a topic.
+
+    Example: coord topics create orders --partitions 6 --replication-factor 2
+    """
+    assignment = None
+    if replica_assignment is not None and partitions is None and replication is None:
+        assignment = dict(enumerate(parse_brokers(ids, ":") for ids in replica_assignment.split(",")))
+    elif replica_assignment is not None or partitions is None or replication is None:
+        raise click.UsageError(
+            "expected either --partitions and --replication-factor, or --replica-assignment"
+        )
+    return with_client(commands.create, _chroot(), topic, assignment, partitions, replication)
+
+
+@topics.command()
+@click.option("--partitions", type=COUNT, required=True, metavar="N", help="New total number of partitions.")
+@click.argument("topic")
+def extend(topic: str, partitions: int) -> Job:
+    """Add partitions to a topic."""
+    return with_client(commands.extend, _chroot(), topic, partitions)
+
+
+@topics.command()
+@click.argument("topic")
+def delete(topic: str) -> Job:
+    """Delete a topic and its data."""
+    return with_client(commands.delete, _chroot(), topic)
+
+
+@topics.command()
+@click.argument("partition")
+@click.argument("brokers")
+def move(partition: str, brokers: str) -> Job:
+    """Move a partition to other brokers.
+
+    Example: coord topics move orders-0 3,1
+
+    The first broker becomes the preferred leader. This replaces a pending move of the partition.
+    """
+    return with_client(commands.move, _chroot(), parse_partition(partition), parse_brokers(brokers))
+
+
+@topics.command()
+@click.option("--all", "cancels_all", is_flag=True, help="Cancel all moves.")
+@click.argument("partitions", metavar="[PARTITION]...", nargs=-1)
+def cancel(partitions: tuple[str, ...], cancels_all: bool) -> Job:
+    """Cancel moves.
+
+    The partitions return to their original replicas. The exit code is 1 if none of them was moving.
+    """
+    if cancels_all == bool(partitions):
+        raise click.UsageError("expected either partitions or --all")
+    return with_client(commands.cancel, _chroot(), list(map(parse_partition, partitions)) or None)
+
+
+@topics.command()
+@click.option("--drain", multiple=True, metavar="1,2", help="Brokers to empty, dead or alive.")
+@click.option("--fill", multiple=True, metavar="5,6", help="New brokers that are to get their share.")
+@click.option("--execute", is_flag=True, help="Submit the moves after printing them.")
+@click.option(
+    "--batch-size",
+    type=COUNT,
+    default=1000,
+    show_default=True,
+    metavar="N",
+    help="Maximum number of pending moves.",
+)
+def plan(drain: tuple[str, ...], fill: tuple[str, ...], execute: bool, batch_size: int) -> Job:
+    """Plan the moves that drain or fill brokers.
+
+    Example: coord topics plan --drain 1 --execute
+
+    With --execute, the command ends when the last batch is submitted, and has no time limit. If you interrupt
+    it, the submitted moves continue; run it again for the rest. The exit code is 1 if a move was skipped
+    because its partition changed in the meantime, or if a topic's record is damaged.
+    """
+    if not drain and not fill:
+        raise click.UsageError("expected --drain, --fill or both")
+    drained, filled = ([broker for ids in lists for broker in parse_brokers(ids)] for lists in (drain, fill))
+    job = with_client(commands.plan, _chroot(), drained, filled, execute=execute, batch_size=batch_size)
+    return long_running(job)
+
+
+@topics.command()
+@click.option("--broker", type=NUMBER, metavar="ID", help="New leader.  [default: the first live replica]")
+@click.option(
+    "--leader-epoch",
+    type=NUMBER,
+    metavar="N",
+    help="Elect --broker in this epoch, even if the partition has a leader or has lost its state, and even "
+    "if the broker is stopped or is not a replica. This is for use after a restore.",
+)
+@click.option("--force", is_flag=True, help="Accept the loss of writes, and elect the leader.")
+@click.argument("partition")
+def elect(partition: str, broker: int | None, leader_epoch: int | None, force: bool) -> Job:
+    """Elect an out-of-sync replica, losing writes.
+
+    This is an unclean election for one offline partition. The writes that the new leader lacks are lost for
+    good. Without --force, the command only prints the partition and a warning, and exits with 1.
+    """
+    if leader_epoch is not None and broker is None:
+        raise click.UsageError("--leader-epoch needs --broker")
+    return with_client(
+        commands.elect, _chroot(), parse_partition(partition), broker, leader_epoch, force=force
+    )
+
+
+@topics.command()
+@click.option("--leaders", metavar="TOPIC", help="Wait until every partition of the topic has a leader.")
+@click.option(
+    "--moves", is_flag=True, help="Wait until the partitions, or all if none is given, stop moving."
+)
+@click.option("--deletion", metavar="TOPIC", help="Wait until the topic is deleted.")
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    metavar="SECONDS",
+    help="Give up after this long, with the exit code 1.  [default: no limit]",
+)
+@click.argument("partitions", metavar="[PARTITION]...", nargs=-1)
+def wait(
+    leaders: str | None, moves: bool, deletion: str | None, timeout: float | None, partitions: tuple[str, ...]
+) -> Job:
+    """Wait for leaders, moves or a deletion.
+
+    Example: coord topics wait --moves --timeout 600
+    """
+    if (leaders is not None) + moves + (deletion is not None) != 1 or (partitions and not moves):
+        raise click.UsageError("expected one of --leaders TOPIC, --moves [PARTITION]... and --deletion TOPIC")
+    selected = list(map(parse_partition, partitions)) or None
+    seconds = _global_timeout() if timeout is None else timeout
+    return long_running(with_client(commands.wait, _chroot(), leaders, deletion, selected, seconds))
+
+
+def _global_timeout() -> float | None:
+    """The `--timeout` that precedes the subcommand, which would otherwise limit only connecting."""
+    root = click.get_current_context().find_root()
+    option = next((param for param in root.command.params if param.name == "seconds"), None)
+    if option is None:  # the shell has no global options
+        return None
+    is_given = root.get_parameter_source("seconds") is ParameterSource.COMMANDLINE
+    return root.params["seconds"] if is_given or root.params["seconds"] != option.default else None

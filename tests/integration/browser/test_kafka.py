@@ -1,0 +1,26 @@
+"""The console's Kafka view in a real browser."""
+
+from __future__ import annotations
+
+from coord import blocking
+from coord.testing import server_in_thread
+from tests.integration.browser.console_thread import console_in_thread, expect
+
+
+def test_a_moving_topic_comes_first_and_is_not_under_replicated(page):
+    with server_in_thread() as server, blocking.connect(server.connect_string) as zk:
+        topics = blocking.Topics(zk)
+        for topic in ("audit", "orders"):
+            topics.create(topic, {0: [1]})
+            topics.elect_unclean((topic, 0), 1, leader_epoch=0)
+        zk.set(
+            "/brokers/topics/orders",
+            b'{"version":2,"partitions":{"0":[2,1]},"adding_replicas":{"0":[2]},"removing_replicas":{"0":[1]}}',
+        )
+        registration = blocking.BrokerRegistry(zk).register(blocking.BrokerInfo(1))
+        with registration, console_in_thread(server.connect_string) as address:
+            page.goto(f"{address}#/kafka")
+            expect(page.locator(".topic-name")).to_have_text(["orders", "audit"])
+            expect(page.locator(".page-head .badge")).to_have_text(["no controller", "1 moving"])
+            page.locator(".topic-name").first.click()
+            expect(page.get_by_role("cell", name="to 2, waiting for broker 2 to register")).to_be_visible()

@@ -1,0 +1,208 @@
+"""`coord topics`, on a cluster whose brokers and controller run in this process."""
+
+from __future__ import annotations
+
+import json
+from contextlib import ExitStack, suppress
+from threading import Thread
+from uuid import uuid4
+
+import pytest
+
+from coord import blocking
+from coord.cli.command_line import cli
+from tests.support.waiting import WAIT_SECONDS, wait_until
+
+
+class Cluster:
+    """Brokers without data, whose leaders report no follower as in sync."""
+
+    def __init__(self, zk, run):
+        self.zk, self._run = zk, run
+        self.chroot = f"/{uuid4().hex}"
+        self.registry, self.topics = (
+            blocking.BrokerRegistry(zk, self.chroot),
+            blocking.Topics(zk, self.chroot),
+        )
+        self.brokers = {}
+
+    def start(self, *ids):
+        for broker in ids:
+            self.brokers[broker] = ExitStack()
+            self.brokers[broker].enter_context(self.registry.register(blocking.BrokerInfo(broker)))
+
+    def stop(self, *ids):
+        for broker in ids:
+            self.brokers.pop(broker).close()
+
+    def run(self, line):
+        return self._run(f"topics {line} --chroot {self.chroot}")
+
+    def lines(self, line, code=0):
+        ran = self.run(line)
+        assert ran.code == code, ran.err
+        return ran.out.splitlines()
+
+    def json(self, line, code=0):
+        return [json.loads(text) for text in self.lines(f"{line} --json", code)]
+
+    def create(self, topic, assignment):
+        assert self.lines(f"create {topic} --replica-assignment {assignment}") == [
+            f"created the topic {topic}"
+        ]
+        assert self.lines(f"wait --leaders {topic} --timeout {WAIT_SECONDS}") == []
+
+    def until_shown(self, text):
+        wait_until(lambda: text in self.run("describe").out, lambda: self.run("describe").out)
+
+
+@pytest.fixture
+def cluster(server, run):
+    with blocking.connect(server) as zk:
+        cluster = Cluster(zk, run)
+        cluster.start(1, 2, 3)
+        with blocking.connect(server) as own:
+
+            def control():
+                with suppress(blocking.ClientClosed):
+                    controller = blocking.Controller(own, cluster.chroot)
+                    blocking.BrokerRegistry(own, cluster.chroot).run_controller(1, controller.run)
+
+            thread = Thread(target=control)
+            thread.start()
+            yield cluster
+        thread.join()
+        cluster.stop(*cluster.brokers)
+        zk.delete_recursive(cluster.chroot)
+
+
+def test_a_topic_is_created_extended_listed_and_deleted(cluster, ok):
+    assert cluster.json("create orders --partitions 2 --replication-factor 3") == [{"created": "orders"}]
+    assert cluster.lines("extend orders --partitions 5") == ["the topic orders has 5 partitions"]
+    cluster.lines("wait --leaders orders")
+    assert cluster.lines("list") == ["orders  5 partitions  replication factor 3"]
+    assert ok(f"topics --chroot {cluster.chroot}").splitlines() == cluster.lines("list")
+    assert json.loads(ok(f"--json topics --chroot {cluster.chroot} list"))["replication_factor"] == 3
+    assert cluster.lines("describe")[-1] == "5 partitions: 0 offline, 0 under-replicated, 0 moving"
+    assert cluster.lines("delete orders") == ["marked the topic orders for deletion"]
+    cluster.lines("wait --deletion orders")
+    assert cluster.lines("list") == []
+
+
+def test_describe_filters_partitions_and_sets_the_exit_code(cluster, run):
+    cluster.create("orders", "1:2,2:3")
+    cluster.create("single", "3")
+    assert cluster.lines("describe --offline --under-replicated --moving")[:-1] == []
+    cluster.stop(3)
+    cluster.until_shown("single-0  replicas 3  leader none")
+    cluster.until_shown("isr 2  dead 3")
+    assert cluster.lines("describe", 1) == [
+        "orders-0  replicas 1,2  leader 1  epoch 0  isr 1,2",
+        "orders-1  replicas 2,3  leader 2  epoch 1  isr 2  dead 3  under-replicated",
+        "single-0  replicas 3  leader none  epoch 1  isr 3  dead 3  offline",
+        "3 partitions: 1 offline, 2 under-replicated, 0 moving",
+        "broker 3 is not registered, and holds 2 replicas",
+    ]
+    offline, summary = cluster.json("describe --offline", 1)
+    assert (offline["topic"], offline["leader"], offline["offline"]) == ("single", None, True)
+    assert summary["dead_brokers"] == [{"broker": 3, "replicas": 2}]
+    assert len(cluster.json("describe orders --offline")) == len(cluster.json("describe --moving")) == 1
+    assert (
+        cluster.lines("list")[1] == "single  1 partition  replication factor 1  1 offline  1 under-replicated"
+    )
+    cluster.topics.delete("single")
+    cluster.lines("wait --deletion single")
+    brokers = run(f"brokers --chroot {cluster.chroot}")
+    assert (brokers.code, brokers.out.splitlines()[-1]) == (0, "under-replicated: orders-1")
+
+
+def test_a_move_is_shown_waited_for_and_cancelled(cluster, run):
+    cluster.create("my-orders", "1:2")
+    assert cluster.lines("move my-orders-0 1,3") == ["moving my-orders-0 to 1,3"]
+    cluster.until_shown("moving to 1,3, waiting for broker 3 to catch up")
+    cluster.lines("describe")
+    assert cluster.json("describe --moving", 1)[0]["target"] == [1, 3]
+    assert run(f"brokers --chroot {cluster.chroot}").out.endswith("1 partitions\nmoving: my-orders-0\n")
+    ran = cluster.run("wait --moves --timeout 0")
+    assert ran.code == 1
+    assert ran.err.endswith("within 0 s: my-orders-0 is waiting for broker 3 to catch up\n")
+    assert cluster.lines("cancel my-orders-0") == ["cancelled the move of my-orders-0"]
+    cluster.lines("wait --moves my-orders-0")
+    assert cluster.json("describe")[0]["replicas"] == [1, 2]
+    assert cluster.lines("cancel --all", 1) == []
+
+
+@pytest.mark.parametrize(
+    ("line", "seconds"),
+    [
+        ("topics wait --moves", None),
+        ("topics wait --moves --timeout 7", 7),
+        ("topics --timeout 7 wait --moves", 7),
+        ("--timeout 7 topics wait --moves", 7),
+    ],
+)
+def test_a_timeout_limits_the_wait_wherever_it_stands(line, seconds):
+    job, _ = cli.main(line.split(), standalone_mode=False).args
+    assert job.arguments[-1] == seconds
+
+
+def test_a_plan_is_printed_and_submitted_only_on_request(cluster):
+    cluster.create("orders", "1:2")
+    cluster.stop(1)
+    plan = ["orders-0  1,2 -> 3,2"]
+    assert cluster.lines("plan --drain 1") == [*plan, "planned 1 move: add --execute to submit the plan"]
+    assert cluster.topics.describe().moving == []
+    assert cluster.lines("plan --drain 1 --execute") == [*plan, "submitted 1 move"]
+    assert cluster.json("plan --drain 1 --execute") == [{"moves": 0, "submitted": 0}]
+    cluster.until_shown("leader 2  epoch 1")
+    cluster.until_shown("waiting for broker 3 to catch up")
+    cluster.topics.change_isr(("orders", 0), leader=2, leader_epoch=1, add=[3])
+    cluster.lines("wait --moves")
+    assert cluster.json("describe")[0]["replicas"] == [3, 2]
+
+
+def test_a_plan_fills_a_broker_and_warns_of_other_dead_ones(cluster):
+    cluster.create("orders", "1:2,1:2,1:2")
+    assert cluster.json("plan --fill 3")[-1] == {"moves": 2, "submitted": 0}
+    cluster.stop(1, 2)
+    assert "Add --drain 2 " in cluster.run("plan --drain 1").err
+
+
+def test_an_unclean_election_needs_force(cluster):
+    cluster.stop(2)
+    cluster.create("orders", "1:2")
+    cluster.stop(1)
+    cluster.start(2)
+    cluster.until_shown("leader none")
+    warned = cluster.run("elect orders-0")
+    assert (warned.code, warned.out.split()[-1]) == (1, "offline")
+    assert "loses every write that the new leader lacks" in warned.err
+    assert cluster.run("elect orders-0 --broker 2 --leader-epoch 9").code == 1
+    assert cluster.topics.describe().offline == [("orders", 0)]
+    assert cluster.lines("elect orders-0 --force") == ["broker 2 leads orders-0 in epoch 2"]
+    assert cluster.json("elect orders-0 --broker 2 --leader-epoch 9 --force")[0]["leader_epoch"] == 9
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "message"),
+    [
+        ("create orders --partitions 2", 2, "expected either --partitions and --replication-factor, or"),
+        ("create orders --replica-assignment 1:x", 2, "expected broker IDs such as 1:2, got '1:x'"),
+        ("create a/b --replica-assignment 1", 2, "a topic name must have"),
+        ("describe payments", 1, "there is no topic payments"),
+        ("delete payments", 1, "/brokers/topics/payments"),
+        ("move orders 1,2", 2, "expected a partition such as orders-0, got 'orders'"),
+        ("move orders-0 1,2", 1, "there is no partition orders-0"),
+        ("cancel", 2, "expected either partitions or --all"),
+        ("plan", 2, "expected --drain, --fill or both"),
+        ("plan --fill 9", 2, "can be filled, got [9]"),
+        ("elect orders-0 --leader-epoch 3", 2, "--leader-epoch needs --broker"),
+        ("wait --leaders orders --moves", 2, "expected one of --leaders"),
+        ("wait --leaders orders", 1, "there is no topic orders"),
+        ("wait --moves --timeout nan", 2, "timeout must be"),
+    ],
+)
+def test_bad_input_is_explained(refused, line, code, message):
+    found, text = refused(f"topics --chroot /no-cluster {line}")
+    assert found == code
+    assert message in text

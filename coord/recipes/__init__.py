@@ -84,6 +84,7 @@ from coord.recipes.errors import (
     OutcomeUnknown,
     PermitLost,
     SemaphoreMismatch,
+    WrongCluster,
 )
 from coord.recipes.errors import BadRecord as BadRecord
 from coord.recipes.lazy_names import MODULES, NAMES_BY_MODULE, load
@@ -109,6 +110,7 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.kafka.partition_grant import PartitionGrant
     from coord.recipes.kafka.partition_rules import assign
     from coord.recipes.kafka.records import BrokerInfo, Listener, PartitionState, TopicPartition, TopicRecord
+    from coord.recipes.kafka.removals import ReplicaRemoval
     from coord.recipes.kafka.reports import ClusterReport, PartitionReport
     from coord.recipes.kafka.topics import Topics
     from coord.recipes.kafka.views import Broker, BrokerView, TopicsView
@@ -219,6 +221,7 @@ __all__ = [
     "ReadWriteLock",
     "Registration",
     "Removed",
+    "ReplicaRemoval",
     "Retry",
     "Run",
     "RunRecord",
@@ -235,6 +238,7 @@ __all__ = [
     "Topics",
     "TopicsView",
     "Updated",
+    "WrongCluster",
     "assign",
     "watch_config",
     "with_lock",

@@ -93,6 +93,12 @@ class LayoutConflict(CoordError):
     explanation = "the path has contenders that use an incompatible layout"
 
 
+class WrongCluster(CoordError):
+    """The znodes belong to another broker cluster than the expected one, or have lost the cluster's ID."""
+
+    explanation = "this is another cluster"
+
+
 class BrokerIdTaken(CoordError):
     """Another live session is registered under this broker id."""
 

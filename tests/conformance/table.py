@@ -15,13 +15,13 @@ NOT_RECIPES = {
     "layouts and codecs": "CURATOR CURATOR_LATCH KAZOO KAZOO_SHALLOW Kind Layout INT32 INT64 TEXT",
     "exceptions": """BadEntry BarrierLost BrokerIdTaken ControllerMoved EndpointTaken GrantLost ItemLost
         LayoutConflict LeadershipLost LockLost MemberNameTaken NotLeader OutcomeUnknown PermitLost
-        RECIPE_ERRORS SemaphoreMismatch""",
+        RECIPE_ERRORS SemaphoreMismatch WrongCluster""",
     "objects that a recipe returns, which are checked with that recipe": """CacheEvents CachedTree Grant Item
         LiveConfig Membership PartitionGrant PartyChanges Registration Run ServiceChanges ServiceMember
         Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
         Member PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
-        ClusterReport Move PartitionReport Retry TopicsView Updated assign znode_name""",
+        ClusterReport Move PartitionReport Retry TopicsView Updated ReplicaRemoval assign znode_name""",
     "decorators, which use a recipe that is checked": "with_lock with_semaphore",
 }
 """The other names in `recipes.__all__`, by kind."""

@@ -210,13 +210,14 @@ OTHER_CALLS = {
         Topics.assignments Topics.cancel_reassignment Topics.change_isr Topics.create Topics.delete
         Topics.elect_preferred Topics.reassign Topics.records Topics.settle Topics.state Topics.states
         Topics.describe Topics.elect_unclean Topics.extend Topics.plan_moves
+        BrokerRegistry.cluster_id BrokerRegistry.retire BrokerRegistry.set_cluster_id
         PartitionGrant.change_isr PartitionGrant.verify
         Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
         BrokerRegistry.watch Topics.watch CacheEvents.aclose PartyChanges.aclose ServiceChanges.aclose""",
     "It has no timeout. It waits for a former owner of its name for a limited time.": """
         BrokerRegistry.register Discovery.register EphemeralNode.keep Party.join""",
     "It runs until it is cancelled, so a timeout limits its running time.": """
-        BrokerRegistry.run_leader Controller.run Partitioner.run Timetable.run""",
+        BrokerRegistry.run_cleanup BrokerRegistry.run_leader Controller.run Partitioner.run Timetable.run""",
     "It waits for an event, and not for a resource that can be free.": """
         CacheEvents.receive Grant.wait_lost Grant.wait_revoked LiveConfig.eventual_values
         LiveConfig.transitions LiveConfig.wait_transition PartyChanges.receive ServiceChanges.receive

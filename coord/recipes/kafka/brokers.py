@@ -8,6 +8,7 @@
   epochs are still those that it has read.
 - If another client or task has our id or endpoint, we wait long enough for a dead session to expire, and then
   raise `BrokerIdTaken` or `EndpointTaken`. A registration from our own earlier session is deleted at once.
+- The first broker gives the cluster an ID (`kafka.cluster_id`).
 - For a controlled shutdown, call `leave` first. The controller then elects other partition leaders.
 
 Synopsis::
@@ -24,7 +25,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -36,7 +37,7 @@ from trio_util import AsyncBool, AsyncValue
 from coord import Client, CoordError, Loss, NoAuth, NodeExists, NoNode, SessionExpired, Stat, States, Watch
 from coord.internal.callbacks import AsyncFunction
 from coord.internal.proxy_markers import async_callbacks
-from coord.internal.retry import Retry
+from coord.internal.retry import Retry, idempotent
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt
 from coord.recipes.base.ephemeral_node import EphemeralNode
@@ -44,6 +45,13 @@ from coord.recipes.base.grant import OwnZnode, new_attempt_id, release_znode
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BrokerIdTaken, ControllerMoved, EndpointTaken
+from coord.recipes.kafka.cleanup import Cleanup
+from coord.recipes.kafka.cluster_id import (
+    ClusterIdentity,
+    check_cluster_id,
+    read_cluster_id,
+    write_cluster_id,
+)
 from coord.recipes.kafka.controller_term import Term, as_controller
 from coord.recipes.kafka.leadership import lead_partitions
 from coord.recipes.kafka.partition_grant import PartitionGrant
@@ -62,7 +70,9 @@ from coord.recipes.kafka.records import (
     encode_broker,
     encode_shutdown,
 )
-from coord.recipes.kafka.views import Broker, BrokerView, read_brokers, read_replicated
+from coord.recipes.kafka.removals import ReplicaRemoval, retire_broker
+from coord.recipes.kafka.topic_views import read_view
+from coord.recipes.kafka.views import Broker, BrokerView, assignments_of, read_brokers
 
 T = TypeVar("T")
 
@@ -85,22 +95,40 @@ class Registration:
     present: AsyncBool = field(default_factory=AsyncBool)
     """Whether the broker is known to be registered. It turns false before the session can expire."""
     _registry: BrokerRegistry | None = field(default=None, repr=False, compare=False)
+    _identity: ClusterIdentity = field(init=False, repr=False, compare=False)
 
     @property
     def epoch(self) -> int:
         return self.epochs.value
 
+    @property
+    def cluster_id(self) -> str | None:
+        """The ID of the cluster that the broker first joined. Store it with the broker's data, and pass it to
+        `register`. None if the broker could not read or create it."""
+        return None if self._registry is None else self._identity.id
+
 
 class _BrokerNode(EphemeralNode):
     def __init__(
-        self, registry: BrokerRegistry, path: str, info: BrokerInfo, attempt_id: bytes, takeover: float | None
+        self,
+        registry: BrokerRegistry,
+        path: str,
+        info: BrokerInfo,
+        attempt_id: bytes,
+        takeover: float | None,
+        identity: ClusterIdentity,
     ) -> None:
         super().__init__(registry._zk, path, takeover_seconds=takeover, attempt_id=attempt_id)
         self._registry = registry
         self._info = info
+        self._identity = identity
 
-    async def _create_znode(self) -> Stat:
+    async def _create_znode(self) -> Stat | None:
+        session_id = self._zk.session.id
+        await self._identity.join()
         await self._wait_for_endpoints()
+        if self._zk.session.id != session_id:
+            return None  # the new session may be with another cluster
         with suppress(NoAuth):  # a registration needs only the permission to create
             return await self._register(increment_parent=True)
         stat = await self._register(increment_parent=False)
@@ -158,19 +186,27 @@ class BrokerRegistry:
 
     @asynccontextmanager
     async def register(
-        self, info: BrokerInfo, *, takeover_seconds: Duration | None = None
+        self, info: BrokerInfo, *, takeover_seconds: Duration | None = None, cluster_id: str | None = None
     ) -> AsyncIterator[Registration]:
         """Register the broker for the block, also in later sessions.
 
         If `info` has no id, one is generated. Raises `BrokerIdTaken` or `EndpointTaken` if another broker has
         the id or an endpoint for longer than `takeover_seconds` (1.5 session timeouts if None). Raises
         ValueError for an `info` that Kafka would refuse.
+
+        With `cluster_id`, it raises `WrongCluster` instead of joining a cluster with another ID or without
+        one, also in a later session.
         """
         check_broker(info)
+        if cluster_id is not None:
+            check_cluster_id(cluster_id)
+        identity = ClusterIdentity(self._zk, self.chroot, cluster_id)
         broker_id = await self._new_id() if info.id is None else info.id
         info = replace(info, id=broker_id)
         with new_attempt_id() as attempt_id:
-            node = _BrokerNode(self, self._path(broker_id), info, attempt_id, seconds_of(takeover_seconds))
+            node = _BrokerNode(
+                self, self._path(broker_id), info, attempt_id, seconds_of(takeover_seconds), identity
+            )
             registration = Registration(
                 broker_id,
                 info,
@@ -180,6 +216,7 @@ class BrokerRegistry:
                 present=node.present,
                 _registry=self,
             )
+            registration._identity = identity
             try:
                 async with node.keep():
                     yield registration
@@ -196,6 +233,8 @@ class BrokerRegistry:
         reason. After `timeout` seconds (None or -1 for no limit), it raises `trio.TooSlowError` with the
         reason. With 0, the controller has one second to answer. A timeout or a cancellation withdraws the
         request.
+
+        A partition whose replicas all shut down together does not delay the call, and goes offline.
         """
         me.request = await _request_shutdown(
             self._zk, self.chroot, me.id, me.epochs, WaitLimit.start(timeout)
@@ -212,6 +251,25 @@ class BrokerRegistry:
 
     def _path(self, broker_id: int) -> str:
         return self.chroot + broker_path(broker_id)
+
+    # -- for operators ------------------------------------------------------------------------------
+
+    @idempotent()
+    async def cluster_id(self) -> str | None:
+        """The cluster's ID, or None if no broker has generated one yet."""
+        return await read_cluster_id(self._zk, self.chroot, linearizable=True)
+
+    async def set_cluster_id(self, cluster_id: str, *, replace: bool = False) -> None:
+        """Give a restored cluster the ID that its brokers have stored. Raises `WrongCluster` if it has
+        another ID, unless `replace` is true."""
+        check_cluster_id(cluster_id)
+        await write_cluster_id(self._zk, self.chroot, cluster_id, replace=replace)
+
+    async def retire(self, broker_id: int) -> int:
+        """Drop the removals that wait for a broker which will not return, and write no more for it. Returns
+        their number. Raises ValueError if the broker is registered."""
+        check_int("a broker id", broker_id)
+        return await retire_broker(self._zk, self.chroot, broker_id)
 
     # -- reading the brokers ------------------------------------------------------------------------
 
@@ -247,15 +305,39 @@ class BrokerRegistry:
 
         If `fn` returns, its grant stays valid. An exception that reports the loss of its grant, such as
         `NotLeader`, ends only that grant. Any other exception stops all functions, and is raised here.
+        Raises `WrongCluster` if the broker has registered again in another cluster.
         """
         fn = AsyncFunction(fn, "run_leader")
+        self._check_registration(me, "run_leader")
+        await lead_partitions(self._zk, self.chroot, me, fn)
+
+    @async_callbacks("discard", "stored")
+    async def run_cleanup(
+        self,
+        me: Registration,
+        discard: Callable[[ReplicaRemoval], Awaitable[object]],
+        stored: Callable[[], Awaitable[Collection[tuple[str | None, TopicPartition]]]],
+    ) -> NoReturn:
+        """Call ``discard(removal)`` whenever a topic was deleted or partitions were moved away from the
+        broker, also while it was down. This method runs until it is cancelled.
+
+        `discard` deletes the replicas for which `removal.covers` is true. Returning confirms the removal;
+        until then, the call can be repeated. ``stored()`` returns a pair of topic id and partition for each
+        replica that the broker has. Those that are not assigned to it are logged, and must be kept.
+
+        Raises the exceptions of both functions, and `WrongCluster` like `run_leader`.
+        """
+        discard, stored = AsyncFunction(discard, "run_cleanup"), AsyncFunction(stored, "run_cleanup")
+        self._check_registration(me, "run_cleanup")
+        await Cleanup(self._zk, self.chroot, me, discard, stored).run()
+
+    def _check_registration(self, me: Registration, method: str) -> None:
         registry = me._registry if isinstance(me, Registration) else None
         if registry is None or (registry._zk, registry.chroot) != (self._zk, self.chroot):
             raise ValueError(
-                f"run_leader requires a registration with this client and chroot, got {me!r}: pass the "
+                f"{method} requires a registration with this client and chroot, got {me!r}: pass the "
                 "result of this registry's register()"
             )
-        await lead_partitions(self._zk, self.chroot, me, fn)
 
     # -- the controller -----------------------------------------------------------------------------
 
@@ -344,7 +426,12 @@ async def _submit_shutdown(zk: Client, path: str, request: ShutdownRequest, long
 
 
 async def _shutdown_obstacle(zk: Client, chroot: str, broker_id: int) -> str:
-    states = await read_replicated(zk, chroot)
+    view = await read_view(zk, chroot)
+    replicas = assignments_of(view.topics)
+    states = {partition: state for partition, state in view.states.items() if len(replicas[partition]) > 1}
+    for partition, state in states.items():
+        if broker_id in state.isr and partition.topic in view.errors:
+            return f"the controller cannot serve {partition.topic}: {view.errors[partition.topic]}"
     if stuck := [str(partition) for partition, state in states.items() if state.isr == (broker_id,)]:
         more = f" and {len(stuck) - PARTITIONS_SHOWN} more" if len(stuck) > PARTITIONS_SHOWN else ""
         return f"no other replica is in sync for {', '.join(stuck[:PARTITIONS_SHOWN])}{more}"

@@ -6,6 +6,7 @@ batch of work. `controller_term` elects the controller, and `topic_cache` follow
 
 - Failed brokers are replaced first. All other tasks take turns, so an election waits for one step at most.
 - The queues of work can be rebuilt from the znodes, so another controller may run the next round.
+- If the server refuses the work for one topic or request, `refusals` delays only that work.
 - Watches are set before reading, so no change is missed.
 - Writes are fenced: once another controller is elected, they raise `ControllerMoved`, which ends the loop.
 - A broker that has registered again (*bounced*) is treated as having failed and returned: other brokers take
@@ -51,6 +52,7 @@ from coord.recipes.kafka.records import (
     TOPICS,
     decode_shutdown,
 )
+from coord.recipes.kafka.refusals import Refusals
 from coord.recipes.kafka.topic_cache import TopicCache, watch_topics
 from coord.recipes.kafka.topic_deletion import TopicDeletions
 from coord.recipes.kafka.views import decode_or_none, read_all_registrations
@@ -154,14 +156,16 @@ class _ControlLoop:
         self._watch = watch
         self._outdated = outdated
         self._options = options
-        self._deletions = TopicDeletions(cache, term, self._resume_topic)
-        self._elector = LeaderElector(cache, term, rebalance=options.rebalance, doomed=self._deletions.topics)
-        self._shutdowns = Shutdowns(cache, term)
-        self._reassignments = Reassignments(cache, term, self._elector)
-        self._election = PreferredElection(cache.chroot, term, self._elector)
+        refusals = self._refusals = Refusals(term)
+        self._deletions = TopicDeletions(cache, term, refusals, self._resume_topic)
+        doomed = self._deletions.topics
+        self._elector = LeaderElector(cache, term, refusals, rebalance=options.rebalance, doomed=doomed)
+        self._shutdowns = Shutdowns(cache, term, refusals)
+        self._reassignments = Reassignments(cache, term, self._elector, refusals, doomed)
+        self._election = PreferredElection(cache.chroot, term, self._elector, refusals)
         self._notifications = IsrNotifications(cache.chroot, term)
         self._tasks = deque[_Task]([self._shutdowns, self._elector, self._election])
-        self._tasks += [self._reassignments, self._deletions, self._notifications]
+        self._tasks += [self._reassignments, self._deletions, self._notifications, refusals]
 
     async def run(self) -> NoReturn:
         await self._create_parents()
@@ -179,18 +183,27 @@ class _ControlLoop:
 
     async def _round(self) -> None:
         await self._take_events()
+        self._retry_refused()
         await self._read_inputs()
         changed = await self._cache.refresh()
         self._counts.update(changed, self._elector.cluster.live)
         self._elector.enqueue(changed)
         self._reassignments.note_changes(changed)
+        self._reassignments.note_topics(self._cache.changed_topics)
         await self._take_events()
         if BROKERS in self._outdated:
             return  # the states may name a broker that we do not know yet
         if (task := self._next_task()) is not None:
             await task.step()
         elif not any(path in self._outdated for path in _INPUTS):
-            await self._wait()
+            self._refusals.forget_resolved()
+            if not self._refusals.has_work:
+                await self._wait()
+
+    def _retry_refused(self) -> None:
+        for subject in self._refusals.take_due():
+            self._outdated.add_all()
+            self._resume_topic(subject)  # the path of a request names no topic
 
     def _next_task(self) -> _Task | None:
         if self._elector.has_urgent_work:
@@ -204,6 +217,7 @@ class _ControlLoop:
 
     def _resume_topic(self, topic: str) -> None:
         self._elector.enqueue(self._cache.partitions(topic))
+        self._reassignments.resume(topic)
 
     # -- waiting ----------------------------------------------------------------------------------------
 
@@ -218,7 +232,7 @@ class _ControlLoop:
             await self._cache.wait()
             waiting.cancel()
 
-        waiting = trio.CancelScope(deadline=self._reassignments.due_at)
+        waiting = trio.CancelScope(deadline=min(self._reassignments.due_at, self._refusals.next_retry_at))
         async with background_task(wait_for_cache):
             with waiting:
                 self._outdated.note_event(await self._watch.wait())
@@ -248,6 +262,7 @@ class _ControlLoop:
         registrations = await read_all_registrations(self._zk, self._chroot, self._watch)
         epochs, options = registrations.epochs, self._options
         self._shutdowns.set_requests(requests, epochs)
+        await self._shutdowns.read_recent_grants()
         caught_up = epochs.keys() if options.assume_in_sync else ()
         leaving = self._shutdowns.leaving
         cluster = ClusterState(
@@ -258,7 +273,9 @@ class _ControlLoop:
         self._counts.update(affected, cluster.live)
 
     async def _read_request(self, path: str) -> Node | None:
-        node = await read_or_watch(self._zk, self._zk.get, self._chroot + path, self._watch)
+        node = None
+        with self._refusals.catch(path):
+            node = await read_or_watch(self._zk, self._zk.get, self._chroot + path, self._watch)
         return None if node is None else Node(*node)
 
     async def _names(self, path: str) -> list[str]:

@@ -6,33 +6,50 @@ Each class has the property `has_work`, and a method `step` that writes one tran
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
+from typing import Final
 
-from coord import Node, NoNode, Stat
+from coord import Client, NoAuth, Node, NoNode, Stat
+from coord.client.compound_operations import get_many, read_or_watch
+from coord.internal.retry import Retry
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller_term import Term
 from coord.recipes.kafka.partition_leaders import LeaderElector
 from coord.recipes.kafka.records import (
     ISR_CHANGES,
     PREFERRED_ELECTION,
+    SHUTDOWNS,
     ShutdownRequest,
     TopicPartition,
     decode_partitions,
     encode_shutdown,
 )
+from coord.recipes.kafka.refusals import REFUSALS, Refusals
 from coord.recipes.kafka.topic_cache import TopicCache
 from coord.recipes.kafka.views import decode_or_none
 
 logger = logging.getLogger("recipes")
 
+TOGETHER_MS: Final = 5000
+"""If no broker stays, a shutdown that was granted this long before a request counts as simultaneous."""
+
 
 class Shutdowns:
-    """Grants the shutdown of brokers that have left all ISRs, and rejects outdated requests."""
+    """Grants the shutdown of brokers that have left all ISRs, and rejects outdated requests.
 
-    def __init__(self, cache: TopicCache, term: Term) -> None:
+    A partition whose replicas shut down together has no successor to wait for, and goes offline.
+    """
+
+    def __init__(self, cache: TopicCache, term: Term, refusals: Refusals) -> None:
         self._cache = cache
         self._term = term
+        self._refusals = refusals
+        self._staying: set[int] = set()
+        self._companions: dict[str, set[int]] = {}
+        """For each request, the other brokers that have been shutting down while it existed."""
+        self._last_to_leave: set[str] = set()  # the requests that follow a grant, when no broker stays
         self._current: dict[str, ShutdownRequest] = {}
         self._outdated: list[str] = []
         self._obstacles: dict[int, TopicPartition] = {}
@@ -46,6 +63,23 @@ class Shutdowns:
             if epochs.get(request.broker_id) == request.broker_epoch
         }
         self._outdated = [path for path in requests if path not in self._current]
+        leaving = self.leaving
+        self._staying = epochs.keys() - leaving
+        self._companions = {
+            path: self._companions.get(path, set()) | (leaving - {request.broker_id})
+            for path, request in self._current.items()
+        }
+
+    async def read_recent_grants(self) -> None:
+        """Call this after `set_requests`. The time of the last grant is stored, because the controller
+        itself may be among the brokers that have left."""
+        self._last_to_leave = set()
+        if self._staying or not self._current:
+            return
+        parent, *nodes = await get_many(self._cache.zk, [self._cache.chroot + SHUTDOWNS, *self._current])
+        for path, node in zip(self._current, nodes, strict=True):
+            if parent and node and parent.stat.version and node.stat.ctime - parent.stat.mtime <= TOGETHER_MS:
+                self._last_to_leave.add(path)
 
     @property
     def leaving(self) -> set[int]:
@@ -53,46 +87,62 @@ class Shutdowns:
 
     @property
     def has_work(self) -> bool:
-        return bool(self._outdated) or self._next_to_grant() is not None
+        return bool(self._outdated) or any(self._grantable())
 
     async def step(self) -> None:
-        transaction = self._term.transaction()
-        with suppress(NoNode):  # the request was withdrawn
+        with self._refusals.catch(SHUTDOWNS), suppress(NoNode):  # the request may have been withdrawn
             if self._outdated:
-                transaction.delete(self._outdated.pop())
-                await transaction.commit()
-            elif (path := self._next_to_grant()) is not None:
-                granted = self._current[path] = replace(self._current[path], granted_by=self._term.epoch)
-                transaction.set(path, encode_shutdown(granted), version=0)
-                await transaction.commit()
-                logger.info("the controller granted the shutdown of broker %d", granted.broker_id)
+                async with self._term.transaction() as transaction:
+                    transaction.delete(self._outdated.pop())
+            elif paths := list(self._grantable()):
+                await self._grant(paths)
 
-    def _next_to_grant(self) -> str | None:
+    async def _grant(self, paths: list[str]) -> None:
+        """Grant all in one transaction, so that the next controller need not know who left together."""
+        for path in paths:
+            self._current[path] = replace(self._current[path], granted_by=self._term.epoch)
+        try:
+            await self._write_grants(paths, record_time=True)
+        except NoAuth:
+            await self._write_grants(paths, record_time=False)
+        for path in paths:
+            logger.info("the controller granted the shutdown of broker %d", self._current[path].broker_id)
+
+    async def _write_grants(self, paths: list[str], *, record_time: bool) -> None:
+        async with self._term.transaction() as transaction:
+            for path in paths:
+                transaction.set(path, encode_shutdown(self._current[path]), version=0)
+            if record_time:
+                transaction.set(self._cache.chroot + SHUTDOWNS, b"")
+
+    def _grantable(self) -> Iterator[str]:
         for path, request in self._current.items():
-            if request.granted_by is None and not self._is_needed(request.broker_id):
-                return path
-        return None
+            if request.granted_by is None and not self._is_needed(path, request.broker_id):
+                yield path
 
-    def _is_needed(self, broker: int) -> bool:
-        if broker in self._obstacles and self._delays(self._obstacles[broker], broker):
+    def _is_needed(self, path: str, broker: int) -> bool:
+        if broker in self._obstacles and self._delays(self._obstacles[broker], path, broker):
             return True
         for key, (state, _, _, _) in self._cache.states.items():
-            if state is not None and broker in state.isr and self._delays(key, broker):
+            if state is not None and broker in state.isr and self._delays(key, path, broker):
                 self._obstacles[broker] = key
                 return True
         return False
 
-    def _delays(self, key: TopicPartition, broker: int) -> bool:
+    def _delays(self, key: TopicPartition, path: str, broker: int) -> bool:
         """As in Kafka, only a partition with several replicas delays a shutdown."""
-        stored = self._cache.states.get(key)
-        is_in_sync = stored is not None and stored.state is not None and broker in stored.state.isr
-        return is_in_sync and len(self._cache.replicas(key) or ()) > 1
+        stored, replicas = self._cache.states.get(key), self._cache.replicas(key) or ()
+        if stored is None or stored.state is None or broker not in stored.state.isr or len(replicas) < 2:
+            return False
+        is_together = path in self._last_to_leave or not self._companions[path].isdisjoint(replicas)
+        return not (is_together and self._staying.isdisjoint(replicas))
 
 
 class PreferredElection:
     """Passes the request for preferred leaders to the elector, and deletes it when all are decided."""
 
-    def __init__(self, chroot: str, term: Term, elector: LeaderElector) -> None:
+    def __init__(self, chroot: str, term: Term, elector: LeaderElector, refusals: Refusals) -> None:
+        self._refusals = refusals
         self._path = chroot + PREFERRED_ELECTION
         self._term = term
         self._elector = elector
@@ -114,7 +164,8 @@ class PreferredElection:
         assert self._request is not None
         transaction = self._term.transaction()
         transaction.delete(self._path, version=self._request.version)
-        await transaction.commit()
+        with self._refusals.catch(PREFERRED_ELECTION):
+            await transaction.commit()
         self._request = None
 
 
@@ -136,6 +187,16 @@ class IsrNotifications:
     async def step(self) -> None:
         batch = batches.first_batch(reversed(self._paths), len)
         del self._paths[-len(batch) :]  # if the write fails, the controller lists them again
-        async with self._term.transaction() as transaction:
-            for path in batch:
-                transaction.delete(path)
+        with suppress(*REFUSALS):  # the notifications only take up space
+            async with self._term.transaction() as transaction:
+                for path in batch:
+                    transaction.delete(path)
+
+
+async def delete_isr_notifications(zk: Client, chroot: str, term: Term) -> None:
+    """Delete the current notifications, for a controller that the user has written."""
+    notifications = IsrNotifications(chroot, term)
+    with Retry(NoNode, NoAuth, new_session=False):  # the next call deletes those that remain
+        notifications.add(await read_or_watch(zk, zk.children, chroot + ISR_CHANGES, None) or [])
+        while notifications.has_work:
+            await notifications.step()

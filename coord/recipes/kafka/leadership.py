@@ -27,6 +27,7 @@ from coord.recipes.base.grant import SHUTDOWN, OwnZnode, confirmed_guard
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LeadershipLost, NotLeader
 from coord.recipes.kafka.batches import split
+from coord.recipes.kafka.cluster_id import ClusterIdentity
 from coord.recipes.kafka.isr_changes import IsrWriter
 from coord.recipes.kafka.partition_grant import GuardedBroker, PartitionGrant
 from coord.recipes.kafka.records import TopicPartition, broker_path
@@ -41,13 +42,16 @@ STATES_PER_CHECKPOINT: Final = 250
 
 
 class Registration(Protocol):
-    """The part of `brokers.Registration` that this module uses."""
+    """The part of `brokers.Registration` that `run_leader` and `run_cleanup` use."""
 
     id: int
     present: AsyncBool
 
     @property
     def epoch(self) -> int: ...
+
+    @property
+    def _identity(self) -> ClusterIdentity: ...
 
 
 async def lead_partitions(zk: Client, chroot: str, me: Registration, fn: LeaderFunction) -> NoReturn:
@@ -91,7 +95,7 @@ async def _lead_while_guarded(broker: GuardedBroker, me: Registration, fn: Leade
             broker.guard.call_when_lost(partitions.lose_all)
             nursery.start_soon(_lose_when_absent, me, broker.registration.czxid, broker.guard)
             nursery.start_soon(partitions.log_if_idle)
-            await _follow_states(broker, partitions)
+            await _follow_states(broker, me._identity, partitions)
     except BaseExceptionGroup as group:
         failure = unwrap_group(group)
     raise failure  # outside the `except` clause, to preserve its exception chain
@@ -102,8 +106,10 @@ async def _lose_when_absent(me: Registration, epoch: int, guard: Guard) -> None:
     guard.lose("the broker's registration has ended")
 
 
-async def _follow_states(broker: GuardedBroker, partitions: _LedPartitions) -> NoReturn:
-    async with watch_topics(broker.zk, broker.chroot) as cache:
+async def _follow_states(
+    broker: GuardedBroker, identity: ClusterIdentity, partitions: _LedPartitions
+) -> NoReturn:
+    async with watch_topics(broker.zk, broker.chroot, identity=identity) as cache:
         while True:
             for changed in split(list(await cache.refresh()), STATES_PER_CHECKPOINT):
                 for partition in changed:
@@ -143,7 +149,8 @@ class _LedPartitions:
         """Stop or start the partition's function according to its state in the cache."""
         stored = cache.states.get(partition)
         if (grant := self._grants.get(partition)) is not None:
-            grant.check_state(stored)
+            damage = cache.damaged_topics.get(partition.topic) or cache.damaged_states.get(partition)
+            grant.check_state(stored, damage)
         if stored is None or stored.state is None or stored.state.leader != self._broker.id:
             self._epochs.pop(partition, None)
         elif stored.mzxid < self._broker.registration.czxid:

@@ -34,6 +34,7 @@ from coord.recipes.kafka.records import (
     topic_path,
 )
 from coord.recipes.kafka.reports import ClusterReport
+from coord.recipes.kafka.size_limits import check_topic_size
 
 
 class TopicOperations(ABC):
@@ -91,6 +92,9 @@ class TopicOperations(ABC):
         if partitions == count:
             return
         racks, replication = await self._racks(), len(record.target(min(record.replicas)))
+        await check_topic_size(
+            self.zk, self.chroot + topic_path(topic), partitions, min(replication, len(racks))
+        )
         compute = partial(assign, racks, racks=racks, replication=replication, start=random.getrandbits(32))
         added = await trio.to_thread.run_sync(
             partial(compute, partitions=partitions - count, first=count), abandon_on_cancel=True

@@ -13,13 +13,15 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+import trio
+
 from coord import BadVersion, Client, Guard, NoNode, Stat
 from coord.client.compound_operations import read_or_watch
 from coord.internal.proxy_markers import internal_members
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.nested_guard import NestedGuard
-from coord.recipes.errors import LeadershipLost, NotLeader
+from coord.recipes.errors import BadRecord, LeadershipLost, NotLeader
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.records import (
     NO_LEADER,
@@ -29,10 +31,13 @@ from coord.recipes.kafka.records import (
     decode_state,
     state_path,
 )
+from coord.recipes.kafka.refusals import DELAY_SECONDS_MIN, REFUSALS
 from coord.recipes.kafka.topic_cache import StoredState
 from coord.recipes.kafka.views import decode_or_none
 
 logger = logging.getLogger("recipes")
+
+_DELETED: Final = "the topic was deleted, or its znodes were lost"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +91,8 @@ class PartitionGrant(Grant):
 
         `add` maps each follower to the broker epoch in which it has caught up. A follower is not added if it
         has restarted since then, is shutting down or has no replica, so check the returned `isr`.
+
+        If the server refuses the write, for example because of an ACL, this logs a warning and keeps trying.
         """
         if not isinstance(add, Mapping | None):
             raise TypeError(f"add must map each follower's id to its broker epoch, got {add!r}")
@@ -95,20 +102,32 @@ class PartitionGrant(Grant):
         change = IsrChange(
             self.partition, broker.id, self.leader_epoch, frozenset(epochs), frozenset(remove), epochs
         )
-        try:
-            return await broker.isr_writer.apply(change, self._read_fences)
-        except NotLeader as error:
-            raise self._mark_lost(str(error)) from error
+        has_warned = False
+        while True:
+            try:
+                return await broker.isr_writer.apply(change, self._read_fences)
+            except NotLeader as error:
+                raise self._mark_lost(str(error)) from error
+            except (BadRecord, *REFUSALS) as error:  # raising it would stop the broker's other partitions
+                if not has_warned:
+                    logger.warning(
+                        "cannot change the ISR of %s, and will try again: %s", self.partition, error
+                    )
+                has_warned = True
+            await trio.sleep(DELAY_SECONDS_MIN)
+            self.ensure()
 
     def transaction(self) -> CollectedWrites:
         """Return a transaction that the server applies only while the partition is in this leader epoch.
         Otherwise it raises `LeadershipLost`."""
         return _LeaderTransaction(self)
 
-    def check_state(self, stored: StoredState | None) -> None:
+    def check_state(self, stored: StoredState | None, damage: str | None = None) -> None:
         """Mark the grant as lost unless `stored`, the partition's latest state, still backs it."""
-        if stored is None or stored.czxid != self._czxid:
-            self._mark_lost("the topic was deleted")
+        if damage is not None:
+            self._mark_lost(damage)
+        elif stored is None or stored.czxid != self._czxid:
+            self._mark_lost(_DELETED)
         elif (state := stored.state) is None:
             self._mark_lost("the partition's state is invalid")
         elif (state.leader, state.leader_epoch) != (self._broker.id, self.leader_epoch):
@@ -126,7 +145,7 @@ class PartitionGrant(Grant):
         """Return the version of the state's znode. Raises `LeadershipLost` if it has another epoch."""
         node = await read_or_watch(self._client, self._client.get, self.path, None)
         if node is None:
-            raise self._mark_lost("the topic was deleted")
+            raise self._mark_lost(_DELETED)
         data, stat = node
         state = decode_or_none(decode_state, *self.partition, data)
         self.check_state(StoredState(state, stat.version, stat.czxid, stat.mzxid))
@@ -143,7 +162,7 @@ class PartitionGrant(Grant):
         topics_path = self._broker.chroot + TOPICS
         topics = await self._client.exists(topics_path)
         if topics is None:
-            raise self._mark_lost("the topic was deleted")
+            raise self._mark_lost(_DELETED)
         return {topics_path: topics.version, self.path: await self._read_state_version()}
 
     def _log_loss(self) -> None:

@@ -6,6 +6,8 @@
   if a broker has registered since the epochs were read.
 - States are written with compare-and-set. After a conflict or a lost reply, they are read and decided again.
 - A state that a later controller has written is never overwritten, and ends our term with `ControllerMoved`.
+- A partition whose state is damaged or lost gets no new state. An operator has to elect its leader.
+- If the server refuses a batch, its other topics are queued again. The caller retries the refused one.
 - A broker that has registered again is first removed as if it had failed. A second write may elect it again.
 """
 
@@ -17,7 +19,7 @@ from enum import IntEnum
 from itertools import islice
 from typing import Final
 
-from coord import BadVersion, Client, NodeExists, NoNode, NotEmpty, Stat
+from coord import BadVersion, Client, CoordError, NodeExists, NoNode, NotEmpty, Stat
 from coord.client.compound_operations import get_many
 from coord.internal.retry import Retry
 from coord.recipes.base.fence import FencedTransaction
@@ -27,6 +29,7 @@ from coord.recipes.kafka.decision_log import Decision, log_decisions, log_offlin
 from coord.recipes.kafka.partition_rules import ClusterState, after_failure, decide_state, restarted_replicas
 from coord.recipes.kafka.records import (
     NO_LEADER,
+    TOPICS,
     PartitionState,
     Replicas,
     TopicPartition,
@@ -35,6 +38,7 @@ from coord.recipes.kafka.records import (
     partitions_path,
     state_path,
 )
+from coord.recipes.kafka.refusals import REFUSALS, Refusals
 from coord.recipes.kafka.topic_cache import StoredState, TopicCache
 from coord.recipes.kafka.views import Registrations, read_all_registrations
 
@@ -56,6 +60,7 @@ class LeaderElector:
         self,
         cache: TopicCache,
         term: Term,
+        refusals: Refusals,
         *,
         rebalance: bool = True,
         doomed: Collection[str] = (),
@@ -68,6 +73,7 @@ class LeaderElector:
         """The partitions whose requested election of the preferred leader is still to be decided."""
         self._cache = cache
         self._term = term
+        self._refusals = refusals
         self._rebalance = rebalance
         self._doomed = doomed
         self._on_written = on_written
@@ -164,6 +170,9 @@ class LeaderElector:
                 interim.add(key)
         try:
             await self._write(decisions)
+        except REFUSALS as error:
+            self._set_aside(keys, decisions, error)
+            return
         except BaseException:
             self._retry_later(keys, decisions)
             raise
@@ -181,12 +190,12 @@ class LeaderElector:
     def _decide(self, key: TopicPartition) -> tuple[Decision | None, bool]:
         """Return the change that the partition needs, if any, and whether that is the final one."""
         replicas, stored = self._cache.replicas(key), self._cache.states.get(key)
-        if replicas is None or (stored is None and key.topic in self._doomed):
+        if replicas is None or key in self._cache.damaged_states:
+            return None, True
+        if stored is None and key.topic in self._doomed:
             return None, True
         old = None
-        if stored is not None:
-            if (old := stored.state) is None:
-                return None, True  # the state cannot be parsed, so it is not overwritten
+        if stored is not None and (old := stored.state) is not None:
             if old.controller_epoch > self._term.epoch:
                 raise self._term.loss(
                     f"{key} was updated by a newer controller (epoch {old.controller_epoch})"
@@ -245,6 +254,19 @@ class LeaderElector:
             self._bounced_before_write.add(decision.key)
         self.enqueue(keys)
 
+    def _set_aside(
+        self, keys: Sequence[TopicPartition], decisions: Sequence[Decision], error: CoordError
+    ) -> None:
+        """Blame the topic whose znode `error` names, or else all that were written, and queue the others."""
+        written = {decision.key.topic for decision in decisions}
+        named = error.path.removeprefix(f"{self._cache.chroot}{TOPICS}/").partition("/")[0]
+        refused = {named} if named in written else written
+        for topic in sorted(refused):
+            self._refusals.note(topic, error)
+        self._batch = max(1, self._batch // 2) if written - refused else self._batch
+        self.preferred.difference_update(key for key in keys if key.topic in refused)
+        self.enqueue(key for key in keys if key.topic not in refused)
+
     # -- reporting ----------------------------------------------------------------------------------
 
     def _confirm_earlier_writes(self, keys: Iterable[TopicPartition]) -> None:
@@ -272,7 +294,7 @@ class LeaderElector:
 
     def _is_offline(self, key: TopicPartition) -> bool:
         replicas, stored = self._cache.replicas(key), self._cache.states.get(key)
-        if replicas is None or key.topic in self._doomed:
+        if replicas is None or key.topic in self._doomed or key in self._cache.damaged_states:
             return False
         if stored is None:
             return not any(broker in self.cluster.live for broker in replicas)
@@ -289,7 +311,7 @@ async def elect_leaders(
         changed.update((decision.key, decision.new) for decision in decisions)
 
     cache = TopicCache(zk, chroot)
-    elector = LeaderElector(cache, term, on_written=collect)
+    elector = LeaderElector(cache, term, Refusals(term), on_written=collect)
     while True:
         term.ensure()
         with Retry(*CONFLICTS, new_session=False):  # suppresses conflicts and lost replies

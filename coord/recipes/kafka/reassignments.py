@@ -1,7 +1,9 @@
 """The controller's work on reassignments: it begins the requested moves, ends them, and updates the request.
 
 - A partition is examined when the request, its replicas, its state or one of its brokers has changed.
-- The end of a move changes the topic's record and the partition's state in one transaction.
+- The end of a move changes the topic's record and the partition's state in one transaction, which also
+  creates the removals for the old replicas.
+- The moves of a topic wait while it is damaged, is being deleted, or has work that the server has refused.
 - A move that is recorded in a topic ends even if no request lists it.
 - Ending one move rewrites the topic's whole record and the whole request. A large write is therefore followed
   by a pause, in which more moves become ready to end together.
@@ -11,7 +13,8 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
 from typing import Final
 
 import trio
@@ -19,6 +22,7 @@ import trio
 from coord import Node, RequestTooLarge, Stat
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller_term import Term
+from coord.recipes.kafka.damage import decode_or_reason
 from coord.recipes.kafka.partition_leaders import LeaderElector
 from coord.recipes.kafka.partition_rules import (
     begin_reassignment,
@@ -43,14 +47,19 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
+from coord.recipes.kafka.refusals import Refusals
+from coord.recipes.kafka.removals import ReplicaRemoval, add_removal, read_subscribers
 from coord.recipes.kafka.topic_cache import StoredTopic, TopicCache
-from coord.recipes.kafka.views import decode_or_none
 
 logger = logging.getLogger("recipes")
 
 BYTES_PER_SECOND: Final = 1_000_000
 PAUSE_BYTES_MIN: Final = 32 * 1024
 """A write of at least this size is followed by a pause, which limits the rate to `BYTES_PER_SECOND`."""
+
+REMOVAL_BYTES: Final = 300
+REMOVAL_ENTRY_BYTES: Final = 20
+"""The estimated size of a removal without its topic's name and chroot, and that of each of its partitions."""
 
 _MISSING: Final = StoredTopic(TopicRecord({}), -1, 0, 0)
 
@@ -59,20 +68,33 @@ _Ending = tuple[TopicRecord, PartitionState | None]
 
 
 class Reassignments:
-    def __init__(self, cache: TopicCache, term: Term, elector: LeaderElector) -> None:
+    def __init__(
+        self,
+        cache: TopicCache,
+        term: Term,
+        elector: LeaderElector,
+        refusals: Refusals,
+        doomed: Collection[str],
+    ) -> None:
+        """`doomed`, which the caller may update, has the topics that are being deleted."""
+        self._refusals = refusals
+        self._doomed = doomed
         self._cache = cache
         self._term = term
         self._elector = elector
         self._request: Stat | None = None
         self._targets: dict[TopicPartition, Replicas] = {}  # the requested moves that are not finished
+        self._requested_at = 0  # the zxid of the request from which the targets were read
         self._is_request_outdated = False
         self._unexamined: dict[str, set[int]] = {}
+        self._waiting_for_repair: set[str] = set()
         self._paused_until = -math.inf
 
     @property
     def due_at(self) -> float:
         """The time from which there is work to do."""
-        return self._paused_until if self._unexamined or self._is_request_outdated else math.inf
+        may_update = self._is_request_outdated and not self._refusals.is_waiting(REASSIGN_PARTITIONS)
+        return self._paused_until if self._unexamined or may_update else math.inf
 
     @property
     def has_work(self) -> bool:
@@ -87,7 +109,12 @@ class Reassignments:
         if node is not None and self._request is not None and node.stat.mzxid == self._request.mzxid:
             return
         self._request = None if node is None else node.stat
-        self._targets = {} if node is None else decode_or_none(decode_reassignment, node.data) or {}
+        targets = {} if node is None else decode_or_reason(decode_reassignment, node.data)
+        if isinstance(targets, str):
+            logger.warning("dropping an invalid reassignment request: %s", targets)
+            targets = {}
+        self._targets = targets
+        self._requested_at = 0 if node is None else node.stat.mzxid
         self._is_request_outdated = node is not None and not self._targets
         self.note_changes(self._targets)
         # An unknown partition is dropped, which must not happen because an old server has lost our watch.
@@ -100,16 +127,35 @@ class Reassignments:
             if key in self._targets or is_reassigning(record, key.partition):
                 self._unexamined.setdefault(key.topic, set()).add(key.partition)
 
+    def note_topics(self, topics: Collection[str]) -> None:
+        """Examine the moves that have waited for the repair of `topics`, whose records have changed."""
+        for topic in self._waiting_for_repair.intersection(topics):
+            self._waiting_for_repair.remove(topic)
+            self.resume(topic)
+
+    def resume(self, topic: str) -> None:
+        """Examine the topic's moves again."""
+        self.note_changes(self._cache.partitions(topic))
+        self.note_changes([key for key in self._targets if key.topic == topic])
+
     async def step(self) -> None:
         """Advance the moves of one topic, or else update the request. The elector must have no urgent work,
         because rewriting a state would hide the restart of a broker."""
         if not self._unexamined:
-            await self._update_request()
+            with self._refusals.catch(REASSIGN_PARTITIONS):
+                await self._update_request()
             return
         topic = next(iter(self._unexamined))
         numbers = self._unexamined.pop(topic)
+        if topic in self._cache.damaged_topics:
+            self._waiting_for_repair.add(topic)
+            return
+        if topic in self._doomed or self._refusals.is_waiting(topic):
+            return
+        remaining: set[int] = set()
         try:
-            remaining = await self._advance(topic, numbers)
+            with self._refusals.catch(topic):
+                remaining = await self._advance(topic, numbers)
         except RequestTooLarge as error:  # every later controller would fail in the same way
             logger.warning("dropping the reassignment of the topic %s: %s", topic, error)
             self._finish([key for key in self._targets if key.topic == topic])
@@ -123,8 +169,10 @@ class Reassignments:
     async def _advance(self, topic: str, numbers: set[int]) -> set[int]:
         """Write at most one transaction, and return the partitions that must be examined again."""
         stored = self._cache.topics.get(topic, _MISSING)
+        if stored.czxid > self._requested_at:  # the request was meant for an earlier topic with this name
+            self._finish([key for key in self._targets if key.topic == topic])
         if begun := self._begin(topic, stored.record, numbers):
-            await self._write(topic, stored, begun, {})
+            await self._write(topic, stored, begun, {}, {})
             logger.info("the controller began to reassign %d partitions of the topic %s", len(begun), topic)
             return numbers
         endings = {
@@ -134,30 +182,59 @@ class Reassignments:
         }
         if not endings:
             return set()
-        size = len(encode_topic(stored.record))
+        await self._write_endings(topic, stored, endings)
+        return set(endings)
+
+    async def _write_endings(self, topic: str, stored: StoredTopic, endings: Mapping[int, _Ending]) -> None:
+        """End as many of the moves as fit into one transaction."""
+        record, cache = stored.record, self._cache
+        removed = (broker for number in endings for broker in record.removing.get(number, ()))
+        subscribers = await read_subscribers(cache.zk, cache.chroot, removed if record.topic_id else ())
+        size, path_bytes = len(encode_topic(record)), len(cache.chroot) + len(topic)
         room = min(batches.WRITE_BYTES, batches.REQUEST_BYTES - size)
-        batch = batches.first_batch(endings, lambda _: len(self._cache.chroot) + len(topic), room)
+        room -= len(subscribers) * (REMOVAL_BYTES + path_bytes)
+
+        def notified(number: int) -> set[int]:
+            return subscribers.intersection(record.removing.get(number, ()))
+
+        batch = batches.first_batch(
+            endings, lambda n: path_bytes + REMOVAL_ENTRY_BYTES * len(notified(n)), room
+        )
         states = {number: state for number in batch if (state := endings[number][1]) is not None}
-        await self._write(topic, stored, [endings[number][0] for number in batch], states)
+        removals: dict[int, dict[int, int]] = {}
+        for number in filter(notified, list(states)):
+            # A new epoch separates the removed replicas from those of any later assignment.
+            old = cache.states[TopicPartition(topic, number)].state
+            assert old is not None
+            epoch = old.leader_epoch + 1
+            states[number] = replace(states[number], leader_epoch=epoch, controller_epoch=self._term.epoch)
+            for broker in notified(number):
+                removals.setdefault(broker, {})[number] = epoch
+        await self._write(topic, stored, [endings[number][0] for number in batch], states, removals)
         logger.info("the controller finished reassigning %d partitions of the topic %s", len(batch), topic)
         if len(batch) == len(endings):
             self._pause_after(size)
-        return set(endings)
 
     def _begin(self, topic: str, record: TopicRecord, numbers: Iterable[int]) -> list[TopicRecord]:
         """Return a record for each move that begins. A requested move is finished if it has reached its
         target, has an invalid target, or names an unknown partition."""
-        begun = []
+        begun, invalid = [], []
         for number in numbers:
             key = TopicPartition(topic, number)
             if (target := self._targets.get(key)) is None:
                 continue
             if number not in record.replicas or not target or len(set(target)) < len(target):
-                self._finish([key])
+                invalid.append(key)
             elif target_of(record, number) != target:
                 begun.append(begin_reassignment(select_partition(record, number), number, target))
             elif not is_reassigning(record, number):
                 self._finish([key])
+        if invalid:
+            text = (
+                "dropping the reassignment of %d partitions such as %s: unknown partition or invalid replicas"
+            )
+            logger.warning(text, len(invalid), min(invalid))
+            self._finish(invalid)
         return begun
 
     def _end(self, key: TopicPartition, record: TopicRecord) -> _Ending | None:
@@ -183,13 +260,18 @@ class Reassignments:
         stored: StoredTopic,
         parts: Iterable[TopicRecord],
         states: Mapping[int, PartitionState],
+        removals: Mapping[int, Mapping[int, int]],
     ) -> None:
+        """`removals` has the `ReplicaRemoval.leader_epochs` for each broker."""
         cache, transaction = self._cache, self._term.transaction()
         record = merge_partitions(stored.record, parts)
         transaction.set(cache.chroot + topic_path(topic), encode_topic(record), version=stored.version)
         for number, state in states.items():
             version = cache.states[TopicPartition(topic, number)].version
             transaction.set(cache.chroot + state_path(topic, number), encode_state(state), version=version)
+        for broker, epochs in removals.items():
+            assert record.topic_id is not None
+            add_removal(transaction, cache.chroot, broker, ReplicaRemoval(topic, record.topic_id, epochs))
         self._elector.registrations.check_unchanged(transaction)
         cache.invalidate_topic(topic)
         cache.invalidate_states(TopicPartition(topic, number) for number in states)

@@ -7,8 +7,9 @@ relative to Kafka's chroot.
   all versions, and ignores unknown fields. Invalid data raises `BadRecord`.
 - Rewriting a topic preserves its id and the replicas that are being added and removed.
 - For old tools, integers stay integers, timestamps stay strings, and host and port are always set.
-- coord adds two things that Kafka ignores. The field `attempt` identifies a write after a lost reply.
+- Kafka ignores what coord adds. The field `attempt` identifies a write after a lost reply.
   `/admin/controlled_shutdown` replaces the RPC with which Kafka's brokers request a controlled shutdown.
+  docs/design/broker_data_safety.md has the other znodes.
 - The `check_` functions apply Kafka's rules to input. Decoding does not, so that old records stay readable.
 """
 
@@ -28,8 +29,10 @@ from coord.recipes.errors import BadRecord
 BROKERS: Final = "/brokers/ids"
 SEQUENCE_ID: Final = "/brokers/seqid"
 TOPICS: Final = "/brokers/topics"
+CLUSTER_ID: Final = "/cluster/id"
 CONTROLLER: Final = "/controller"
 CONTROLLER_EPOCH: Final = "/controller_epoch"
+CONTROLLER_ERRORS: Final = "/brokers/controller_errors"
 RESERVED_BROKER_ID_MAX: Final = 1000
 """`reserved.broker.max.id`: generated ids are larger."""
 
@@ -235,6 +238,11 @@ class TopicRecord:
         removing = self.removing.get(partition, ())
         return tuple(broker for broker in self.replicas[partition] if broker not in removing)
 
+    def origin(self, partition: int) -> Replicas:
+        """The partition's replicas without those that a reassignment is adding."""
+        adding = self.adding.get(partition, ())
+        return tuple(broker for broker in self.replicas[partition] if broker not in adding)
+
 
 def is_valid_topic(topic: str) -> bool:
     return topic not in (".", "..") and re.fullmatch(r"[a-zA-Z0-9._-]{1,249}", topic) is not None
@@ -341,6 +349,26 @@ def decode_epoch(data: bytes) -> int:
         raise BadRecord(f"{CONTROLLER_EPOCH}: {data!r} is not a number") from error
 
 
+def encode_cluster_id(cluster_id: str) -> bytes:
+    return encode_record({"version": "1", "id": cluster_id})
+
+
+def decode_cluster_id(data: bytes) -> str:
+    with parse_record(data, CLUSTER_ID, "cluster ID") as record:
+        if "version" not in record or not isinstance(cluster_id := record["id"], str) or not cluster_id:
+            raise ValueError("expected a version, and an ID that is a string")
+        return cluster_id
+
+
+def encode_errors(errors: Mapping[str, str]) -> bytes:
+    return encode_record({"version": 1, "errors": errors})
+
+
+def decode_errors(data: bytes) -> dict[str, str]:
+    with parse_record(data, CONTROLLER_ERRORS, "list of errors") as record:
+        return {subject: str(message) for subject, message in record["errors"].items()}
+
+
 def encode_record(record: Mapping[str, Any]) -> bytes:
     """Encode a record as Kafka does: JSON without spaces."""
     return _ENCODER.encode(record).encode()
@@ -365,6 +393,11 @@ ISR_CHANGES: Final = "/isr_change_notification"
 ISR_CHANGE: Final = f"{ISR_CHANGES}/isr_change_"
 TOPIC_CONFIGS: Final = "/config/topics"
 SHUTDOWNS: Final = "/admin/controlled_shutdown"
+REMOVALS: Final = "/admin/replica_removals"
+
+
+def removals_path(broker_id: int) -> str:
+    return f"{REMOVALS}/{key_text(broker_id)}"
 
 
 def deletion_marker_path(topic: str) -> str:

@@ -6,7 +6,9 @@
 - The cache has no task of its own, and serves one consumer. `refresh` and `wait` can be cancelled safely,
   because a znode stays outdated until its new value is stored.
 - Events are taken only between reads, so a read never clears a mark that is newer than its result.
-- A state is stored only while its topic's record lists the partition. Invalid records count as missing.
+- A state is stored only while its topic's record lists the partition.
+- A damaged topic is in `damaged_topics` instead of `topics`. `damaged_states` has the reason for each state
+  that is invalid, unreadable or lost.
 
 Synopsis::
 
@@ -19,17 +21,21 @@ Synopsis::
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Set
+import logging
+import math
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Set
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Final, NamedTuple
 
 import trio
 
-from coord import BadArguments, Client, Events, EventType, Node, Resynced, WatchEvent
-from coord.client.compound_operations import get_many, read_or_watch
+from coord import BadArguments, Client, Events, EventType, NoAuth, Node, Resynced, WatchEvent
+from coord.client.compound_operations import read_or_watch
 from coord.internal.retry import Retry
 from coord.recipes.caches.cache import RereadTimer
 from coord.recipes.kafka.batches import READ_BATCH, split
+from coord.recipes.kafka.cluster_id import ClusterIdentity
+from coord.recipes.kafka.damage import LOST_STATE, Reading, decode_or_reason, find_lost_states, read_znodes
 from coord.recipes.kafka.records import (
     TOPICS,
     PartitionState,
@@ -41,11 +47,18 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
-from coord.recipes.kafka.views import decode_or_none
+
+logger = logging.getLogger("recipes")
 
 WATCHED_ROOT: Final = "/brokers"
 """Apache ZooKeeper before 3.9 keeps one kind of watch per client and path. Programs watch `/brokers/topics`
 themselves, so the cache watches its parent."""
+
+UNREADABLE_SECONDS: Final = 5.0
+"""How often an unreadable znode is read again. A change to its ACL causes no event."""
+
+RECONCILIATIONS_MAX: Final = 10
+"""How often a refresh tries to read matching records and states, so that constant moves cannot starve it."""
 
 Observer = Callable[[WatchEvent | Resynced], None]
 
@@ -59,37 +72,52 @@ class StoredTopic(NamedTuple):
 
 class StoredState(NamedTuple):
     state: PartitionState | None
-    """None if the state cannot be parsed."""
+    """None if the state cannot be parsed or read."""
     version: int
     czxid: int
     mzxid: int
+
+
+_UNREADABLE: Final = StoredState(None, -1, 0, 0)
 
 
 class TopicCache:
     """The topics below `chroot`. Without `events`, only the `invalidate_` methods mark znodes as outdated.
 
     `observe` is called with the events for other znodes, and with `Resynced` if events may have been missed.
+    With `identity`, `refresh` raises `WrongCluster` instead of reporting the topics of another cluster.
     """
 
     def __init__(
-        self, zk: Client, chroot: str, events: Events | None = None, observe: Observer = lambda event: None
+        self,
+        zk: Client,
+        chroot: str,
+        events: Events | None = None,
+        observe: Observer = lambda event: None,
+        identity: ClusterIdentity | None = None,
     ) -> None:
         self.zk: Final = zk
         self.chroot: Final = chroot
         self.events: Final = events
         self.topics: Final[dict[str, StoredTopic]] = {}
         self.states: Final[dict[TopicPartition, StoredState]] = {}
+        self.damaged_topics: Final[dict[str, str]] = {}
+        self.damaged_states: Final[dict[TopicPartition, str]] = {}
         self.changed_topics: set[str] = set()
         """The topics whose records the last refresh reported as changed."""
         self.session_id = 0
         """The session in which the cache was last known to be current."""
         self._observe = observe
+        self._identity = identity
+        self._is_identity_outdated = True
         self._prefix = f"{chroot}{TOPICS}/"
         self._is_all_outdated = True
         self._outdated_topics: set[str] = set()
         self._outdated_states: dict[TopicPartition, None] = {}  # an ordered set
         self._changed: dict[TopicPartition, None] = {}  # an ordered set
         self._changed_topics: set[str] = set()
+        self._missing_states: dict[TopicPartition, None] = {}  # not yet known to be new or lost
+        self._reread_damaged_at = math.inf
         self._must_repeat = False  # whether the results of the current reads may not belong together
         self._reread_timer = RereadTimer()
         self._is_timed_reread = False
@@ -104,26 +132,40 @@ class TopicCache:
         stored = self.topics.get(topic)
         return [] if stored is None else [TopicPartition(topic, number) for number in stored.record.replicas]
 
-    async def refresh(self, *, sync: bool = False) -> Set[TopicPartition]:
+    def load_only(self, topics: Iterable[str]) -> None:
+        """Make the first refresh of a cache without events read these topics instead of all."""
+        self._is_all_outdated = False
+        self._outdated_topics.update(topics)
+
+    async def refresh(self, *, sync: bool = False, consistent: bool = False) -> Set[TopicPartition]:
         """Read the outdated znodes, and return the partitions that have changed since the last refresh.
 
         The cache is then at least as new as every earlier reply to this client. With `sync`, it includes
-        everything that was committed before the call.
+        everything that was committed before the call. With `consistent`, a state names a broker that is not
+        a replica only if the znodes really say so.
         """
         await trio.lowlevel.checkpoint()
+        mismatches: set[tuple[TopicPartition, int, int]] = set()
+        reconciliations = RECONCILIATIONS_MAX if consistent else 0
         while True:
             with Retry():
                 if sync:
                     await self.zk.sync()
                 self._take_events()
+                self._invalidate_unreadable()
                 self._must_repeat = False
                 session_id = self.zk.session.id
                 await (self._read_all() if self._is_all_outdated else self._read_outdated())
+                if reconciliations:
+                    reconciliations -= 1
+                    await self._reconcile(mismatches)
+                await self._verify_identity()
                 self._take_events()
                 if not self._must_repeat:
                     self.session_id = session_id
                     self.changed_topics, self._changed_topics = self._changed_topics, set()
                     changed, self._changed = self._changed, {}
+                    self._log_damage(changed)
                     return changed.keys()
 
     async def wait(self) -> None:
@@ -133,11 +175,13 @@ class TopicCache:
         if is_outdated or self._changed or self._changed_topics:
             await trio.lowlevel.checkpoint()
             return
-        with trio.move_on_at(self._quiet_since + self._reread_timer.seconds):
+        reread_at = self._quiet_since + self._reread_timer.seconds
+        with trio.move_on_at(min(reread_at, self._reread_damaged_at)):
             self._note_event(await self.events.receive())
             return
-        self._is_timed_reread = True
-        self._note_event(Resynced())
+        if reread_at <= self._reread_damaged_at:
+            self._is_timed_reread = True
+            self._note_event(Resynced())
 
     # -- for a consumer that writes -----------------------------------------------------------------
 
@@ -161,12 +205,14 @@ class TopicCache:
 
     def _note_event(self, event: WatchEvent | Resynced) -> None:
         if isinstance(event, Resynced):
-            self._is_all_outdated = self._must_repeat = True
+            self._is_all_outdated = self._is_identity_outdated = self._must_repeat = True
             self._observe(event)
             return
         self._reread_timer.note_event(event)
         self._quiet_since = trio.current_time()
         if not event.path.startswith(self._prefix):
+            # A broker gives the cluster an ID just before it registers.
+            self._is_identity_outdated |= self._identity is not None and self._identity.id is None
             self._observe(event)
             return
         match event.path.removeprefix(self._prefix).split("/"):
@@ -180,6 +226,11 @@ class TopicCache:
                     self._outdated_states[key] = None
 
     # -- reading ------------------------------------------------------------------------------------
+
+    async def _verify_identity(self) -> None:
+        if self._identity is not None and self._is_identity_outdated:
+            await self._identity.verify()
+            self._is_identity_outdated = False
 
     async def _read_all(self) -> None:
         began = trio.current_time()
@@ -195,31 +246,62 @@ class TopicCache:
         self._is_timed_reread = False
 
     async def _read_outdated(self) -> None:
-        for topics in split(sorted(self._outdated_topics), READ_BATCH):
-            nodes = await get_many(self.zk, [self.chroot + topic_path(topic) for topic in topics])
-            for topic, node in zip(topics, nodes, strict=True):
-                self._update_topic(topic, node)
-            self._outdated_topics.difference_update(topics)
-            self._take_events()
+        await self._read_topics(self._outdated_topics)
         for keys in split(list(self._outdated_states), READ_BATCH):
-            nodes = await get_many(self.zk, [self.chroot + state_path(*key) for key in keys])
+            nodes = await read_znodes(self.zk, [self.chroot + state_path(*key) for key in keys])
             for key, node in zip(keys, nodes, strict=True):
                 self._update_state(key, node)
                 del self._outdated_states[key]
             self._take_events()
         if not self._outdated_states:
             self._outdated_states = {}  # an emptied dict keeps its size, and iterating over it stays slow
+        for keys in split(list(self._missing_states), READ_BATCH):
+            lost = await find_lost_states(self.zk, self.chroot, keys)
+            for key in keys:
+                self._set_damage(key, LOST_STATE if key in lost else None)
+        self._missing_states = {}
 
-    def _update_topic(self, topic: str, node: Node | None) -> None:
+    async def _read_topics(self, names: Iterable[str]) -> None:
+        for topics in split(sorted(names), READ_BATCH):
+            nodes = await read_znodes(self.zk, [self.chroot + topic_path(topic) for topic in topics])
+            for topic, node in zip(topics, nodes, strict=True):
+                self._update_topic(topic, node)
+            self._outdated_topics.difference_update(topics)
+            self._is_identity_outdated = True
+            self._take_events()
+
+    async def _reconcile(self, mismatches: set[tuple[TopicPartition, int, int]]) -> None:
+        """Read the records that have changed while their states were read. Ask for a repetition if a state
+        does not match its record, unless an earlier attempt has added the same pair to `mismatches`."""
+        self._take_events()
+        if self._outdated_topics:
+            await self._read_topics(self._outdated_topics.intersection(key.topic for key in self._changed))
+        for key in self._changed:
+            stored = self.states.get(key)
+            if stored is None or stored.state is None:
+                continue
+            topic = self.topics[key.topic]
+            if set(stored.state.isr).issubset(topic.record.replicas[key.partition]):
+                continue
+            if (mismatch := (key, topic.mzxid, stored.mzxid)) not in mismatches:
+                mismatches.add(mismatch)
+                self.invalidate_topic(key.topic)
+                self.invalidate_states([key])
+                self._must_repeat = True
+
+    def _update_topic(self, topic: str, node: Reading) -> None:
         old = self.topics.get(topic)
-        if old is not None and node is not None and old.mzxid == node.stat.mzxid:
+        if not isinstance(node, Node):
+            self._remove_topic(topic, None if node is None else self._note_unreadable(node))
+            return
+        if old is not None and old.mzxid == node.stat.mzxid:
+            return
+        record = decode_or_reason(decode_topic, topic, node.data)
+        if isinstance(record, str):
+            self._remove_topic(topic, record)
             return
         self._changed_topics.add(topic)
-        record = None if node is None else decode_or_none(decode_topic, topic, node.data)
-        if node is None or record is None:
-            self._remove_partitions(self.partitions(topic))
-            self.topics.pop(topic, None)
-            return
+        self.damaged_topics.pop(topic, None)
         previous = TopicRecord({})
         if old is not None and (old.czxid, old.record.topic_id) == (node.stat.czxid, record.topic_id):
             previous = old.record
@@ -231,22 +313,79 @@ class TopicCache:
         self.topics[topic] = StoredTopic(record, node.stat.version, node.stat.czxid, node.stat.mzxid)
         changed = [TopicPartition(topic, number) for number in _changed_partitions(previous, record)]
         self._changed.update(dict.fromkeys(changed))
-        if node.stat.num_children:  # otherwise there are no states yet, and events will announce them
+        if node.stat.cversion or node.stat.num_children:  # otherwise events will announce the states
             self.invalidate_states(key for key in changed if key.partition not in previous.replicas)
+
+    def _remove_topic(self, topic: str, damage: str | None) -> None:
+        if topic in self.topics or self.damaged_topics.get(topic) != damage:
+            self._changed_topics.add(topic)
+        self._remove_partitions(self.partitions(topic))
+        self.topics.pop(topic, None)
+        self.damaged_topics.pop(topic, None)
+        if damage is not None:
+            self.damaged_topics[topic] = damage
 
     def _remove_partitions(self, keys: Iterable[TopicPartition]) -> None:
         for key in keys:
             self.states.pop(key, None)
+            self.damaged_states.pop(key, None)
+            self._missing_states.pop(key, None)
             self._changed[key] = None
 
-    def _update_state(self, key: TopicPartition, node: Node | None) -> None:
+    def _update_state(self, key: TopicPartition, node: Reading) -> None:
+        if self.replicas(key) is None:
+            return
         old = self.states.get(key)
-        if node is None or self.replicas(key) is None:
+        if node is None:
             if old is not None:
                 self._remove_partitions([key])
+            self._missing_states[key] = None
+            return
+        self._missing_states.pop(key, None)
+        if not isinstance(node, Node):
+            self.states[key] = _UNREADABLE
+            self._set_damage(key, self._note_unreadable(node))
         elif old is None or old.mzxid != node.stat.mzxid:
-            state = decode_or_none(decode_state, *key, node.data)
+            decoded = decode_or_reason(decode_state, *key, node.data)
+            state, damage = (None, decoded) if isinstance(decoded, str) else (decoded, None)
             self.store(key, StoredState(state, node.stat.version, node.stat.czxid, node.stat.mzxid))
+            self._set_damage(key, damage)
+
+    # -- damage -------------------------------------------------------------------------------------
+
+    def _set_damage(self, key: TopicPartition, reason: str | None) -> None:
+        if self.damaged_states.get(key) == reason:
+            return
+        self._changed[key] = None
+        if reason is None:
+            del self.damaged_states[key]
+        else:
+            self.damaged_states[key] = reason
+
+    def _note_unreadable(self, error: NoAuth) -> str:
+        """Schedule another read, and return the reason for the damage."""
+        self._reread_damaged_at = min(self._reread_damaged_at, trio.current_time() + UNREADABLE_SECONDS)
+        return f"the znode cannot be read: {error}"
+
+    def _invalidate_unreadable(self) -> None:
+        if trio.current_time() >= self._reread_damaged_at:
+            self._reread_damaged_at = math.inf
+            self._outdated_topics.update(self.damaged_topics)
+            self.invalidate_states(key for key in self.damaged_states if self.states.get(key) is _UNREADABLE)
+
+    def _log_damage(self, changed: Collection[TopicPartition]) -> None:
+        """Log new damage, once for each topic. Without events, every new cache would log it again."""
+        if self.events is None:
+            return
+        paths = {
+            topic: (topic_path(topic), self.damaged_topics[topic])
+            for topic in self.damaged_topics.keys() & self.changed_topics
+        }
+        for key in changed if self.damaged_states else ():
+            if key in self.damaged_states:
+                paths.setdefault(key.topic, (state_path(*key), self.damaged_states[key]))
+        for topic, (path, reason) in sorted(paths.items()):
+            logger.warning("the topic %s has a damaged znode, %s: %s", topic, self.chroot + path, reason)
 
 
 def _changed_partitions(old: TopicRecord, new: TopicRecord) -> list[int]:
@@ -261,7 +400,7 @@ def _changed_partitions(old: TopicRecord, new: TopicRecord) -> list[int]:
 
 @asynccontextmanager
 async def watch_topics(
-    zk: Client, chroot: str, observe: Observer = lambda event: None
+    zk: Client, chroot: str, observe: Observer = lambda event: None, identity: ClusterIdentity | None = None
 ) -> AsyncIterator[TopicCache]:
     """Yield a cache that follows the topics during the block. It is empty until its first refresh."""
     async with AsyncExitStack() as stack:
@@ -269,4 +408,4 @@ async def watch_topics(
             events = await stack.enter_async_context(zk.add_watch(chroot + WATCHED_ROOT, recursive=True))
         except BadArguments:  # the client has a non-recursive persistent watch on that path
             events = await stack.enter_async_context(zk.add_watch(chroot + TOPICS, recursive=True))
-        yield TopicCache(zk, chroot, events, observe)
+        yield TopicCache(zk, chroot, events, observe, identity)

@@ -2,10 +2,14 @@
 
 - Every transaction checks the marker, so removing the marker stops the deletion.
 - If a topic needs several transactions, the first removes all partitions from its record. Otherwise, after an
-  interruption, a partition without a state would count as new, and its leader epochs would repeat.
+  interruption, a partition without a state would count as new, and its leader epochs would repeat. The
+  emptied record gets a new topic id, so that the removals cannot apply to partitions that are added later.
+- The transaction that removes the partitions, or else the record, creates the brokers' removals.
 - The topic's root, its config znode and the marker are deleted last and together, so the next controller
   finishes an interrupted deletion.
-- That last transaction increments the version of `/brokers/topics`. The znodes of a recreated topic repeat
+- That last transaction also removes the topic's moves from the reassignment request, so that a recreated
+  topic does not inherit them.
+- It increments the version of `/brokers/topics`. The znodes of a recreated topic repeat
   their versions, so a leader's fenced write checks this version, too.
 """
 
@@ -13,35 +17,47 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import suppress
 from typing import Final
 
-from coord import CoordError, GetChildren, NoAuth, NoNode
-from coord.client.compound_operations import read_many, read_or_watch
+from coord import CoordError, GetChildren, NoAuth, Node, NoNode
+from coord.client.compound_operations import read_many
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.kafka import batches
+from coord.recipes.kafka.cluster_id import new_uuid
 from coord.recipes.kafka.controller_term import Term
+from coord.recipes.kafka.damage import read_znodes
 from coord.recipes.kafka.records import (
+    ADMIN,
+    REASSIGN_PARTITIONS,
     TOPIC_CONFIGS,
     TOPICS,
     TopicRecord,
+    decode_reassignment,
     deletion_marker_path,
+    encode_reassignment,
     encode_topic,
     topic_path,
 )
+from coord.recipes.kafka.refusals import REFUSALS, Refusals
+from coord.recipes.kafka.removals import ReplicaRemoval, add_removal, read_subscribers
 from coord.recipes.kafka.topic_cache import TopicCache
+from coord.recipes.kafka.views import decode_or_none
 
 logger = logging.getLogger("recipes")
 
 
 class TopicDeletions:
-    """`on_ended` is called with a topic when it has been deleted, or its marker has been removed."""
+    """`on_ended` is called with a topic when it has been deleted, its marker has been removed, or the
+    server has refused its deletion."""
 
-    def __init__(self, cache: TopicCache, term: Term, on_ended: Callable[[str], object]) -> None:
+    def __init__(
+        self, cache: TopicCache, term: Term, refusals: Refusals, on_ended: Callable[[str], object]
+    ) -> None:
         self.topics: Final[dict[str, None]] = {}
         """The marked topics, as an ordered set. The last one is being deleted."""
         self._cache = cache
         self._term = term
+        self._refusals = refusals
         self._on_ended = on_ended
         self._unlisted: list[str] = []  # the znodes whose children are not known yet
         self._listed: list[str] = []  # the znodes to delete, parents before their children
@@ -59,6 +75,10 @@ class TopicDeletions:
         topic = next(reversed(self.topics))
         try:
             await self._advance(topic)
+        except REFUSALS as error:
+            self._unlisted, self._listed = [], []
+            self._refusals.note(topic, error)
+            self._end(topic)
         except BaseException:  # list the remaining znodes again
             self._unlisted, self._listed = [], []
             raise
@@ -86,8 +106,9 @@ class TopicDeletions:
         paths = batches.first_batch(descendants, len)
         remaining = len(self._listed) - len(paths)
         if remaining == 0 or self._listed[remaining - 1] in roots:
-            await self._delete_last(marker, [*reversed(self._listed), marker])
+            await self._delete_last(topic, marker, [*reversed(self._listed), marker])
             self._listed = []
+            self._refusals.forget(topic)
             logger.info("the controller deleted the topic %s", topic)
             self._end(topic)
             return
@@ -102,12 +123,25 @@ class TopicDeletions:
         stored = self._cache.topics.get(topic)
         if stored is None or not stored.record.replicas:
             return
-        record = TopicRecord({}, topic_id=stored.record.topic_id)
+        path, record = self._cache.chroot + topic_path(topic), TopicRecord({}, topic_id=new_uuid())
         transaction = self._deletion(marker, ())
-        transaction.set(self._cache.chroot + topic_path(topic), encode_topic(record))
+        transaction.set(path, encode_topic(record), version=stored.version)
+        await self._add_removals(transaction, topic)
         self._cache.invalidate_topic(topic)
-        with suppress(NoAuth):  # a deletion needs only the permission to delete
+        try:
             await transaction.commit()
+        except NoAuth as error:
+            if error.path != path:  # a deletion needs only the permission to delete the topic's znodes
+                raise
+
+    async def _add_removals(self, transaction: FencedTransaction, topic: str) -> None:
+        cache, stored = self._cache, self._cache.topics.get(topic)
+        if stored is None or stored.record.topic_id is None:
+            return
+        removal = ReplicaRemoval(topic, stored.record.topic_id, None)
+        brokers = set[int]().union(*stored.record.replicas.values())
+        for broker in sorted(await read_subscribers(cache.zk, cache.chroot, brokers)):
+            add_removal(transaction, cache.chroot, broker, removal)
 
     async def _list(self, paths: Sequence[str]) -> None:
         results = await read_many(self._cache.zk, [GetChildren(path) for path in paths])
@@ -118,15 +152,29 @@ class TopicDeletions:
             elif isinstance(names, CoordError) and not isinstance(names, NoNode):
                 raise names
 
-    async def _delete_last(self, marker: str, paths: Sequence[str]) -> None:
-        parent = self._cache.chroot + TOPICS
-        with suppress(NoAuth):  # a deletion needs only the permission to delete
-            if node := await read_or_watch(self._cache.zk, self._cache.zk.get, parent, None):
-                transaction = self._deletion(marker, paths)
-                transaction.set(parent, node[0])
+    async def _delete_last(self, topic: str, marker: str, paths: Sequence[str]) -> None:
+        parent_path, admin_path, request_path = (
+            self._cache.chroot + path for path in (TOPICS, ADMIN, REASSIGN_PARTITIONS)
+        )
+        parent, admin, request = await read_znodes(self._cache.zk, [parent_path, admin_path, request_path])
+        # A deletion needs only the permission to delete, so the other writes are left out if necessary.
+        forbidden: set[str] = set()
+        while True:
+            transaction = self._deletion(marker, paths)
+            await self._add_removals(transaction, topic)
+            if isinstance(parent, Node) and parent_path not in forbidden:
+                transaction.set(parent_path, parent.data)
+            if isinstance(admin, Node):
+                transaction.check(admin_path, admin.stat.version)  # each writer of a request increments it
+            if isinstance(request, Node) and request_path not in forbidden:
+                _drop_moves(transaction, topic, request_path, request)
+            try:
                 await transaction.commit()
                 return
-        await self._deletion(marker, paths).commit()
+            except NoAuth as error:
+                if error.path not in {parent_path, request_path} - forbidden:
+                    raise
+                forbidden.add(error.path)
 
     def _deletion(self, marker: str, paths: Sequence[str]) -> FencedTransaction:
         transaction = self._term.transaction()
@@ -140,3 +188,14 @@ class TopicDeletions:
         self._has_begun = False
         self._cache.invalidate_topic(topic)
         self._on_ended(topic)
+
+
+def _drop_moves(transaction: FencedTransaction, topic: str, path: str, request: Node) -> None:
+    targets = decode_or_none(decode_reassignment, request.data) or {}
+    others = {key: target for key, target in targets.items() if key.topic != topic}
+    if len(others) == len(targets):
+        return
+    if others:
+        transaction.set(path, encode_reassignment(others), version=request.stat.version)
+    else:
+        transaction.delete(path, version=request.stat.version)

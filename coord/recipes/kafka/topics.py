@@ -19,21 +19,18 @@ Synopsis::
 
 from __future__ import annotations
 
-import base64
 import logging
 import random
-import uuid
 from collections.abc import (
     AsyncIterator,
     Awaitable,
     Callable,
     Collection,
     Iterable,
-    Iterator,
     Mapping,
     Sequence,
 )
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
@@ -41,7 +38,7 @@ from weakref import WeakSet
 
 import trio
 
-from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestFailed, RequestTooLarge, Watch
+from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, Watch
 from coord.client.compound_operations import read_or_watch
 from coord.internal.retry import Retry, idempotent
 from coord.internal.urgent_warning import warn
@@ -50,7 +47,10 @@ from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.kafka import partition_leaders, views
 from coord.recipes.kafka.batches import READ_BATCH, REQUEST_BYTES
+from coord.recipes.kafka.cluster_id import new_uuid
+from coord.recipes.kafka.controller_requests import delete_isr_notifications
 from coord.recipes.kafka.controller_term import Term, check_chroot
+from coord.recipes.kafka.damage import mark_as_new, read_znodes
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.operations import TopicOperations
 from coord.recipes.kafka.partition_rules import (
@@ -67,7 +67,6 @@ from coord.recipes.kafka.records import (
     ADMIN,
     CONTROLLER,
     DELETE_TOPICS,
-    INT_MAX,
     PREFERRED_ELECTION,
     REASSIGN_PARTITIONS,
     TOPICS,
@@ -89,8 +88,8 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
-from coord.recipes.kafka.topic_cache import watch_topics
-from coord.recipes.kafka.topic_views import TopicViews
+from coord.recipes.kafka.size_limits import check_size, check_topic_size, explain_size, topic_too_large
+from coord.recipes.kafka.topic_views import read_view, watch_views
 from coord.recipes.kafka.views import BrokerView, TopicsView
 
 T = TypeVar("T")
@@ -135,12 +134,18 @@ class Topics(TopicOperations):
         znode.
         """
         check_topic(topic)
+        path = self.chroot + topic_path(topic)
         if assignment is None and partitions is not None and replication is not None:
+            check_int("the number of partitions", partitions, 1)
             racks = BrokerView(await self._read_synced(views.read_brokers)).racks
+            if 1 <= replication <= len(racks):  # otherwise `assign` raises ValueError
+                await check_topic_size(self.zk, path, partitions, replication)
             assignment = await _assign_randomly(racks, partitions, replication)
         elif assignment is None or partitions is not None or replication is not None:
             raise TypeError("create() needs either an assignment, or both partitions= and replication=")
-        record = TopicRecord(_checked_assignment(assignment), topic_id=_new_topic_id())
+        else:
+            await check_topic_size(self.zk, path, len(assignment), 1)
+        record = TopicRecord(_checked_assignment(assignment), topic_id=new_uuid())
         _check_shape(record.replicas, 0, len(record.replicas[min(record.replicas)]))
         retry = Retry()
         while True:
@@ -148,8 +153,7 @@ class Topics(TopicOperations):
                 stored = await self._record(topic) if retry.maybe_applied else None
                 if stored is None or stored[0].topic_id != record.topic_id:
                     await self._check_name_is_free(topic)
-                    path = self.chroot + topic_path(topic)
-                    with _explain_size(_topic_too_large(record)):
+                    with explain_size(topic_too_large(len(record.replicas))):
                         await self.zk.create(path, encode_topic(record), make_parents=True)
                 return
 
@@ -167,11 +171,13 @@ class Topics(TopicOperations):
         """Add partitions to a topic, numbered from the first free number. They need as many replicas as
         partition 0, on brokers that are registered or already have a replica of the topic.
 
-        Raises `NoNode` if there is no such topic, and ValueError for an invalid assignment.
+        Raises `NoNode` if there is no such topic or it is being deleted, and ValueError for an invalid
+        assignment.
         """
         check_topic(topic)
-        added = _checked_assignment(assignment)
         path = self.chroot + topic_path(topic)
+        await check_topic_size(self.zk, path, len(assignment), 1)
+        added = _checked_assignment(assignment)
         retry = Retry(BadVersion)
         while True:
             with retry:
@@ -180,6 +186,7 @@ class Topics(TopicOperations):
                 record, version = stored
                 if retry.maybe_applied and added.items() <= record.replicas.items():
                     return
+                await self._check_not_being_deleted([topic])
                 if record.reassigning and await self._kafka_is_controller():
                     raise ValueError(f"Kafka cannot add partitions to {topic} during its reassignment")
                 model = target_of(record, 0) if 0 in record.replicas else added[min(added)]
@@ -188,9 +195,18 @@ class Topics(TopicOperations):
                     set().union(*added.values()).difference(*record.replicas.values())
                 )
                 new = replace(record, replicas={**record.replicas, **added})
-                with _explain_size(_topic_too_large(new)):
+                await mark_as_new(self.zk, self.chroot, [TopicPartition(topic, number) for number in added])
+                with explain_size(topic_too_large(len(new.replicas))):
                     await self.zk.set(path, encode_topic(new), version=version)
                 return
+
+    @idempotent()
+    async def _check_not_being_deleted(self, topics: Iterable[str]) -> None:
+        names = list(topics)
+        markers = await read_znodes(self.zk, [self.chroot + deletion_marker_path(topic) for topic in names])
+        for topic, marker in zip(names, markers, strict=True):
+            if marker is not None:
+                raise NoNode("the topic is being deleted", path=self.chroot + topic_path(topic))
 
     async def _check_registered(self, brokers: set[int]) -> None:
         live = await self._read_synced(views.read_epochs)
@@ -201,8 +217,15 @@ class Topics(TopicOperations):
         """Mark a topic for deletion; the controller deletes it. Raises `NoNode` if there is none."""
         check_topic(topic)
         path, retry = self.chroot + deletion_marker_path(topic), Retry()
+        czxid = None
         while True:
             with retry:
+                stat = None
+                with suppress(NoAuth):
+                    stat = await self.zk.exists(self.chroot + topic_path(topic), linearizable=True)
+                if retry.maybe_applied and stat is not None and czxid not in (None, stat.czxid):
+                    return  # the topic was deleted, and this is a new one
+                czxid = None if stat is None else stat.czxid
                 try:
                     async with self.zk.transaction() as transaction:
                         transaction.check(self.chroot + topic_path(topic))
@@ -221,22 +244,25 @@ class Topics(TopicOperations):
         """Request that partitions are moved to other replicas. The first replica is the preferred leader.
         This replaces pending reassignments of the same partitions, and does not affect others.
 
-        Raises `NoNode` for an unknown partition, and ValueError for invalid replicas or a new replica on a
-        broker that is not registered. Kafka's own controller accepts one request at a time; this raises
-        `NodeExists` while it has one. Raises `RequestTooLarge` if the pending moves do not fit into a znode.
+        Raises `NoNode` for an unknown partition or a topic that is being deleted, and ValueError for invalid
+        replicas or a new replica on a broker that is not registered. Kafka's own controller accepts one
+        request at a time; this raises `NodeExists` while it has one. Raises
+        `RequestTooLarge` if the pending moves do not fit into a znode.
         """
         reassignments = {
             TopicPartition(*key): checked_replicas(str(key), ids) for key, ids in targets.items()
         }
+        deletions = await self._deletion_count()
         records = await self._records_of(reassignments)
         adding: set[int] = set()
         for moved, target in reassignments.items():
             if moved.topic not in records or moved.partition not in records[moved.topic][0].replicas:
                 raise NoNode(f"there is no partition {moved}", path=self.chroot + topic_path(moved.topic))
             adding |= set(target).difference(origin_of(records[moved.topic][0], moved.partition))
+        await self._check_not_being_deleted({key.topic for key in reassignments})
         await self._check_registered(adding)
         await self._check_records_fit(records, reassignments)
-        await self._request_reassignments(reassignments)
+        await self._request_reassignments(reassignments, records, deletions)
 
     async def _check_records_fit(
         self, records: Mapping[str, tuple[TopicRecord, int]], moves: Mapping[TopicPartition, Replicas]
@@ -251,17 +277,10 @@ class Topics(TopicOperations):
         for topic, begun in parts.items():
             await trio.lowlevel.checkpoint()
             data = encode_topic(merge_partitions(records[topic][0], begun))
-            if len(data) <= REQUEST_BYTES:
-                continue
-            # Only the server knows its limit, so send the record in a transaction that cannot succeed.
-            transaction, path = self.zk.transaction(), self.chroot + topic_path(topic)
-            transaction.check(path, INT_MAX)
-            transaction.set(path, data)
             advice = (
                 f"the record of the topic {topic} cannot hold these moves: move fewer partitions at a time"
             )
-            with _explain_size(advice), Retry(RequestFailed):
-                await transaction.commit()
+            await check_size(self.zk, self.chroot + topic_path(topic), len(data), advice)
 
     async def cancel_reassignment(
         self, partitions: Iterable[TopicPartition] | None = None
@@ -270,14 +289,16 @@ class Topics(TopicOperations):
         partitions if None. Returns those that were being reassigned. Raises `NodeExists` like `reassign`."""
         selected = None if partitions is None else {TopicPartition(*key) for key in partitions}
         requested = _requested_reassignments(await self._node(REASSIGN_PARTITIONS))
+        deletions = await self._deletion_count()
+        records = await self._records_of(selected)
         reassignments = {
             key: origin_of(record, key.partition)
-            for topic, (record, _) in (await self._records_of(selected)).items()
+            for topic, (record, _) in records.items()
             for key, replicas in views.assignments_of({topic: record}).items()
             if selected is None or key in selected
             if is_reassigning(record, key.partition) or requested.get(key, replicas) != replicas
         }
-        await self._request_reassignments(reassignments)
+        await self._request_reassignments(reassignments, records, deletions)
         return sorted(reassignments)
 
     async def _records_of(
@@ -289,39 +310,64 @@ class Topics(TopicOperations):
             names = None  # such a name may not be a valid path
         return await self._read_synced(partial(views.read_topics, only=names))
 
-    async def _request_reassignments(self, reassignments: Mapping[TopicPartition, Replicas]) -> None:
-        """Merge `reassignments` into the pending request."""
-        path = self.chroot + REASSIGN_PARTITIONS
-        while reassignments:
+    async def _deletion_count(self) -> int | None:
+        """The version of `/brokers/topics`, which the controller increments when it deletes a topic."""
+        node = await self._node(TOPICS)
+        return None if node is None else node.stat.version
+
+    async def _request_reassignments(
+        self,
+        moves: Mapping[TopicPartition, Replicas],
+        records: Mapping[str, tuple[TopicRecord, int]],
+        deletions: int | None,
+    ) -> None:
+        """Request the moves, except those of topics that have been deleted since `records` were read.
+        `deletions` is the `_deletion_count` before that read."""
+        while moves:
             with Retry():
-                # A request can be deleted and created again with the same version, so its version alone does
-                # not protect another client's moves. Writers therefore increment the parent's version, too.
-                if (parent := await self._node(ADMIN)) is None:
-                    await self.zk.ensure_path(self.chroot + ADMIN)
-                    continue
-                request = await self._node(REASSIGN_PARTITIONS)
-                pending = _requested_reassignments(request)
-                if reassignments.items() <= pending.items():
+                if await self._merge_request(moves, deletions):
                     return
-                if request is not None and await self._kafka_is_controller():
-                    raise NodeExists("Kafka's controller ignores changes to a pending request", path=path)
-                merged = {**pending, **reassignments}
-                data = encode_reassignment(merged)
-                try:
-                    with _explain_size(_request_too_large(merged)), suppress(BadVersion, NodeExists, NoNode):
-                        async with self.zk.transaction() as transaction:
-                            transaction.set(self.chroot + ADMIN, parent.data, version=parent.stat.version)
-                            if request is None:
-                                transaction.create(path, data)
-                            else:
-                                transaction.set(path, data, version=request.stat.version)
-                        return
-                except NoAuth as error:  # a new request needs only the permission to create
-                    if request is not None:
-                        why = "a request is pending, and merging needs the permission to write to /admin"
-                        raise NodeExists(why, path=path) from error
-                    await self.zk.create(path, data)
-                    return
+            if (count := await self._deletion_count()) != deletions:
+                deletions, latest = count, await self._records_of(moves)
+                same = {
+                    topic
+                    for topic in latest.keys() & records.keys()
+                    if latest[topic][0].topic_id == records[topic][0].topic_id
+                }
+                moves = {key: target for key, target in moves.items() if key.topic in same}
+
+    async def _merge_request(self, moves: Mapping[TopicPartition, Replicas], deletions: int | None) -> bool:
+        """Try once to merge `moves` into the pending request. Returns False after a conflict."""
+        # A request can be deleted and created again with the same version, so its version alone does not
+        # protect another client's moves. Writers therefore increment the parent's version, too.
+        if (parent := await self._node(ADMIN)) is None:
+            await self.zk.ensure_path(self.chroot + ADMIN)
+            return False
+        path, request = self.chroot + REASSIGN_PARTITIONS, await self._node(REASSIGN_PARTITIONS)
+        pending = _requested_reassignments(request)
+        if moves.items() <= pending.items():
+            return True
+        if request is not None and await self._kafka_is_controller():
+            raise NodeExists("Kafka's controller ignores changes to a pending request", path=path)
+        merged = {**pending, **moves}
+        data = encode_reassignment(merged)
+        try:
+            with explain_size(_request_too_large(merged)), suppress(BadVersion, NodeExists, NoNode):
+                async with self.zk.transaction() as transaction:
+                    transaction.check(self.chroot + TOPICS, deletions or 0)
+                    transaction.set(self.chroot + ADMIN, parent.data, version=parent.stat.version)
+                    if request is None:
+                        transaction.create(path, data)
+                    else:
+                        transaction.set(path, data, version=request.stat.version)
+                return True
+        except NoAuth as error:  # a new request needs only the permission to create
+            if request is not None:
+                why = "a request is pending, and merging needs the permission to write to /admin"
+                raise NodeExists(why, path=path) from error
+            await self.zk.create(path, data)
+            return True
+        return False
 
     async def _kafka_is_controller(self) -> bool:
         """Whether the controller is a real Kafka broker. Only coord writes the field `attempt`."""
@@ -420,17 +466,18 @@ class Topics(TopicOperations):
 
     async def view(self) -> TopicsView:
         """All topics, read now."""
-        return await views.read_view(self.zk, self.chroot)
+        return await read_view(self.zk, self.chroot)
 
     @asynccontextmanager
     async def watch(self) -> AsyncIterator[AsyncIterator[TopicsView]]:
         """Yield views of all topics: first the current one, then each different one.
 
         The views are states, not events. Each one summarizes all changes since the previous view. Only
-        the znodes that have changed are read.
+        the znodes that have changed are read. Raises `WrongCluster` instead of continuing in a cluster with
+        another ID, such as a server that has lost its data.
         """
-        async with watch_topics(self.zk, self.chroot) as cache:
-            yield TopicViews(cache)
+        async with watch_views(self.zk, self.chroot) as channel:
+            yield channel
 
     @idempotent()
     async def _read_synced(self, read: Callable[[Client, str], Awaitable[T]]) -> T:
@@ -470,6 +517,7 @@ class Topics(TopicOperations):
 
         Always pass `caught_up`: ``()`` if brokers hold data, and `live` if they do not. None means `live`,
         and logs a warning once for each client. Raises ValueError if `term` belongs to another chroot.
+        If the server refuses the writes for a topic, this logs a warning and serves the other topics.
         """
         check_chroot(term, self.chroot)
         if caught_up is None and self.zk not in _warned_of_caught_up:
@@ -477,13 +525,14 @@ class Topics(TopicOperations):
             warn(logger, _CAUGHT_UP_WARNING)
         live = set(live)
         cluster = ClusterState(live, live if caught_up is None else set(caught_up), set(leaving), unclean)
-        return await partition_leaders.elect_leaders(self.zk, self.chroot, term, cluster)
+        changed = await partition_leaders.elect_leaders(self.zk, self.chroot, term, cluster)
+        await delete_isr_notifications(self.zk, self.chroot, term)
+        return changed
 
 
 async def _assign_randomly(
     racks: Mapping[int, str | None], partitions: int, replication: int
 ) -> dict[int, Replicas]:
-    check_int("the number of partitions", partitions, 1)
     start = random.getrandbits(32)
     compute = partial(assign, racks, partitions=partitions, replication=replication, racks=racks, start=start)
     if partitions * len(racks) <= _INLINE_ASSIGNMENT_MAX:
@@ -505,28 +554,11 @@ def _split_election(partitions: Iterable[TopicPartition]) -> list[list[TopicPart
     return parts
 
 
-def _topic_too_large(record: TopicRecord) -> str:
-    return (
-        f"Kafka's format stores a topic in one znode, and {len(record.replicas):,} partitions do not fit: "
-        "divide them among several topics"
-    )
-
-
 def _request_too_large(moves: Collection[TopicPartition]) -> str:
     return (
         f"Kafka's format stores all pending moves in one znode, and {len(moves):,} do not fit: move fewer "
         "partitions at a time"
     )
-
-
-@contextmanager
-def _explain_size(advice: str) -> Iterator[None]:
-    """Put `advice` in front of the message of a `RequestTooLarge`."""
-    try:
-        yield
-    except RequestTooLarge as error:
-        error.args = (f"{advice} ({error})",)
-        raise
 
 
 def _requested_reassignments(request: Node | None) -> dict[TopicPartition, Replicas]:
@@ -548,11 +580,3 @@ def _check_shape(assignment: Mapping[int, Replicas], first: int, replication: in
         if len(ids) != replication:
             text = f"all partitions of a topic need the same number of replicas ({replication})"
             raise ValueError(f"{text}, but partition {number} has {len(ids)}")
-
-
-def _new_topic_id() -> str:
-    """16 random bytes in Kafka's encoding. It does not begin with a dash, which Kafka's tools would take for
-    an option."""
-    while (text := base64.urlsafe_b64encode(uuid.uuid4().bytes).rstrip(b"=").decode()).startswith("-"):
-        pass
-    return text

@@ -1,19 +1,20 @@
 """Reads a Kafka cluster's brokers, topics and partition states, and defines the views that watchers receive.
 
-An invalid record never fails a read, so one damaged znode does not stop the cluster.
+An invalid or unreadable topic never fails a read, so one damaged znode does not stop the cluster.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
-from coord import Client, LiveSession, SessionState, Stat, Transaction, Watch
+from coord import Client, LiveSession, Node, SessionState, Stat, Transaction, Watch
 from coord.client.compound_operations import get_many, read_or_watch
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.batches import READ_BATCH, split
+from coord.recipes.kafka.damage import read_znodes
 from coord.recipes.kafka.records import (
     BROKERS,
     NO_LEADER,
@@ -89,10 +90,20 @@ class _SessionSlot:
 
 @dataclass(frozen=True)
 class TopicsView(_SessionSlot):
-    """All topics, and the states of those partitions that have one."""
+    """All topics, and the states of those partitions that have one.
+
+    A topic that is missing has not necessarily been deleted, so never discard data because of a view.
+    """
 
     topics: dict[str, TopicRecord]
     states: dict[TopicPartition, PartitionState]
+    damaged_topics: dict[str, str] = field(default_factory=dict)
+    """The topics whose record is invalid or unreadable, with the reason. They are not in `topics`."""
+    damaged_states: dict[TopicPartition, str] = field(default_factory=dict)
+    """The partitions whose state is invalid, unreadable or lost, with the reason. They are not in
+    `states`."""
+    errors: dict[str, str] = field(default_factory=dict)
+    """The errors that keep the controller from serving a topic, by topic, or a request, by its path."""
 
     @property
     def stale(self) -> bool:
@@ -195,9 +206,9 @@ async def read_topics(
         only = await read_or_watch(zk, zk.children, chroot + TOPICS, watch) or []
     topics = {}
     for names in split(sorted(only), READ_BATCH):
-        nodes = await get_many(zk, [chroot + topic_path(topic) for topic in names], watch)
+        nodes = await read_znodes(zk, [chroot + topic_path(topic) for topic in names], watch)
         for topic, node in zip(names, nodes, strict=True):
-            if node is not None and (record := decode_or_none(decode_topic, topic, node.data)) is not None:
+            if isinstance(node, Node) and (record := decode_or_none(decode_topic, topic, node.data)):
                 topics[topic] = record, node.stat.version
     return topics
 
@@ -205,27 +216,11 @@ async def read_topics(
 async def read_states(
     zk: Client, chroot: str, partitions: Iterable[TopicPartition]
 ) -> dict[TopicPartition, tuple[PartitionState | None, Stat]]:
-    """The states of those partitions that have one (None if it is invalid)."""
+    """The states of those partitions that have a readable one (None if it is invalid)."""
     states = {}
     for keys in split(list(partitions), READ_BATCH):
-        nodes = await get_many(zk, [chroot + state_path(*partition) for partition in keys])
+        nodes = await read_znodes(zk, [chroot + state_path(*partition) for partition in keys])
         for partition, node in zip(keys, nodes, strict=True):
-            if node is not None:
+            if isinstance(node, Node):
                 states[partition] = decode_or_none(decode_state, *partition, node.data), node.stat
     return states
-
-
-async def read_view(zk: Client, chroot: str) -> TopicsView:
-    session_id = zk.session.id
-    topics = {topic: record for topic, (record, _) in (await read_topics(zk, chroot)).items()}
-    states = await read_states(zk, chroot, assignments_of(topics))
-    view = TopicsView(topics, {key: state for key, (state, _) in states.items() if state is not None})
-    confirm_view(view, zk.session, session_id or zk.session.id)
-    return view
-
-
-async def read_replicated(zk: Client, chroot: str) -> dict[TopicPartition, PartitionState]:
-    """The states of the partitions with several replicas. As in Kafka, only these delay a shutdown."""
-    view = await read_view(zk, chroot)
-    replicas = assignments_of(view.topics)
-    return {partition: state for partition, state in view.states.items() if len(replicas[partition]) > 1}

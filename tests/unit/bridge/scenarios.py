@@ -433,8 +433,11 @@ async def brokers(c: Any, zk: Any) -> None:
         await topics.settle(term, [1])
         raise Enough
 
-    async with registry.register(info) as me:
+    await registry.set_cluster_id("shop")
+    assert await registry.retire(1) == 0
+    async with registry.register(info, cluster_id="shop") as me:
         assert me.epoch == me.epochs.value
+        assert me.cluster_id == await registry.cluster_id() == "shop"
         async with registry.watch() as views:
             async for view in views:
                 assert view.ids == {1}
@@ -464,6 +467,30 @@ async def brokers(c: Any, zk: Any) -> None:
             await registry.run_leader(me, lead)
         except Enough:
             assert (await zk.get("/led"))[0].decode() == view.topics["orders"].topic_id
+
+
+async def replica_cleanup(c: Any, zk: Any) -> None:
+    registry, orders = c.BrokerRegistry(zk), c.TopicPartition("orders", 0)
+    removals = []
+
+    class Enough(Exception):
+        pass
+
+    async def stored() -> Any:
+        if removals:
+            raise Enough
+        data = b'{"version":1,"topic":"orders","topic_id":"old","leader_epochs":null}'
+        await zk.create("/admin/replica_removals/1/first", data)
+        return [("old", orders)]
+
+    async def discard(removal: Any) -> None:
+        removals.append(removal)
+
+    async with registry.register(c.BrokerInfo(1)) as me:
+        try:
+            await registry.run_cleanup(me, discard, stored)
+        except Enough:
+            assert removals == [c.ReplicaRemoval("orders", "old", None)]
 
 
 async def topic_operations(c: Any, zk: Any) -> None:

@@ -139,7 +139,8 @@ async def test_a_view_is_a_plain_value(zk: Client) -> None:
         view = await anext(views)
         assert isinstance(views, coord.States)
         assert (type(view), type(view.topics), type(view.states)) == (TopicsView, dict, dict)
-        assert [field.name for field in dataclasses.fields(view)] == list(vars(view)) == ["topics", "states"]
+        names = ["topics", "states", "damaged_topics", "damaged_states", "errors"]
+        assert [field.name for field in dataclasses.fields(view)] == list(vars(view)) == names
         assert pickle.loads(pickle.dumps(view)) == view
         view.states.clear()
         view.topics.clear()

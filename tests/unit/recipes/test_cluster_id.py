@@ -1,0 +1,148 @@
+"""Brokers and watchers notice when the znodes belong to another cluster."""
+
+from __future__ import annotations
+
+import re
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+import coord
+from coord import READ_ACL
+from coord.testing import embedded_server
+from recipes import BrokerRegistry, Topics, WrongCluster
+from tests.support.waiting import time_limit, until
+from tests.unit.recipes.kafka_cluster import broker, controlled, until_led, written
+
+
+@asynccontextmanager
+async def client_of_server_that_loses_its_data():
+    """Yield a client, and a function that replaces its server by an empty one."""
+    async with trio.open_nursery() as nursery:
+
+        async def serve(port, task_status):
+            async with embedded_server(port=port, tick_time=1) as server:
+                task_status.started(server)
+                await must_stop.wait()
+            has_stopped.set()
+
+        async def lose_data():
+            nonlocal must_stop
+            must_stop.set()
+            await has_stopped.wait()
+            must_stop = trio.Event()
+            await nursery.start(serve, first.port)
+
+        must_stop, has_stopped = trio.Event(), trio.Event()
+        first = await nursery.start(serve, 0)
+        async with coord.connect(first.connect_string, timeout=6) as zk:
+            yield zk, lose_data
+        nursery.cancel_scope.cancel()
+
+
+async def test_the_first_broker_generates_an_id_in_kafkas_format(zk):
+    assert await BrokerRegistry(zk).cluster_id() is None
+    async with broker(zk, 1) as first, broker(zk, 2) as second:
+        assert re.fullmatch(r"[\w-]{22}", first.cluster_id)
+        assert second.cluster_id == first.cluster_id == await BrokerRegistry(zk).cluster_id()
+    assert await written(zk, "/cluster/id") == {"version": "1", "id": first.cluster_id}
+    async with broker(zk, 1, cluster_id=first.cluster_id) as again:
+        assert again.cluster_id == first.cluster_id
+
+
+async def test_a_stored_id_is_refused_until_an_operator_sets_it(zk):
+    registry = BrokerRegistry(zk)
+    with pytest.raises(WrongCluster, match="expected the cluster ours, but it has no ID"):
+        async with broker(zk, 1, cluster_id="ours"):
+            pass
+    assert (await registry.cluster_id(), await registry.brokers()) == (None, {})
+    await registry.set_cluster_id("theirs")
+    with pytest.raises(WrongCluster, match="it has the ID theirs"):
+        async with broker(zk, 1, cluster_id="ours"):
+            pass
+    with pytest.raises(WrongCluster, match="already has the ID theirs"):
+        await registry.set_cluster_id("ours")
+    await registry.set_cluster_id("ours", replace=True)
+    await registry.set_cluster_id("ours")
+    async with broker(zk, 1, cluster_id="ours"):
+        assert list(await registry.brokers()) == [1]
+    with pytest.raises(ValueError, match="non-empty string"):
+        await registry.set_cluster_id("")
+
+
+@pytest.mark.parametrize("call", ["watch", "run_leader", "run_cleanup"])
+async def test_a_running_call_does_not_continue_on_an_empty_server(call):
+    views = []
+
+    async def ignore(*arguments):
+        return []
+
+    async def run(registry, me):
+        with pytest.raises(WrongCluster, match="it has no ID"):
+            await {
+                "watch": follow,
+                "run_leader": lambda: registry.run_leader(me, ignore),
+                "run_cleanup": lambda: registry.run_cleanup(me, ignore, ignore),
+            }[call]()
+
+    async def follow():
+        async with Topics(zk).watch() as changes:
+            while True:
+                views.append(await anext(changes))
+
+    async with client_of_server_that_loses_its_data() as (zk, lose_data), broker(zk, 1) as me:
+        known, registry = me.cluster_id, BrokerRegistry(zk)
+        await Topics(zk).create("orders", {0: [1]})
+        with time_limit(f"{call} raises"):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(run, registry, me)
+                await trio.sleep(1)
+                await lose_data()
+        await until(lambda: me.present.value)  # a program that only registers rejoins
+        assert list(await registry.brokers()) == [1]
+        assert (me.cluster_id, await registry.cluster_id()) == (known, None)
+    assert all("orders" in view.topics for view in views)
+
+
+async def test_a_stored_id_ends_the_registration_on_an_empty_server():
+    async def register_and_lose_data():
+        async with broker(zk, 1, cluster_id="ours"):
+            await lose_data()
+            await trio.sleep(60)
+
+    async with client_of_server_that_loses_its_data() as (zk, lose_data):
+        await BrokerRegistry(zk).set_cluster_id("ours")
+        with pytest.raises(WrongCluster):
+            await register_and_lose_data()
+        assert await zk.exists("/brokers") is None
+
+
+async def test_a_watch_adopts_an_id_that_appears_later(zk):
+    async with Topics(zk).watch() as views:
+        await anext(views)
+        async with broker(zk, 1):
+            with trio.move_on_after(1):
+                await anext(views)
+        await BrokerRegistry(zk).set_cluster_id("other", replace=True)
+        await Topics(zk).create("orders", {0: [1]})
+        for _ in range(2):
+            with pytest.raises(WrongCluster):
+                await anext(views)
+
+
+@pytest.mark.parametrize("obstacle", ["no permission", "other data"])
+async def test_without_a_usable_id_a_broker_warns_and_runs(zk, caplog, obstacle):
+    if obstacle == "no permission":
+        await zk.create("/cluster", acl=READ_ACL)
+    else:
+        await zk.create("/cluster/id", b"blue", make_parents=True)
+    async with controlled(zk) as topics, broker(zk, 1) as me:
+        assert caplog.text.count("cannot use /cluster/id") == 1
+        await topics.create("orders", {0: [1]})
+        await until_led(topics, 1)
+        assert me.cluster_id is None
+    assert obstacle == "no permission" or (await zk.get("/cluster/id"))[0] == b"blue"
+    with pytest.raises(WrongCluster):
+        async with broker(zk, 1, cluster_id="ours"):
+            pass

@@ -128,6 +128,9 @@ async def _time_round(cluster: Cluster, topics: Topics, stopwatch: Stopwatch, nu
     """Time each action once. Only brokers whose ids are multiples of `STRIDE` stop."""
     await stopwatch.time(COMPLETE_READ, topics.view, lambda _: True)
     failing, leaving, last = (STRIDE * (3 * number + offset) for offset in range(3))
+    await stopwatch.time(
+        "plan to drain a broker", partial(topics.plan_moves, drain=[failing]), lambda _: True
+    )
     key, state = _untouched_partition(stopwatch.view)
     shrink = partial(topics.change_isr, key, leader=state.leader, leader_epoch=0, remove=state.isr[1:2])
     await stopwatch.time("one ISR change", shrink, lambda view: view.states[key] != state)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Hashable, Iterator, Mapping
-from itertools import chain
+from functools import partial
+from itertools import chain, tee
 from typing import Final, NamedTuple
 
 from coord.recipes.kafka.records import Replicas, TopicPartition
@@ -115,13 +116,24 @@ class _Planner:
 
     def fill(self, filled: frozenset[int]) -> None:
         """Move replicas to the emptiest of the `filled` brokers, until none of them can take another."""
-        partitions = self._movable_partitions()
-        sources = [broker for broker in self._destinations if broker not in filled]
-        untried = {new: {old: iter(partitions[old]) for old in sources} for new in sorted(filled)}
+        untried = self._candidates(filled)
         while untried:
             new = min(untried, key=self._load.__getitem__)
             if not self._take_replica(new, untried[new]):
                 del untried[new]
+
+    def _candidates(self, filled: frozenset[int]) -> dict[int, dict[int, Iterator[int]]]:
+        """For each filled broker, the partitions that it might take from each other broker. The brokers of
+        one rack share the search, which takes most of the time."""
+        partitions = self._movable_partitions()
+        candidates: dict[int, dict[int, Iterator[int]]] = {new: {} for new in sorted(filled)}
+        for rack in {self._rack[new] for new in filled}:
+            members = [new for new in candidates if self._rack[new] == rack]
+            for old in sorted(partitions.keys() - filled):
+                search = filter(partial(self._keeps_spread, old, rack), partitions[old])
+                for new, copy in zip(members, tee(search, len(members)), strict=True):
+                    candidates[new][old] = copy
+        return candidates
 
     def _movable_partitions(self) -> dict[int, list[int]]:
         """The partitions of each broker, except those whose move would wait for an unregistered broker."""
@@ -140,18 +152,21 @@ class _Planner:
             if self._load[old] <= self._load[new] + 1:
                 break
             for index in untried[old]:
-                if self._can_replace(self._planned[index], old, new):
+                replicas = self._planned[index]
+                if (
+                    old in replicas
+                    and new not in replicas
+                    and self._keeps_spread(old, self._rack[new], index)
+                ):
                     self._replace(index, old, new)
                     return True
             del untried[old]
         return False
 
-    def _can_replace(self, replicas: Replicas, old: int, new: int) -> bool:
-        """Whether the replicas would be distinct, and spread over the racks at least as evenly as now."""
-        if new in replicas or old not in replicas:
-            return False
-        old_rack, new_rack = self._rack[old], self._rack[new]
-        if old_rack == new_rack:
+    def _keeps_spread(self, old: int, rack: Hashable, index: int) -> bool:
+        """Whether moving the replica on `old` into `rack` spreads the partition at least as evenly as now."""
+        old_rack = self._rack[old]
+        if old_rack == rack:
             return True
-        used = [self._rack[broker] for broker in replicas]
-        return used.count(new_rack) < used.count(old_rack)
+        used = [self._rack[broker] for broker in self._planned[index]]
+        return used.count(rack) < used.count(old_rack)

@@ -113,7 +113,8 @@ class TopicOperations(ABC):
         for broker in (*drain, *fill):
             check_int("a broker id", broker)
         racks = await self._racks()
-        return move_plans.plan_moves(await self._targets(), racks, drain, fill)
+        compute = partial(move_plans.plan_moves, await self._targets(), racks, drain, fill)
+        return await trio.to_thread.run_sync(compute, abandon_on_cancel=True)  # a large plan takes seconds
 
     @idempotent()
     async def _targets(self) -> dict[TopicPartition, Replicas]:

@@ -134,6 +134,7 @@ async def read_cluster(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
             for broker in brokers.values()
         ],
         "controller": report.controller,
+        "problems": [f"{subject}: {problem}" for subject, problem in report.problems],
         "topics": [
             {"name": name, "partitions": _partitions(report, name)} for name in sorted(report.view.topics)
         ],

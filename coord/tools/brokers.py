@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from coord import Client, NoNode
-from coord.recipes import Broker, BrokerRegistry, ClusterReport, TopicPartition, Topics
+from coord.recipes import Broker, BrokerRegistry, ClusterReport, Topics
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.records import CONTROLLER_EPOCH, decode_epoch
 from coord.tools.command_io import Output
@@ -72,7 +72,8 @@ class Summary:
         sizes = f"{len(report.view.topics)} topics, {len(report.partitions)} partitions"
         leaderless = report.view.leaderless
         unlisted = set(report.under_replicated).difference(leaderless)
-        lists = {
+        lists: dict[str, Sequence[object]] = {
+            "damaged or failing": _troubled(report),
             "under-replicated": sorted(unlisted),
             "moving": report.moving,
             "without a leader": leaderless,
@@ -90,10 +91,15 @@ class Summary:
             "leaderless": [list(partition) for partition in report.view.leaderless],
             "under_replicated": [list(partition) for partition in report.under_replicated],
             "moving": [list(partition) for partition in report.moving],
+            "problems": _troubled(report),
         }
 
 
-def _first_of(partitions: Sequence[TopicPartition]) -> str:
+def _troubled(report: ClusterReport) -> list[str]:
+    return list(dict.fromkeys(subject for subject, _ in report.problems))
+
+
+def _first_of(partitions: Sequence[object]) -> str:
     more = f" and {len(partitions) - PARTITIONS_SHOWN} more" if len(partitions) > PARTITIONS_SHOWN else ""
     return ", ".join(map(str, partitions[:PARTITIONS_SHOWN])) + more
 

@@ -1,4 +1,4 @@
-"""Runs the subcommands of `coord topics`. Each calls a method of `Topics`, and prints the result."""
+"""Runs the subcommands of `coord topics`. Each calls a method of a recipe, and prints the result."""
 
 from __future__ import annotations
 
@@ -9,8 +9,18 @@ import trio
 
 from coord import Client, NoNode
 from coord.cli.job import ExitWith
-from coord.cli.topics.results import MoveLine, Outcome, PartitionLine, Summary, TopicLine, counted, id_list
-from coord.recipes import BrokerRegistry, Move, TopicPartition, Topics
+from coord.cli.topics.results import (
+    MoveLine,
+    Outcome,
+    PartitionLine,
+    ProblemLine,
+    Summary,
+    TopicLine,
+    counted,
+    id_list,
+)
+from coord.recipes import BrokerRegistry, ClusterReport, Move, TopicPartition, Topics, WrongCluster
+from coord.recipes.kafka.inspection import Inspector
 from coord.recipes.kafka.records import Replicas
 from coord.recipes.kafka.reports import name_brokers
 from coord.tools.command_io import Output
@@ -24,6 +34,12 @@ async def list_topics(zk: Client, out: Output, chroot: str) -> None:
     for name, record in report.view.topics.items():
         partitions = [report.partitions[TopicPartition(name, number)] for number in record.replicas]
         out(TopicLine(name, record, partitions, name in report.deleting))
+    _print_problems(out, report)
+
+
+def _print_problems(out: Output, report: ClusterReport) -> None:
+    for subject, problem in report.problems:
+        out(ProblemLine(subject, problem))
 
 
 async def describe(
@@ -35,9 +51,10 @@ async def describe(
     for key, partition in report.partitions.items():
         if key in selected or not conditions:
             out(PartitionLine(key, partition))
+    _print_problems(out, report)
     out(Summary(report))
     is_degraded = report.controller is None or report.offline or report.under_replicated
-    return FAILED if (selected if conditions else is_degraded) else 0
+    return FAILED if report.problems or (selected if conditions else is_degraded) else 0
 
 
 async def create(
@@ -93,16 +110,19 @@ async def plan(
         out(MoveLine(planned))
         await out.drain()
     _warn_of_dead_targets(out, moves, await BrokerRegistry(zk, chroot).brokers())
+    damaged = await Inspector(zk, topics.chroot).damaged_topics(await topics.records())
+    for topic, why in damaged.items():
+        out(ProblemLine(topic, f"the plan omits it, because its record is damaged: {why}"))
     if not execute or not moves:
         hint = ": add --execute to submit the plan" if moves else ""
         out(Outcome(f"planned {counted(len(moves), 'move')}{hint}", {"moves": len(moves), "submitted": 0}))
-        return 0
+        return FAILED if damaged else 0
     skipped = await topics.execute_plan(moves, batch_size=batch_size)
     for planned in skipped:
         out(MoveLine(planned, is_skipped=True))
     submitted = len(moves) - len(skipped)
     out(Outcome(f"submitted {counted(submitted, 'move')}", {"moves": len(moves), "submitted": submitted}))
-    return FAILED if skipped else 0
+    return FAILED if skipped or damaged else 0
 
 
 def _warn_of_dead_targets(out: Output, moves: Sequence[Move], live: Collection[int]) -> None:
@@ -129,7 +149,9 @@ async def elect(
     who = "the new leader" if broker is None else f"broker {broker}"
     warning = f"{key} loses every write that {who} lacks, even if it was acknowledged"
     if not force:
-        if (partition := (await topics.describe([key.topic])).partitions.get(key)) is None:
+        report = await topics.describe([key.topic])
+        _print_problems(out, report)
+        if (partition := report.partitions.get(key)) is None:
             raise NoNode(f"there is no partition {key}")
         out(PartitionLine(key, partition))
         raise ExitWith(FAILED, f"in this election, {warning}: add --force to accept that")
@@ -159,3 +181,22 @@ async def wait(
             await topics.wait_for_moves(moves, timeout=timeout)
     except trio.TooSlowError as error:
         raise ExitWith(FAILED, str(error)) from None
+
+
+async def cluster_id(zk: Client, out: Output, chroot: str, new: str | None, *, force: bool) -> None:
+    registry = BrokerRegistry(zk, chroot)
+    if new is not None:
+        try:
+            await registry.set_cluster_id(new, replace=force)
+        except WrongCluster as error:
+            error.add_note("--force replaces it")
+            raise
+    if (current := await registry.cluster_id()) is None:
+        raise ExitWith(FAILED, "the cluster has no ID")
+    out(Outcome(current, {"cluster_id": current}))
+
+
+async def retire(zk: Client, out: Output, chroot: str, broker: int) -> None:
+    dropped = await BrokerRegistry(zk, chroot).retire(broker)
+    sentence = f"retired broker {broker}, and dropped {counted(dropped, 'removal')}"
+    out(Outcome(sentence, {"retired": broker, "removals": dropped}))

@@ -259,3 +259,29 @@ def _global_timeout() -> float | None:
         return None
     is_given = root.get_parameter_source("seconds") is ParameterSource.COMMANDLINE
     return root.params["seconds"] if is_given or root.params["seconds"] != option.default else None
+
+
+@topics.command("cluster-id")
+@click.option(
+    "--force", is_flag=True, help="Replace another ID. Brokers that have stored it are then refused."
+)
+@click.argument("new", metavar="[ID]", required=False)
+def cluster_id(new: str | None, force: bool) -> Job:
+    """Print or set the cluster's ID.
+
+    Set it on a restored cluster, to the ID that its brokers have stored. The exit code is 1 if there is none.
+    """
+    if force and new is None:
+        raise click.UsageError("--force needs an ID")
+    return with_client(commands.cluster_id, _chroot(), new, force=force)
+
+
+@topics.command()
+@click.argument("broker", type=NUMBER)
+def retire(broker: int) -> Job:
+    """Retire a broker that will not return.
+
+    This drops the removals that would tell the broker to discard replicas. It moves no replicas, so drain the
+    broker first.
+    """
+    return with_client(commands.retire, _chroot(), broker)

@@ -104,6 +104,18 @@ class PartitionLine:
 
 
 @dataclass(frozen=True)
+class ProblemLine:
+    subject: str
+    problem: str
+
+    def text(self) -> str:
+        return printable(f"{self.subject}: {self.problem}")
+
+    def json(self) -> dict[str, Any]:
+        return {"subject": self.subject, "problem": self.problem}
+
+
+@dataclass(frozen=True)
 class Summary:
     """The last result of `describe`. It covers all described topics, whatever the filters."""
 
@@ -130,6 +142,7 @@ class Summary:
                 {"broker": broker, "replicas": count} for broker, count in report.dead_brokers.items()
             ],
             "controller": report.controller,
+            "problems": len(report.problems),
         }
 
 

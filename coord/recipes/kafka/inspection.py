@@ -15,6 +15,7 @@ from coord import Client, NoAuth, NoNode, Watch
 from coord.client.compound_operations import read_or_watch
 from coord.internal.retry import Retry
 from coord.recipes.base.timeouts import LongWait, WaitLimit
+from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import views
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.records import (
@@ -22,6 +23,7 @@ from coord.recipes.kafka.records import (
     CONTROLLER,
     DELETE_TOPICS,
     REASSIGN_PARTITIONS,
+    TOPICS,
     Replicas,
     TopicPartition,
     TopicRecord,
@@ -32,6 +34,7 @@ from coord.recipes.kafka.records import (
     topic_path,
 )
 from coord.recipes.kafka.reports import ClusterReport, report_partition
+from coord.recipes.kafka.topic_views import read_view
 
 _NO_CONTROLLER: Final = "there is no controller"
 
@@ -59,7 +62,14 @@ class Inspector:
         stored = await views.read_topics(self._zk, self._chroot, watch, only=topics)
         return {topic: record for topic, (record, _) in stored.items()}
 
-    async def deleting(self) -> frozenset[str]:
+    async def movable_records(self, topics: Iterable[str] | None) -> dict[str, TopicRecord]:
+        """Like `records`, but without the topics that are marked for deletion."""
+        records = await self.records(topics)
+        for topic in await self._deleting():
+            records.pop(topic, None)
+        return records
+
+    async def _deleting(self) -> frozenset[str]:
         return frozenset(
             await read_or_watch(self._zk, self._zk.children, self._chroot + DELETE_TOPICS, None) or ()
         )
@@ -74,9 +84,9 @@ class Inspector:
         deleting: frozenset[str] = frozenset()
         with suppress(NoAuth):  # without access to `/admin`, the records still show the moves that have begun
             requested = await self.requested_moves()
-            deleting = await self.deleting()
-        view = await self._view(topics)
-        if unknown := sorted(set(topics or ()).difference(view.topics)):
+            deleting = await self._deleting()
+        view = await read_view(self._zk, self._chroot, topics)
+        if unknown := sorted(set(topics or ()).difference(view.topics, view.damaged_topics)):
             raise NoNode(f"there is no topic {unknown[0]}", path=self._chroot + topic_path(unknown[0]))
         live = await self._live()  # read last, so that a leader that has just registered is not called dead
         partitions = {}
@@ -85,12 +95,14 @@ class Inspector:
             for key in keys:
                 record, state = view.topics[key.topic], view.states.get(key)
                 partitions[key] = report_partition(record, key.partition, state, live, requested.get(key))
-        return ClusterReport(view, partitions, await self._controller(), deleting.intersection(view.topics))
+        deleting = deleting.intersection(view.topics)
+        return ClusterReport(view, partitions, await self._controller(), deleting, _problems(view, topics))
 
-    async def _view(self, topics: Collection[str] | None) -> views.TopicsView:
-        records = await self.records(topics)
-        stored = await views.read_states(self._zk, self._chroot, views.assignments_of(records))
-        return views.TopicsView(records, {key: state for key, (state, _) in stored.items() if state})
+    async def damaged_topics(self, valid: Collection[str]) -> dict[str, str]:
+        """The reasons why topics other than the `valid` ones have no valid record. This reads no states."""
+        names = await read_or_watch(self._zk, self._zk.children, self._chroot + TOPICS, None) or []
+        others = set(names).difference(valid)
+        return (await read_view(self._zk, self._chroot, others)).damaged_topics if others else {}
 
     async def _live(self, watch: Watch | None = None) -> frozenset[int]:
         names = await read_or_watch(self._zk, self._zk.children, self._chroot + BROKERS, watch) or []
@@ -132,7 +144,10 @@ class Inspector:
                         await self._zk.exists(self._chroot + state_path(*watched), watch=watch)
                     await self._zk.exists(self._chroot + topic_path(topic), watch=watch)
                     await self._live(watch)
-                    offline = (await self.report([topic])).offline
+                    report = await self.report([topic])
+                    if topic in report.view.damaged_topics:
+                        raise BadRecord(report.view.damaged_topics[topic])
+                    offline = report.offline
                     if not offline:
                         return
                     if watched in offline:
@@ -184,6 +199,16 @@ class Inspector:
                     if not any([await self._zk.exists(path, watch=watch) for path in paths]):
                         return
                     await long_wait.wait(watch.wait)
+
+
+def _problems(view: views.TopicsView, topics: Collection[str] | None) -> list[tuple[str, str]]:
+    problems = [(topic, f"its record is damaged: {why}") for topic, why in view.damaged_topics.items()]
+    problems += [(str(key), f"its state is damaged: {why}") for key, why in view.damaged_states.items()]
+    for subject, error in view.errors.items():
+        is_request = subject.startswith("/")
+        if topics is None or subject in topics or is_request:
+            problems.append((subject, f"the controller cannot serve it: {error}"))
+    return problems
 
 
 def targets_of(

@@ -64,7 +64,7 @@ class TopicOperations(ABC):
 
     @idempotent()
     async def describe(self, topics: Collection[str] | None = None) -> ClusterReport:
-        """Report which partitions are offline, under-replicated or moving, for all topics if None.
+        """Report which partitions are offline, under-replicated, moving or damaged, for all topics if None.
 
         Raises `NoNode` if one of the `topics` does not exist.
         """
@@ -108,7 +108,8 @@ class TopicOperations(ABC):
         the brokers in `fill` their share. Nothing is written: pass the result to `execute_plan`.
 
         A plan keeps each partition's replication factor, spreads its replicas over racks, and starts from
-        the targets of pending moves. Raises ValueError if too few brokers are registered.
+        the targets of pending moves. It omits topics that are being deleted or have a damaged record. Raises
+        ValueError if too few brokers are registered.
         """
         for broker in (*drain, *fill):
             check_int("a broker id", broker)
@@ -120,10 +121,7 @@ class TopicOperations(ABC):
     async def _targets(self) -> dict[TopicPartition, Replicas]:
         inspector = self._inspector
         requested = await inspector.requested_moves()
-        records = await inspector.records(None)
-        for topic in await inspector.deleting():
-            records.pop(topic, None)
-        return targets_of(records, requested)
+        return targets_of(await inspector.movable_records(None), requested)
 
     async def execute_plan(
         self, moves: Iterable[Move], *, batch_size: int = 1000, timeout: Duration | None = None
@@ -178,7 +176,8 @@ class TopicOperations(ABC):
     async def wait_for_leaders(self, topic: str, *, timeout: Duration | None = None) -> None:
         """Wait until every partition of the topic has a leader that is registered.
 
-        Raises `NoNode` if there is no such topic, and `trio.TooSlowError` after `timeout` seconds.
+        Raises `NoNode` if there is no such topic, ValueError if its record is damaged, and
+        `trio.TooSlowError` after `timeout` seconds.
         """
         check_topic(topic)
         await self._inspector.wait_for_leaders(topic, WaitLimit.start(timeout))

@@ -80,7 +80,7 @@ class PlanExecution:
 
     async def _still_needed(self, batch: list[Move]) -> Targets:
         """Return the moves whose partitions are as the plan expects, and drop the others from the plan."""
-        records = await self._inspector.records({move.partition.topic for move in batch})
+        records = await self._inspector.movable_records({move.partition.topic for move in batch})
         current = targets_of(records, self._requested)
         needed = {}
         for move in batch:

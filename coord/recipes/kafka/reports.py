@@ -52,6 +52,9 @@ class ClusterReport:
     """The controller's broker ID."""
     deleting: frozenset[str]
     """The topics that are marked for deletion."""
+    problems: list[tuple[str, str]]
+    """The damaged records and the controller's errors. Each entry is the name of a topic, a partition or a
+    request, and what is wrong with it."""
 
     @property
     def offline(self) -> list[TopicPartition]:

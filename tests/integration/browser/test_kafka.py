@@ -17,10 +17,12 @@ def test_a_moving_topic_comes_first_and_is_not_under_replicated(page):
             "/brokers/topics/orders",
             b'{"version":2,"partitions":{"0":[2,1]},"adding_replicas":{"0":[2]},"removing_replicas":{"0":[1]}}',
         )
+        zk.create("/brokers/topics/broken", b"<b>")
         registration = blocking.BrokerRegistry(zk).register(blocking.BrokerInfo(1))
         with registration, console_in_thread(server.connect_string) as address:
             page.goto(f"{address}#/kafka")
             expect(page.locator(".topic-name")).to_have_text(["orders", "audit"])
             expect(page.locator(".page-head .badge")).to_have_text(["no controller", "1 moving"])
+            expect(page.get_by_text("broken: its record is damaged")).to_be_visible()
             page.locator(".topic-name").first.click()
             expect(page.get_by_role("cell", name="to 2, waiting for broker 2 to register")).to_be_visible()

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 
-from coord import blocking
+from coord import ACL, Id, Perms, blocking
 from coord.cli.command_line import cli
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -181,6 +181,55 @@ def test_an_unclean_election_needs_force(cluster):
     assert cluster.topics.describe().offline == [("orders", 0)]
     assert cluster.lines("elect orders-0 --force") == ["broker 2 leads orders-0 in epoch 2"]
     assert cluster.json("elect orders-0 --broker 2 --leader-epoch 9 --force")[0]["leader_epoch"] == 9
+
+
+def test_damage_is_shown_whatever_the_filter(cluster, run):
+    for topic in ("broken", "healthy", "stateless"):
+        cluster.create(topic, "1:2")
+    cluster.zk.set(f"{cluster.chroot}/brokers/topics/broken", b"\x1b[2J")
+    cluster.zk.delete(f"{cluster.chroot}/brokers/topics/stateless/partitions/0/state")
+    broken, stateless, _ = cluster.lines("describe --moving", 1)
+    assert broken.startswith("broken: its record is damaged: ")
+    assert stateless.startswith("stateless-0: its state is damaged: ")
+    assert cluster.lines("list")[-2:] == [broken, stateless]
+    assert cluster.json("describe broken", 1)[0]["subject"] == "broken"
+    assert cluster.json("describe healthy")[-1]["problems"] == 0
+    assert "damaged or failing: broken, stateless-0\n" in run(f"brokers --chroot {cluster.chroot}").out
+    assert cluster.lines("plan --drain 1", 1)[-2].startswith("broken: the plan omits it")
+    assert "invalid topic assignment" in cluster.run("wait --leaders broken").err
+
+
+def test_the_controllers_error_is_shown_for_its_topic(cluster):
+    cluster.create("healthy", "1")
+    cluster.create("locked", "1:2")
+    state = f"{cluster.chroot}/brokers/topics/locked/partitions/0/state"
+    cluster.zk.set_acl(state, [ACL(Perms.READ, Id("world", "anyone"))])
+    cluster.stop(2)
+    cluster.until_shown("locked: the controller cannot serve it: ")
+    assert cluster.json("describe locked --moving", 1)[0]["subject"] == "locked"
+    cluster.lines("describe healthy")
+
+
+def test_the_cluster_id_is_replaced_only_with_force(cluster):
+    assert cluster.lines("cluster-id") == [cluster.registry.cluster_id()]
+    cluster.zk.delete(f"{cluster.chroot}/cluster/id")
+    assert cluster.lines("cluster-id", 1) == []
+    assert cluster.json("cluster-id restored") == [{"cluster_id": "restored"}]
+    assert "--force replaces it" in cluster.run("cluster-id staging").err
+    assert cluster.lines("cluster-id") == ["restored"]
+    assert cluster.lines("cluster-id staging --force") == ["staging"]
+
+
+def test_only_a_stopped_broker_is_retired(cluster):
+    removals = f"{cluster.chroot}/admin/replica_removals/3"
+    cluster.zk.ensure_path(removals)
+    cluster.create("orders", "3")
+    cluster.lines("delete orders")
+    cluster.lines("wait --deletion orders")
+    assert cluster.lines("retire 3", 2) == []
+    cluster.stop(3)
+    assert cluster.lines("retire 3") == ["retired broker 3, and dropped 1 removal"]
+    assert cluster.zk.exists(removals) is None
 
 
 @pytest.mark.parametrize(

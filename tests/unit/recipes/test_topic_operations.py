@@ -164,13 +164,15 @@ async def test_a_plan_is_submitted_as_its_moves_end_and_passes_one_that_is_stuck
 async def test_an_old_plan_does_not_undo_later_changes(zk):
     topics = Topics(zk)
     async with brokers(zk, 2, 3):
+        await topics.create("marked", {0: [1]})
         await topics.create("old", {0: [1]})
         await topics.create("orders", {0: [1], 1: [1]})
         plan = await topics.plan_moves(drain=[1])
+        await topics.delete("marked")
         await zk.delete("/brokers/topics/old")
         await topics.reassign({ORDERS: [2, 3]})
-        assert await topics.execute_plan(plan) == plan[:2]
-        assert await requested(zk) == {ORDERS: (2, 3), plan[2].partition: plan[2].target}
+        assert await topics.execute_plan(plan, timeout=SECONDS) == plan[:3]
+        assert await requested(zk) == {ORDERS: (2, 3), plan[3].partition: plan[3].target}
 
 
 @pytest.mark.slow

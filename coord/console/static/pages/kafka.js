@@ -6,6 +6,7 @@ import { count, number } from "../format.js";
 import { Poller } from "./poller.js";
 
 const TOPICS_SHOWN = 200;
+const PROBLEMS_SHOWN = 20;
 
 export class KafkaPage {
     constructor() {
@@ -39,7 +40,7 @@ export class KafkaPage {
         );
     }
 
-    cluster({ chroot, brokers, controller, topics }) {
+    cluster({ chroot, brokers, controller, problems, topics }) {
         const partitions = topics.flatMap((topic) => topic.partitions);
         // Only the first topics are shown, so those that need attention come first.
         const sorted = [...topics.filter(needsAttention), ...topics.filter((topic) => !needsAttention(topic))];
@@ -57,6 +58,7 @@ export class KafkaPage {
                 controller === null && element("span", { class: "badge badge-bad" }, "no controller"),
                 badges(partitions),
             ),
+            ...(problems.length ? [problemsCard(problems)] : []),
             element("div", { class: "brokers" }, brokers.map(brokerCard)),
             element(
                 "section",
@@ -119,6 +121,17 @@ function badges(partitions) {
 
 function moveText(move) {
     return move === null ? "" : `to ${move.target.join(", ")}, waiting for ${move.waiting_for}`;
+}
+
+function problemsCard(problems) {
+    const more = problems.length - PROBLEMS_SHOWN;
+    return element(
+        "section",
+        { class: "card" },
+        element("div", { class: "card-head" }, element("h2", {}, "Damaged records and errors")),
+        problems.slice(0, PROBLEMS_SHOWN).map((problem) => element("p", { class: "hint" }, problem)),
+        more > 0 && element("p", { class: "hint" }, `and ${number(more)} more; coord topics lists them all`),
+    );
 }
 
 function brokerCard({ broker, rack, endpoints, leads, controller }) {

@@ -20,6 +20,7 @@ from coord.cli.topics.results import (
     id_list,
 )
 from coord.recipes import BrokerRegistry, ClusterReport, Move, TopicPartition, Topics, WrongCluster
+from coord.recipes.base.names import stripped_path
 from coord.recipes.kafka.inspection import Inspector
 from coord.recipes.kafka.records import Replicas
 from coord.recipes.kafka.reports import name_brokers
@@ -27,6 +28,12 @@ from coord.tools.command_io import Output
 from coord.tools.results import Note
 
 FAILED: Final = 1
+
+
+async def check_cluster(zk: Client, chroot: str) -> None:
+    root = stripped_path(chroot or "/")
+    if await zk.exists(root + "/brokers") is None:
+        raise ExitWith(FAILED, f"there is no broker cluster below {root or '/'}: check --chroot")
 
 
 async def list_topics(zk: Client, out: Output, chroot: str) -> None:

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Concatenate, Final
 
 import click
 from click.core import ParameterSource
 
+from coord import Client
 from coord.cli.command_line import TRAILING_GLOBAL_OPTIONS, cli
-from coord.cli.job import Job, long_running, with_client
+from coord.cli.job import ClientCommand, Job, Rest, long_running, with_client
 from coord.cli.topics import commands
 from coord.recipes.kafka.records import INT_MAX, Replicas, TopicPartition
+from coord.tools.command_io import Output
 
 SECTION = "Locks, jobs and monitoring"
 
@@ -29,6 +31,20 @@ def _store_chroot(ctx: click.Context, param: click.Parameter, value: str | None)
 
 def _chroot() -> str:
     return str(click.get_current_context().meta.get(_CHROOT, ""))
+
+
+def _in_cluster(
+    command: ClientCommand[Concatenate[str, Rest]], *arguments: Rest.args, **options: Rest.kwargs
+) -> Job:
+    """A job that calls `command` with the chroot, but fails if there is no cluster. With a wrong chroot,
+    every broker would otherwise look drained, and every move finished."""
+    chroot = _chroot()
+
+    async def run(zk: Client, out: Output, /, *arguments: Rest.args, **options: Rest.kwargs) -> int | None:
+        await commands.check_cluster(zk, chroot)
+        return await command(zk, out, chroot, *arguments, **options)
+
+    return with_client(run, *arguments, **options)
 
 
 CHROOT_OPTION: Final = click.Option(
@@ -80,13 +96,13 @@ def topics() -> Job:
     A partition is written as TOPIC-NUMBER, such as orders-0. Without a subcommand, the topics are listed. Run
     `coord topics COMMAND --help` for details.
     """
-    return with_client(commands.list_topics, _chroot())
+    return _in_cluster(commands.list_topics)
 
 
 @topics.command("list")
 def list_topics() -> Job:
     """List the topics, and count their problems."""
-    return with_client(commands.list_topics, _chroot())
+    return _in_cluster(commands.list_topics)
 
 
 @topics.command()
@@ -102,7 +118,7 @@ def describe(names: tuple[str, ...], **filters: bool) -> Job:
     reports an error.
     """
     conditions = [condition for condition, is_set in filters.items() if is_set]
-    return with_client(commands.describe, _chroot(), names or None, conditions)
+    return _in_cluster(commands.describe, names or None, conditions)
 
 
 @topics.command()
@@ -128,7 +144,7 @@ def create(
         raise click.UsageError(
             "expected either --partitions and --replication-factor, or --replica-assignment"
         )
-    return with_client(commands.create, _chroot(), topic, assignment, partitions, replication)
+    return _in_cluster(commands.create, topic, assignment, partitions, replication)
 
 
 @topics.command()
@@ -136,14 +152,14 @@ def create(
 @click.argument("topic")
 def extend(topic: str, partitions: int) -> Job:
     """Add partitions to a topic."""
-    return with_client(commands.extend, _chroot(), topic, partitions)
+    return _in_cluster(commands.extend, topic, partitions)
 
 
 @topics.command()
 @click.argument("topic")
 def delete(topic: str) -> Job:
     """Delete a topic and its data."""
-    return with_client(commands.delete, _chroot(), topic)
+    return _in_cluster(commands.delete, topic)
 
 
 @topics.command()
@@ -156,7 +172,7 @@ def move(partition: str, brokers: str) -> Job:
 
     The first broker becomes the preferred leader. This replaces a pending move of the partition.
     """
-    return with_client(commands.move, _chroot(), parse_partition(partition), parse_brokers(brokers))
+    return _in_cluster(commands.move, parse_partition(partition), parse_brokers(brokers))
 
 
 @topics.command()
@@ -169,7 +185,7 @@ def cancel(partitions: tuple[str, ...], cancels_all: bool) -> Job:
     """
     if cancels_all == bool(partitions):
         raise click.UsageError("expected either partitions or --all")
-    return with_client(commands.cancel, _chroot(), list(map(parse_partition, partitions)) or None)
+    return _in_cluster(commands.cancel, list(map(parse_partition, partitions)) or None)
 
 
 @topics.command()
@@ -196,7 +212,7 @@ def plan(drain: tuple[str, ...], fill: tuple[str, ...], execute: bool, batch_siz
     if not drain and not fill:
         raise click.UsageError("expected --drain, --fill or both")
     drained, filled = ([broker for ids in lists for broker in parse_brokers(ids)] for lists in (drain, fill))
-    job = with_client(commands.plan, _chroot(), drained, filled, execute=execute, batch_size=batch_size)
+    job = _in_cluster(commands.plan, drained, filled, execute=execute, batch_size=batch_size)
     return long_running(job)
 
 
@@ -219,9 +235,7 @@ def elect(partition: str, broker: int | None, leader_epoch: int | None, force: b
     """
     if leader_epoch is not None and broker is None:
         raise click.UsageError("--leader-epoch needs --broker")
-    return with_client(
-        commands.elect, _chroot(), parse_partition(partition), broker, leader_epoch, force=force
-    )
+    return _in_cluster(commands.elect, parse_partition(partition), broker, leader_epoch, force=force)
 
 
 @topics.command()
@@ -248,7 +262,7 @@ def wait(
         raise click.UsageError("expected one of --leaders TOPIC, --moves [PARTITION]... and --deletion TOPIC")
     selected = list(map(parse_partition, partitions)) or None
     seconds = _global_timeout() if timeout is None else timeout
-    return long_running(with_client(commands.wait, _chroot(), leaders, deletion, selected, seconds))
+    return long_running(_in_cluster(commands.wait, leaders, deletion, selected, seconds))
 
 
 def _global_timeout() -> float | None:
@@ -284,4 +298,4 @@ def retire(broker: int) -> Job:
     This drops the removals that would tell the broker to discard replicas. It moves no replicas, so drain the
     broker first.
     """
-    return with_client(commands.retire, _chroot(), broker)
+    return _in_cluster(commands.retire, broker)

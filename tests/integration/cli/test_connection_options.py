@@ -81,7 +81,7 @@ EXAMPLES = {
     "unlock": Example("unlock /node", "/node", 1),
     "leader": Example("leader /node", "/node", 1),
     "brokers": Example("brokers", "0 brokers", 1),
-    "topics": Example("topics describe", "0 partitions", 1),
+    "topics": Example("topics describe", "no broker cluster", 1),
     "watch": Example("watch --count 1 /node", "/node"),
     "top": Example("top --once", "standalone"),
     "members": Example("members", "standalone"),

@@ -76,6 +76,14 @@ def cluster(server, run):
         zk.delete_recursive(cluster.chroot)
 
 
+@pytest.fixture(scope="module")
+def empty_cluster(server):
+    with blocking.connect(server) as zk:
+        zk.ensure_path("/empty-cluster/brokers/ids")
+        yield "/empty-cluster"
+        zk.delete_recursive("/empty-cluster")
+
+
 def test_a_topic_is_created_extended_listed_and_deleted(cluster, ok):
     assert cluster.json("create orders --partitions 2 --replication-factor 3") == [{"created": "orders"}]
     assert cluster.lines("extend orders --partitions 5") == ["the topic orders has 5 partitions"]
@@ -251,7 +259,15 @@ def test_only_a_stopped_broker_is_retired(cluster):
         ("wait --moves --timeout nan", 2, "timeout must be"),
     ],
 )
-def test_bad_input_is_explained(refused, line, code, message):
-    found, text = refused(f"topics --chroot /no-cluster {line}")
+def test_bad_input_is_explained(refused, empty_cluster, line, code, message):
+    found, text = refused(f"topics --chroot {empty_cluster} {line}")
     assert found == code
     assert message in text
+
+
+@pytest.mark.parametrize("line", ["list", "describe --offline", "plan --drain 1", "wait --moves", "retire 1"])
+def test_a_wrong_chroot_does_not_look_like_a_healthy_cluster(refused, line):
+    assert refused(f"topics {line} --chroot /typo") == (
+        1,
+        "there is no broker cluster below /typo: check --chroot",
+    )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -10,8 +11,10 @@ import trio
 import coord
 from coord import NoNode
 from coord.recipes.kafka.records import decode_reassignment, encode_state, state_path
+from coord.testing import embedded_ensemble
 from coord.wire.records import Op
 from recipes import Move, PartitionState, TopicPartition, Topics
+from tests.support.ensemble.lag import lagging
 from tests.support.proxy import open_proxy
 from tests.support.waiting import until
 from tests.unit.recipes.kafka_cluster import ORDERS, SECONDS, broker, controlled, until_led, until_view
@@ -334,3 +337,47 @@ async def test_wait_for_deletion_ends_when_the_name_is_free(zk):
     async with controlled(zk):
         await topics.wait_for_deletion("orders", timeout=SECONDS)
         await topics.create("orders", {0: [1]})
+
+
+# -- a member that lags -----------------------------------------------------------------------------------
+
+
+async def sees_the_move(topics):
+    assert (await topics.describe()).moving == [ORDERS]
+
+
+async def plans_from_its_target(topics):
+    assert await topics.plan_moves(drain=[2]) == [Move(ORDERS, (2,), (1,))]
+
+
+async def keeps_waiting(method, arguments, topics):
+    with pytest.raises(trio.TooSlowError):
+        await getattr(topics, method)(*arguments, timeout=0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "check",
+    [
+        sees_the_move,
+        plans_from_its_target,
+        partial(keeps_waiting, "wait_for_leaders", ["orders"]),
+        partial(keeps_waiting, "wait_for_moves", []),
+        partial(keeps_waiting, "wait_for_deletion", ["orders"]),
+    ],
+)
+async def test_an_operator_on_a_lagging_member_sees_earlier_changes(check):
+    async with embedded_ensemble(tick_time=2) as ensemble:
+        leader = await ensemble.wait_leader()
+        follower = next(member for member in ensemble.members if member is not leader)
+        async with (
+            coord.connect(leader.connect_string, timeout=30) as zk,
+            coord.connect(follower.connect_string, timeout=30) as behind,
+            brokers(zk, 1, 2),
+            trio.open_nursery() as nursery,
+            lagging(follower),
+        ):
+            await Topics(zk).create("orders", {0: [1]})
+            await Topics(zk).reassign({ORDERS: [2]})
+            nursery.start_soon(check, Topics(behind))
+            await trio.sleep(0.2)  # the duration of the lag

@@ -46,7 +46,7 @@ class BrokerProcess:
         async with coord.connect(self._server, timeout=self._session_seconds) as self._zk:
             registry = BrokerRegistry(self._zk)
             async with registry.register(info) as registration, trio.open_nursery() as nursery:
-                broker = LogBroker(self._zk, registration, send)
+                broker = LogBroker(self._zk, registration, send, logs={})
                 nursery.start_soon(broker.run)
                 nursery.start_soon(trio.serve_listeners, partial(answer, broker.handle), listeners)
                 nursery.start_soon(registry.run_controller, self._id, self._control)

@@ -4,12 +4,13 @@ A producer appends a message to the partition's leader. The leader sends it to t
 it once all in-sync replicas (ISR) have it. The controller elects only in-sync replicas, so the next leader
 has every acknowledged message.
 
-To stay small, a new leader sends its whole log instead of finding the common prefix, and no log is deleted.
+A log is deleted only when the controller has recorded its removal, and never because a view lacks it. To stay
+small, a new leader sends its whole log instead of finding the common prefix.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
@@ -18,7 +19,7 @@ import trio
 from trio_util import AsyncValue
 
 import coord
-from coord.recipes import BrokerRegistry, PartitionGrant, Registration, TopicPartition
+from coord.recipes import BrokerRegistry, PartitionGrant, Registration, ReplicaRemoval, TopicPartition
 
 from ._cluster_client import (
     REQUEST_SECONDS,
@@ -38,6 +39,8 @@ LAG_SECONDS: Final = 4.0
 class Log:
     """One replica of a partition. Its messages are a prefix of those of the leader in `leader_epoch`."""
 
+    topic_id: str | None
+    partition: TopicPartition
     leader_epoch: int = -1
     messages: list[str] = field(default_factory=list)
 
@@ -45,22 +48,40 @@ class Log:
 class LogBroker:
     """A registered broker. Pass each request from the network to `handle`; `send` sends its own requests."""
 
-    def __init__(self, zk: coord.Client, me: Registration, send: Send) -> None:
+    def __init__(self, zk: coord.Client, me: Registration, send: Send, logs: dict[str, Log]) -> None:
+        """`logs` stands for the broker's disk."""
         self._registry = BrokerRegistry(zk)
         self._me = me
         self._cluster = ClusterClient(zk, send)
-        self._logs: dict[str, Log] = {}
+        self._logs = logs
         self._leaders: dict[str, Leader] = {}
+        self._recent_removals = deque[ReplicaRemoval](maxlen=100)
 
     async def run(self) -> None:
         """Lead the partitions that the controller gives to this broker, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._cluster.follow)
+            nursery.start_soon(self._registry.run_cleanup, self._me, self._discard, self._stored)
             await self._registry.run_leader(self._me, self._lead)
 
+    async def _discard(self, removal: ReplicaRemoval) -> None:
+        self._recent_removals.append(removal)
+        for name, log in list(self._logs.items()):
+            if removal.covers(log.topic_id, log.partition, log.leader_epoch):
+                del self._logs[name]
+
+    async def _stored(self) -> list[tuple[str | None, TopicPartition]]:
+        return [(log.topic_id, log.partition) for log in self._logs.values()]
+
+    def _is_removed(self, topic_id: str | None, partition: TopicPartition, leader_epoch: int) -> bool:
+        """Whether a late request or grant would bring back a log that was discarded."""
+        return any(removal.covers(topic_id, partition, leader_epoch) for removal in self._recent_removals)
+
     async def _lead(self, partition: TopicPartition, grant: PartitionGrant) -> None:
+        if self._is_removed(grant.topic_id, partition, grant.leader_epoch):
+            return
         name = log_name(grant.topic_id, partition)
-        log = self._logs.setdefault(name, Log())
+        log = self._logs.setdefault(name, Log(grant.topic_id, partition))
         if log.leader_epoch > grant.leader_epoch:
             return  # the next leader has already contacted this broker
         log.leader_epoch = grant.leader_epoch  # from now on, `_copy` rejects earlier leaders
@@ -75,19 +96,31 @@ class LogBroker:
         match request:
             case {"type": "append", "log": name, "message": message} if name in self._leaders:
                 return {"offset": await self._leaders[name].append(message)}
-            case {"type": "copy", "log": name, "leader_epoch": epoch, "start": start, "messages": messages}:
-                return {"length": self._copy(name, epoch, start, messages), "broker_epoch": self._me.epoch}
+            case {"type": "copy", "leader_epoch": epoch, "start": start, "messages": messages}:
+                partition = TopicPartition(*request["partition"])
+                length = self._copy(request["topic_id"], partition, epoch, start, messages)
+                return {"length": length, "broker_epoch": self._me.epoch}
             case {"type": "read", "log": name}:
-                return {"messages": list(self._logs.get(name, Log()).messages)}
+                return {"messages": list(self._logs[name].messages) if name in self._logs else []}
         raise RequestFailed(f"broker {self._me.id} does not lead this partition")
 
-    def _copy(self, name: str, leader_epoch: int, start: int, messages: list[str]) -> int:
+    def _copy(
+        self,
+        topic_id: str | None,
+        partition: TopicPartition,
+        leader_epoch: int,
+        start: int,
+        messages: list[str],
+    ) -> int:
         """As a follower, store the leader's messages from the offset `start`, and return the log's length."""
-        log = self._logs.get(name, Log())
+        if self._is_removed(topic_id, partition, leader_epoch):
+            raise RequestFailed(f"{partition} was removed from broker {self._me.id}")
+        name = log_name(topic_id, partition)
+        log = self._logs.get(name, Log(topic_id, partition))
         if leader_epoch < log.leader_epoch:
             raise RequestFailed(f"leader epoch {leader_epoch} has ended")
         if leader_epoch > log.leader_epoch:
-            log = self._logs[name] = Log(leader_epoch)
+            log = self._logs[name] = Log(topic_id, partition, leader_epoch)
         if start <= len(log.messages):
             log.messages += messages[len(log.messages) - start :]
         return len(log.messages)
@@ -131,13 +164,20 @@ class Leader:
         started = {self._id}
         async with trio.open_nursery() as nursery:
             while True:
-                for follower in {
-                    *self._grant.initial_isr,
-                    *self._cluster.replicas(self._grant.partition),
-                } - started:
+                for follower in {*self._grant.initial_isr, *self._replicas()} - started:
                     started.add(follower)
                     nursery.start_soon(self._replicate, follower)
                 await self._cluster.view.wait_transition()
+
+    def _replicas(self) -> tuple[int, ...]:
+        """The replicas according to the latest view, unless that is from another epoch. An earlier view may
+        list a broker that has been removed."""
+        view, grant = self._cluster.view.value, self._grant
+        if (state := view.states.get(grant.partition)) is None:
+            return ()
+        record = view.topics[grant.partition.topic]
+        is_current = (record.topic_id, state.leader_epoch) == (grant.topic_id, grant.leader_epoch)
+        return record.replicas[grant.partition.partition] if is_current else ()
 
     async def _replicate(self, follower: int) -> None:
         while True:
@@ -158,7 +198,8 @@ class Leader:
         start = self._copied[follower]
         request = {
             "type": "copy",
-            "log": log_name(self._grant.topic_id, self._grant.partition),
+            "topic_id": self._grant.topic_id,
+            "partition": self._grant.partition,
             "leader_epoch": self._grant.leader_epoch,
             "start": start,
         }

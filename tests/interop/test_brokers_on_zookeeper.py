@@ -90,3 +90,20 @@ async def test_changes_during_an_outage_are_seen(hosts: str, zk: Client, expire:
         await until_shown(views, TopicPartition("during", 0), 1)
         await Topics(zk).create("after", {0: [1]})
         await until_shown(views, TopicPartition("after", 0), 1)
+
+
+@pytest.mark.parametrize("deleted", ["/partitions/0/state", "/partitions/0", "/partitions"])
+async def test_a_lost_state_is_told_from_a_new_one(zk: Client, deleted: str) -> None:
+    topics = Topics(zk)
+    async with broker(zk, 1):
+        async with controlled(zk):
+            await topics.create("orders", {0: [1]})
+            await until_led(topics, 1)
+        await topics.add_partitions("orders", {1: [1]})
+        assert (await topics.view()).damaged_states == {}
+        async with controlled(zk):
+            await until_led(topics, 1, TopicPartition("orders", 1))
+            await zk.delete_recursive(f"/brokers/topics/orders{deleted}")
+            await topics.add_partitions("orders", {2: [1]})
+            await until_led(topics, 1, TopicPartition("orders", 2))
+        assert ORDERS in (await topics.view()).damaged_states

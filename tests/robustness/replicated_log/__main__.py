@@ -7,6 +7,7 @@ Synopsis::
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --seeds 100
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --first 7 --seeds 1 --trace
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --bug no-broker-epoch
+    PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --metadata
 """
 
 from __future__ import annotations
@@ -17,8 +18,9 @@ import sys
 from collections import Counter
 
 from demos._runner import CheckFailed
+from tests.robustness.replicated_log.metadata_model import MetadataRun
 from tests.robustness.replicated_log.model import ModelRun, Program
-from tests.robustness.replicated_log.planted_bugs import BUGS, program_with
+from tests.robustness.replicated_log.planted_bugs import BUGS, CLEANUP_BUGS, program_with
 
 
 def main() -> int:
@@ -27,7 +29,8 @@ def main() -> int:
     )
     parser.add_argument("--seeds", type=int, default=100, help="the number of seeds (default 100)")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default 0)")
-    parser.add_argument("--bug", choices=BUGS, help="plant this bug in the brokers")
+    parser.add_argument("--bug", choices=BUGS | CLEANUP_BUGS, help="plant this bug in the brokers")
+    parser.add_argument("--metadata", action="store_true", help="lose, restore and damage the metadata")
     parser.add_argument("--trace", action="store_true", help="print the faults and the recipes' log")
     options = parser.parse_args()
     logging.getLogger().addHandler(
@@ -35,9 +38,10 @@ def main() -> int:
     )
     logging.getLogger("recipes").setLevel(logging.INFO)
     program = program_with(options.bug) if options.bug else Program()
+    run_class = MetadataRun if options.metadata else ModelRun
     counts = Counter()
     for seed in range(options.first, options.first + options.seeds):
-        run = ModelRun(seed, program, print) if options.trace else ModelRun(seed, program)
+        run = run_class(seed, program, print) if options.trace else run_class(seed, program)
         try:
             run.run()
         except CheckFailed as failure:

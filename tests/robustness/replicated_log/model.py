@@ -155,7 +155,7 @@ class Cluster:
         registry = BrokerRegistry(zk)
         info = BrokerInfo(process.id, [("PLAINTEXT", "broker", process.id)])
         async with registry.register(info) as process.me, trio.open_nursery() as process.handlers:
-            process.broker = self._program.broker(zk, process.me, partial(self.send, process))
+            process.broker = self._program.broker(zk, process.me, partial(self.send, process), {})
             process.handlers.start_soon(registry.run_controller, process.id, partial(self._control, zk))
             await process.broker.run()
 
@@ -190,6 +190,8 @@ class Cluster:
     async def _deliver(self, sender: Process | None, receiver: Process, request: Json, replies) -> None:
         await self._travel(sender, receiver)
         try:
+            if receiver.broker is None:
+                raise RequestFailed("the connection was closed")
             replies.send_nowait(await receiver.broker.handle(request))
         except RequestFailed as error:
             replies.send_nowait(error)
@@ -313,8 +315,7 @@ class Cluster:
 
     async def _delay_report(self, follower: Process, request: Json) -> None:
         """Sometimes restart a follower while its report that it has caught up is on the way."""
-        partition = next(partition for partition in PARTITIONS if request["log"].startswith(str(partition)))
-        if follower.id not in self.state(partition).isr:
+        if follower.id not in self.state(TopicPartition(*request["partition"])).isr:
             await self._restart_by_chance("restarts during a report", follower)
 
     async def delay_state_write(self, writer: Process, leader: int) -> None:
@@ -332,6 +333,8 @@ class Cluster:
 
 class ModelRun:
     """One seed. `trace` gets a line for each fault."""
+
+    cluster_class = Cluster
 
     def __init__(
         self, seed: int, program: Program, trace: Callable[[str], object] = lambda line: None
@@ -361,7 +364,7 @@ class ModelRun:
             coord.connect(server.connect_string, timeout=20) as zk,
             trio.open_nursery() as nursery,
         ):
-            cluster = Cluster(server, nursery, self, Random(self._seed), self._program)
+            cluster = self.cluster_class(server, nursery, self, Random(self._seed), self._program)
             proxy = SlowProxy(cluster, cluster.slow_producer, nursery)
             await proxy.start()
             async with coord.connect(proxy.hosts, timeout=20) as slow_zk:

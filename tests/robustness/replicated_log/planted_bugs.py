@@ -24,9 +24,19 @@ BUGS: Final = {
 }
 """For each bug: a module, a text that occurs once in its source, and the replacement."""
 
+CLEANUP_BUGS: Final = {
+    "no-discard": (_log, "del self._logs[name]", "pass"),
+    "discard-whole-topic": (
+        _log,
+        "removal.covers(log.topic_id, log.partition, log.leader_epoch)",
+        "removal.topic_id == log.topic_id",
+    ),
+}
+"""Like `BUGS`, for the model with faults in the metadata."""
+
 
 def program_with(bug: str) -> model.Program:
-    original, old, new = BUGS[bug]
+    original, old, new = (BUGS | CLEANUP_BUGS)[bug]
     source = inspect.getsource(original)
     assert source.count(old) == 1, f"{original.__name__} must contain {old!r} once"
     changed = ModuleType(f"{original.__name__}_with_bug")

@@ -14,11 +14,12 @@ from pathlib import Path
 import pytest
 
 from tests.robustness.replicated_log.model import Program
-from tests.robustness.replicated_log.planted_bugs import BUGS, program_with
+from tests.robustness.replicated_log.planted_bugs import BUGS, CLEANUP_BUGS, program_with
 from tests.support.extent import extent, nightly_only
 
 ROOT = Path(__file__).parents[3]
 FAULTS = ("kills", "quick restarts", "pauses", "controller changes", "reassignments", "outdated views")
+METADATA_FAULTS = ("empty servers", "restores", "damaged records", "lost states", "drained brokers")
 REGISTRY_BUGS = ("no-broker-epoch", "no-caught-up")
 
 
@@ -46,6 +47,22 @@ def test_a_planted_bug_loses_a_message(bug):
     assert run.returncode == 1
 
 
-@pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 2 * extent(2), 2))
+def test_faults_in_the_metadata_discard_the_right_replicas(first):
+    run = run_model("--metadata", f"--first={first}", "--seeds=2")
+    assert run.returncode == 0, run.stdout + run.stderr
+    counts = {what: int(count) for count, what in re.findall(r"(\d+) ([a-z ]+)", run.stdout)}
+    assert counts.keys() >= {"checked messages", "discarded replicas", *METADATA_FAULTS}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("bug", "finding"), [("no-discard", "kept"), ("discard-whole-topic", "discarded")])
+def test_a_planted_bug_in_the_cleanup_is_found(bug, finding):
+    run = run_model("--metadata", f"--bug={bug}", "--seeds=10")
+    assert re.match(rf"seed \d+: broker \d has {finding} ", run.stdout), run.stdout + run.stderr
+
+
+@pytest.mark.parametrize("bug", BUGS | CLEANUP_BUGS)
 def test_a_planted_bug_still_matches_the_source(bug):
     assert program_with(bug) != Program()

@@ -1,4 +1,4 @@
-"""Damaged records are reported, and one topic's trouble does not affect the other topics."""
+"""Damaged records are reported, and one topic's errors do not affect the other topics."""
 
 from __future__ import annotations
 
@@ -263,6 +263,24 @@ async def test_a_delayed_request_does_not_move_a_recreated_topic(hosts, zk):
             proxy.let_pass()
         await until_gone(zk, REASSIGN_PARTITIONS)
         assert await topics.assignments() == {ORDERS: (1, 2)}
+
+
+async def test_a_deletion_whose_reply_was_lost_spares_a_recreated_topic(hosts, zk):
+    async with (
+        controlled(zk) as topics,
+        open_proxy(hosts) as proxy,
+        coord.connect(proxy.hosts, timeout=30) as far,
+    ):
+        await topics.create("orders", {0: [1]})
+        await trio.sleep(1)
+        proxy.swallow_reply(Op.MULTI, then_closed=True)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(Topics(far).delete, "orders")
+            await until_gone(zk, RECORD)
+            await topics.create("orders", {0: [2]})
+            proxy.reopen()
+        await trio.sleep(1)
+        assert await topics.assignments() == {ORDERS: (2,)}
 
 
 async def test_a_request_that_is_older_than_its_topic_is_dropped(zk):

@@ -20,6 +20,7 @@ from coord.recipes.kafka.records import CONTROLLER, decode_controller
 from demos._kafka import HOST, SESSION_SECONDS, VERSION, KafkaCluster, fetch_kafka
 from demos._maven import JarsMissing
 from tests.interop.systems import kafka_registry
+from tests.interop.systems.kafka_operations import REASSIGN, Operator
 from tests.interop.systems.kafka_registry import TOPICS, create_topic
 from tests.interop.systems.trial import Missing, Program, Trial, until
 from tests.support.servers import free_port
@@ -31,7 +32,6 @@ MESSAGES = 1000
 """How many messages are acknowledged before, between and after the faults."""
 CONFIGS = "kafka.admin.ConfigCommand"
 ACLS = "kafka.admin.AclCommand"
-REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
 LOGIN = """\
 security.protocol=SASL_PLAINTEXT
 sasl.mechanism=SCRAM-SHA-256
@@ -67,6 +67,8 @@ async def run(trial: Trial) -> None:
 
         await until(all_there, "all brokers are registered")
         trial.proven(f"{len(RACKS)} brokers register, and elect a controller")
+        operator = Operator(trial, kafka, zk, CHROOT)
+        await operator.drain_and_fill()
         await _allow_shop(trial, kafka)
         shop = Shop(trial, kafka, ",".join(f"{HOST}:{port}" for port in logins.values()))
         await shop.open()
@@ -76,6 +78,7 @@ async def run(trial: Trial) -> None:
         await until(all_there, "the killed broker is back")
         await _configure(trial, kafka)
         await kafka_registry.run(trial, kafka, zk, CHROOT)
+        await operator.meet_refusals()
 
 
 def _security(port: int, login_port: int) -> Mapping[str, str]:

@@ -3,8 +3,8 @@
 - A reader waits only for the nearest writer ahead of it, so readers that wait for the same writer start
   together. A writer waits for its nearest predecessor of either kind.
 - A task that holds the read lock gets it again without waiting, because a writer in between would wait for
-  the task itself. The nested block has its own znode with the outer block's sequence number. Either znode
-  excludes writers, so the blocks can end, or lose their grants, in any order.
+  the task itself. The nested block has its own znode, which gets the outer block's sequence number if a
+  writer waits. Either znode excludes writers, so the blocks can end, or lose their grants, in any order.
 - `downgrade` turns a writer into a reader without admitting another writer. One transaction replaces the
   writer's znode by a reader's znode with the same sequence number.
 - A reader cannot upgrade, because two that tried would deadlock. A task that tries without a time limit gets
@@ -25,10 +25,12 @@ Synopsis::
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from math import inf
 from typing import Any, Final
 from uuid import uuid4
+
+import trio
 
 from coord import ACL, Client, Loss, NoAuth, NodeExists, NoNode, SessionExpired
 from coord.internal.proxy_markers import returns_grant
@@ -57,6 +59,9 @@ class ReadLock(Lock):
     async def _join_enclosing(self, claim: Claim, data: bytes) -> OwnZnode | None:
         # A lost grant counts, too: writers wait for its znode for as long as that exists.
         grants = [outer.grant for outer in claim.enclosing if outer.kind is Kind.READ and outer.grant]
+        if grants:
+            with suppress(trio.WouldBlock):  # without a waiting writer, the order of arrival can be kept
+                return await self._queue.reach_front(data, wait=False)
         for grant in reversed(grants):
             if (znode := await self._create_beside(grant, data)) is not None:
                 return znode
@@ -102,7 +107,8 @@ class ReadWriteLock:
     (InterProcessReadWriteLock).
 
     A task that holds `read` can enter it again, also through another object, without waiting for writers.
-    The nested grant has the same token. Writers are excluded until the last of the blocks has ended.
+    A nested grant that passes a writer has the outer grant's token. Writers are excluded until the last of
+    the blocks has ended.
     """
 
     def __init__(

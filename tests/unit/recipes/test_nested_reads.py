@@ -84,6 +84,13 @@ async def test_a_nested_read_passes_a_waiting_writer(hosts, zk, layout, through)
     assert await zk.children(PATH, linearizable=True) == []
 
 
+async def test_a_nested_read_keeps_the_order_of_arrival_if_no_writer_waits(zk):
+    lock = ReadWriteLock(zk, PATH)
+    async with lock.read.acquire(data=b"outer") as outer, lock.read.acquire(data=b"inner") as inner:
+        assert outer.token < inner.token
+        assert [contender.data for contender in await lock.contenders()] == [b"outer", b"inner"]
+
+
 async def test_the_clients_may_have_different_chroots(hosts, zk):
     async with coord.connect(hosts + PATH) as below, open_writer(hosts) as writer:
         async with ReadWriteLock(zk, PATH).read:
@@ -190,29 +197,31 @@ async def test_a_lost_connection_leaves_no_znode(hosts, zk, fault):
 async def test_a_nested_read_times_out_at_a_silent_server(hosts, zk):
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as reader:
         lock = ReadWriteLock(reader, PATH)
-        async with lock.read:
+        async with open_writer(hosts) as writer, lock.read:
+            await writer.queue()
             proxy.hold(Op.MULTI)
             with pytest.raises(trio.TooSlowError, match="does not answer"):
                 async with lock.read.acquire(timeout=0.2):
                     pytest.fail("entered")
             proxy.let_pass()
             await reader.janitor.idle()
-            assert len(await lock.contenders()) == 1
+            assert len(await lock.contenders()) == 2
 
 
-async def test_a_nested_read_that_is_cancelled_at_any_step_leaves_no_znode(zk):
+async def test_a_nested_read_that_is_cancelled_at_any_step_leaves_no_znode(hosts, zk):
     lock = ReadWriteLock(zk, PATH)
 
     async def read():
         async with lock.read as grant:
             await grant.verify()
 
-    async def only_the_outer_znode_stays():
+    async def only_the_outer_reader_and_the_writer_stay():
         await zk.janitor.idle()
-        assert len(await zk.children(PATH)) == 1
+        assert len(await zk.children(PATH)) == 2
 
-    async with lock.read:
-        assert await cancel_everywhere(read, only_the_outer_znode_stays) > 8
+    async with open_writer(hosts) as writer, lock.read:
+        await writer.queue()
+        assert await cancel_everywhere(read, only_the_outer_reader_and_the_writer_stay) > 8
 
 
 async def test_a_nested_parallel_turn_does_not_pass_the_worker_that_runs_it(zk):

@@ -275,7 +275,10 @@ class HostProvider:
             return [Address(host, host.name)]
         if host.port == SRV_PORT:
             return await self._resolve_all(await _look_up_srv(host.name))
-        entries = await trio.socket.getaddrinfo(host.name, host.port, type=socket.SOCK_STREAM)
+        try:
+            entries = await trio.socket.getaddrinfo(host.name, host.port, type=socket.SOCK_STREAM)
+        except RuntimeError as error:  # trio could not start the thread for the lookup
+            raise OSError(str(error)) from error
         ips = list(dict.fromkeys(str(entry[4][0]) for entry in entries))
         self._random.shuffle(ips)
         return [Address(host, ip) for ip in ips]

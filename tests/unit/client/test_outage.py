@@ -103,6 +103,16 @@ async def test_a_name_that_cannot_be_resolved_is_skipped() -> None:
     assert "unknown" in resolver.asked
 
 
+async def test_a_lookup_for_which_no_thread_starts_has_only_failed() -> None:
+    class WithoutThreads(Resolver):
+        async def getaddrinfo(self, host: Any, *_: object) -> Any:
+            raise RuntimeError("can't start new thread")
+
+    WithoutThreads()
+    known = Host("127.0.0.1", 2181)
+    assert {a.host for a in await take(HostProvider([*hosts("name"), known], Random(1)), 2)} == {known}
+
+
 @pytest.mark.slow
 async def test_a_client_warns_that_no_server_can_be_reached_and_why(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock

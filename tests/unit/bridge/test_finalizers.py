@@ -189,6 +189,16 @@ def test_a_thread_acquires_anew_after_its_abandoned_block_was_finalized(zk, reen
         assert grant.token > abandoned.token
 
 
+def test_an_event_loop_acquires_anew_after_its_abandoned_block_was_finalized(zk):
+    async def main():
+        abandoned = abandon(hold(blocking.Lock(zk, "/lock")))
+        gc.collect(0)
+        with blocking.Lock(zk, "/lock") as grant:
+            assert grant.token > abandoned.token
+
+    asyncio.run(main())
+
+
 def test_nested_blocks_end_from_the_inside_out(world, zk):
     with ExitStack() as stack:
         client = stack.enter_context(blocking.connect(world.hosts))

@@ -114,6 +114,12 @@ async def leave(zk, duration):
         await times_out(registry.leave(me, timeout=duration))
 
 
+async def without_leaders(zk, duration):
+    topics = recipes.Topics(zk)
+    await topics.create("orders", assignment={0: [1]})
+    await times_out(topics.wait_for_leaders("orders", timeout=duration))
+
+
 def lock(zk, **options):
     return recipes.Lock(zk, "/p", **options)
 
@@ -177,6 +183,12 @@ DURATIONS = {
         recipes.Queue(zk, "/p").take(timeout=1),
     ),
     "BrokerRegistry.leave(timeout)": leave,
+    "TopicOperations.execute_plan(timeout)": lambda zk, d: recipes.Topics(zk).execute_plan([], timeout=d),
+    "TopicOperations.wait_for_leaders(timeout)": without_leaders,
+    "TopicOperations.wait_for_moves(timeout)": lambda zk, d: recipes.Topics(zk).wait_for_moves(timeout=d),
+    "TopicOperations.wait_for_deletion(timeout)": lambda zk, d: recipes.Topics(zk).wait_for_deletion(
+        "orders", timeout=d
+    ),
     "OnceExecutor(remember)": lambda zk, d: OnceExecutor("/p", zk.hosts, remember=d),
     "OnceExecutor(time_limit)": lambda zk, d: OnceExecutor("/p", zk.hosts, time_limit=d),
     "lifespan(startup_wait)": lambda zk, d: lifespan(zk.hosts, startup_wait=d),

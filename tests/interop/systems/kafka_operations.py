@@ -68,15 +68,17 @@ class Operator:
             return report.waiting_for == f"broker {IDLE} to catch up"
 
         async with self.registry.register(BrokerInfo(IDLE, [("PLAINTEXT", HOST, free_port())], "d")):
-            await self.command(f"move {FIRST} {leader},{IDLE}")
+            # The `--cancel` of Kafka 3.9.1 overlooks a move that only adds replicas.
+            await self.command(f"move {FIRST} {IDLE}")
             await until(is_stuck, "the move waits for the broker that copies nothing")
             await self.assert_refused(f"cancel {FIRST}", "Kafka's controller ignores changes")
             await self.assert_refused("extend operated --partitions 2", "during its reassignment")
         file = self.trial.directory / "cancel.json"
-        file.write_bytes(encode_reassignment({FIRST: [leader, IDLE]}))
-        await self.kafka.tool(
+        file.write_bytes(encode_reassignment({FIRST: [IDLE]}))
+        output = await self.kafka.tool(
             REASSIGN, "--cancel", "--preserve-throttles", "--reassignment-json-file", str(file)
         )
+        assert "Successfully cancelled" in output, output
         await self.command(f"wait --moves {FIRST}")
         self.trial.proven(
             "`coord topics` shows a stuck move, and refuses what Kafka's controller would ignore"

@@ -56,6 +56,10 @@ class SessionHandle(_IdAndPassword):
         handle.timeout = timeout
         return handle
 
+    def __repr__(self) -> str:
+        """Omit the password, because a repr ends up in logs and tracebacks."""
+        return f"SessionHandle(id={self.id:#x}, password=<hidden>)"
+
 
 class Call:
     """A request and its result. A `finished` call has an `error`, or else a `reply` and its `zxid`.

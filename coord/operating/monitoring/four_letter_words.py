@@ -8,6 +8,7 @@ counters), `stmk` (trace mask) and `ydld` (transfer the leadership) change anyth
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from coord.replica.clients.connection import Connection
 
 _NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests\n"
+_CONTROL_CHARACTERS: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
 def respond_to(word: str, view: ServerView) -> str:
@@ -107,9 +109,9 @@ def _conf(view: ServerView) -> str:
     lines = [
         f"clientPort={config.client_port}",
         f"secureClientPort={config.secure_client_port}",
-        f"dataDir={config.data_dir or ''}",
+        f"dataDir={_escaped(str(config.data_dir or ''))}",
         f"dataDirSize={data_bytes}",
-        f"dataLogDir={config.log_dir or ''}",
+        f"dataLogDir={_escaped(str(config.log_dir or ''))}",
         f"dataLogSize={log_bytes}",
         f"tickTime={config.tick_time_ms}",
         f"maxClientCnxns={config.max_client_cnxns}",
@@ -215,7 +217,7 @@ def _session_sets(expiries: Iterable[tuple[int, int]]) -> str:
 
 def _dump(view: ServerView) -> str:
     ephemerals = "".join(
-        f"{in_hex(owner)}:\n" + "".join(f"\t{path}\n" for path in paths)
+        f"{in_hex(owner)}:\n" + "".join(f"\t{_escaped(path)}\n" for path in paths)
         for owner, paths in view.ephemerals.items()
         if paths
     )
@@ -240,12 +242,12 @@ def _wchc(view: ServerView) -> str:
     by_session: dict[int, list[str]] = {}
     for path, ids in view.watched_paths.items():
         for session_id in ids:
-            by_session.setdefault(session_id, []).append(path)
+            by_session.setdefault(session_id, []).append(_escaped(path))
     return _grouped({in_hex(id_): paths for id_, paths in by_session.items()})
 
 
 def _wchp(view: ServerView) -> str:
-    return _grouped({path: map(in_hex, ids) for path, ids in view.watched_paths.items()})
+    return _grouped({_escaped(path): map(in_hex, ids) for path, ids in view.watched_paths.items()})
 
 
 def _crst(view: ServerView) -> str:
@@ -263,6 +265,12 @@ def _grouped(groups: Mapping[str, Collection[str] | map[str]]) -> str:
     return (
         "".join(f"{key}\n" + "".join(f"\t{item}\n" for item in items) for key, items in groups.items()) + "\n"
     )
+
+
+def _escaped(path: str) -> str:
+    """Write control characters as ``\\u000a``. A client can watch a path that is not valid, and could thus
+    forge lines or send commands to the reader's terminal."""
+    return _CONTROL_CHARACTERS.sub(lambda control: f"\\u{ord(control[0]):04x}", path)
 
 
 def _address(connection: Connection) -> str:

@@ -180,6 +180,13 @@ def test_watches_are_listed_by_session_and_by_path() -> None:
     )
 
 
+@pytest.mark.parametrize("word", ["wchp", "wchc", "dump"])
+def test_control_characters_in_a_path_are_escaped(word: str) -> None:
+    path = "/a\n\t0x1\x1b[2J\x85\u2028\\é"
+    text = respond_to(word, FakeView(watched_paths={path: [SESSION]}, ephemerals={SESSION: [path]}))
+    assert r"/a\u000a\u00090x1\u001b[2J\u0085\u2028\é" in text.split()
+
+
 def test_ruok_hash_dirs_and_envi_have_their_formats() -> None:
     assert respond_to("ruok", FakeView()) == "imok"
     assert respond_to("hash", FakeView()) == "100000005: 1234\n200000001: 99\n"

@@ -29,6 +29,7 @@ from coord.tools.lock_status import (
 )
 from coord.tools.subtrees.search_walk import SearchWalk
 from coord.tools.subtrees.walk import for_each
+from coord.wire.paths import ancestors_of
 
 SAMPLE_SIZE: Final = 200
 GUID_LENGTH: Final = 32
@@ -42,12 +43,14 @@ _IDLE_QUEUE: Final = re.compile(r"(?P<queue>.*[^/.]|/)-waiting-[0-9]")
 class LockSearch:
     """Finds the locks at and below `root`, in the order of a `SearchWalk`.
 
-    A lock without contenders is an empty znode, and is not found. Neither is a lock that may not be read.
+    A lock without contenders is an empty znode, and is not found. Neither is a lock that may not be read,
+    but see `hidden`.
     """
 
     def __init__(self, zk: Client, root: str, *, depth_first: bool = False) -> None:
         self._zk = zk
         self._walk = SearchWalk(zk, root, depth_first=depth_first)
+        self._unreadable_locks: list[str] = []
 
     @property
     def is_done(self) -> bool:
@@ -58,12 +61,20 @@ class LockSearch:
         """The number of znodes found so far."""
         return self._walk.seen
 
+    @property
+    def hidden(self) -> list[str]:
+        """The locks and other znodes so far that ACLs keep from this client, without their descendants."""
+        hidden = {*self._walk.hidden, *self._unreadable_locks}
+        return sorted(path for path in hidden if hidden.isdisjoint(ancestors_of(path)))
+
     async def next_batch(self) -> list[LockStatus]:
         """Search the next batch of znodes, and return the locks among them."""
         candidates = [path for path, names in await self._walk.next_batch() if _may_be_lock(path, names)]
         locks: list[LockStatus] = []
-        for status in await for_each(candidates, lambda path: read_lock_status(self._zk, path)):
+        statuses = await for_each(candidates, lambda path: read_lock_status(self._zk, path))
+        for path, status in zip(candidates, statuses, strict=True):
             if isinstance(status, NoAuth):
+                self._unreadable_locks.append(path)
                 continue
             if isinstance(status, CoordError):
                 raise status

@@ -145,6 +145,8 @@ class LockStatus:
     """Whether the text starts with the time, as it does with ``--watch``."""
     below: tuple[LockStatus, ...] | None = None
     """The locks below `path`, or None if they were not searched."""
+    hidden: tuple[str, ...] = ()
+    """The paths below `path` that the search was not allowed to read."""
 
     @property
     def holders(self) -> list[ContenderStatus]:
@@ -166,10 +168,12 @@ class LockStatus:
 
     def json(self) -> dict[str, Any]:
         below = {} if self.below is None else {"below": [lock.json() for lock in self.below]}
+        hidden = {"hidden": list(self.hidden)} if self.hidden else {}
         return {
             "path": self.path,
             "time_ms": self.now_ms,
             "holders": [contender.json() for contender in self.contenders if contender.holds],
             "waiting": [contender.json() for contender in self.contenders if not contender.holds],
             **below,
+            **hidden,
         }

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from coord import Client, CoordError, GetChildren
+from coord import Client, CoordError, GetChildren, NoAuth
 from coord.client.compound_operations import read_many
 from coord.tools.formats import sort_names
 from coord.tools.subtrees.walk import next_list_count
@@ -36,6 +36,8 @@ class SearchWalk:
         self._count_requests = 0
         self.seen = 1
         """The number of znodes found so far."""
+        self.hidden: list[str] = []
+        """The znodes so far whose children this client may not list."""
 
     @property
     def is_done(self) -> bool:
@@ -46,6 +48,7 @@ class SearchWalk:
         count = min(self._batch_size, len(self._queue))
         paths = [self._queue.popleft() for _ in range(count)]
         replies = await read_many(self._zk, [GetChildren(path) for path in paths], batch=count)
+        self.hidden += [path for path, reply in zip(paths, replies, strict=True) if isinstance(reply, NoAuth)]
         listed = [
             (path, sort_names(names))
             for path, names in zip(paths, replies, strict=True)

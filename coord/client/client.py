@@ -50,6 +50,7 @@ from coord.client.protocol.requests import (
     check_acl,
     check_path,
     check_version,
+    checked_default_acl,
     checked_server_path,
     reconfig_request,
 )
@@ -92,10 +93,11 @@ class Client(Operations, AsyncWithOnly):
         credentials: Sequence[Call] = (),
         patience: float = inf,
         hosts: str = "",
+        default_acl: tuple[ACL, ...] | None = None,
     ) -> None:
         # The names are released. `link` does the I/O, `core` is the protocol state machine, `patience` is
         # `start_timeout`, and `credentials` are the calls that wait for the initial authentication.
-        super().__init__(link, chroot)
+        super().__init__(link, chroot, default_acl)
         self._core = core
         self._credentials = credentials
         self._start_timeout = patience
@@ -115,6 +117,11 @@ class Client(Operations, AsyncWithOnly):
     def chroot(self) -> str:
         """The chroot: all paths are relative to this znode. "" if there is none."""
         return self._chroot.path
+
+    @property
+    def default_acl(self) -> tuple[ACL, ...] | None:
+        """The ACL of the znodes that this client creates without one. None if `connect` was given none."""
+        return self._default_acl
 
     # -- opening and closing --------------------------------------------------------------------------
 
@@ -399,6 +406,7 @@ def connect(
     read_only: bool = False,
     auth: Iterable[tuple[str, bytes | str]] = (),
     sasl: tuple[str, str] | None = None,
+    default_acl: Iterable[ACL] | None = None,
     session: SessionHandle | None = None,
     tls: bool | TlsSettings | ssl.SSLContext | None = None,
     observer: Observer | None = None,
@@ -417,10 +425,8 @@ def connect(
     encrypts the connections: True trusts the system's certificate authorities, and `TlsSettings` can name
     others.
 
-    With `read_only`, the client also accepts a server without a quorum, as long as it finds no other. The
-    state is then CONNECTED_READ_ONLY: reads may be stale, writes and linearizable reads raise `NotReadOnly`,
-    and guards and locks are not granted. When it finds a server with a quorum, the client moves there and
-    watches continue, in a new session. A regular session is never given up for a read-only one.
+    `default_acl` is the ACL of every znode that the client or a recipe creates without an explicit ACL. With
+    `read_only`, the client also accepts a server without a quorum, in the state CONNECTED_READ_ONLY.
 
     Entering the client (``async with connect(…) as zk:``) waits for the first session, for at most
     `start_timeout` seconds; by default there is no limit. While no server can be reached, the logger
@@ -438,4 +444,6 @@ def connect(
     seconds = seconds_of(connect_timeout) or max(1.0, timeout / 6)
     connector = _create_connector(core, addresses, seconds, _stream_opener(tls), observer)
     connector.process_file.enabled = end_with_process
-    return Client(connector, core, Chroot(chroot), calls, start_timeout, hosts)
+    return Client(
+        connector, core, Chroot(chroot), calls, start_timeout, hosts, checked_default_acl(default_acl)
+    )

@@ -182,7 +182,7 @@ async def create_and_list(
         data = as_bytes(data, prefix, "create")
     if expected is Parent.UNKNOWN and data and len(data) > REPEATED_DATA_BYTES_MAX:
         expected = Parent.EXISTS
-    create, multi = _write_calls(paths, data, acl, expected)
+    create, multi = _write_calls(paths, data, client._default_acl if acl is None else acl, expected)
     early_events = _EarlyEvents()
     list_call = _list_call(paths, early_events if with_watch else None)
     await trio.lowlevel.checkpoint_if_cancelled()

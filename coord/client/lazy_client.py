@@ -34,6 +34,7 @@ class LazyClient(Client):
         checked = connect(hosts, **options)  # validates the arguments without connecting
         self.hosts: str = checked.hosts
         self._chroot = checked._chroot
+        self._default_acl = options["default_acl"] = checked.default_acl  # it may be an iterator
         self._running = trio.lowlevel.RunVar[tuple[Client, trio.Event] | None]("client", None)
         """The client of the current trio run, and the event that closes it."""
 

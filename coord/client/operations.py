@@ -160,9 +160,12 @@ ReadResult = tuple[bytes, Stat] | list[str] | CoordError
 class Operations:
     """The methods of `Client` that work on znodes."""
 
-    def __init__(self, connector: Connector, chroot: Chroot) -> None:
+    def __init__(
+        self, connector: Connector, chroot: Chroot, default_acl: tuple[ACL, ...] | None = None
+    ) -> None:
         self._connector = connector
         self._chroot = chroot
+        self._default_acl = default_acl
 
     # -- create ---------------------------------------------------------------------------------------
 
@@ -181,9 +184,10 @@ class Operations:
         """Create a znode, and return its path (with the number that `sequential` appends).
 
         Text is stored as UTF-8, here and in `set`, and is read back as bytes.
-        `acl` defaults to `OPEN_ACL`. An `ephemeral` znode is deleted when the session ends. A `container` is
-        deleted after its last child. A znode with a `ttl` is deleted when it has had no changes and no
-        children for that many seconds. `make_parents` first creates the missing ancestors, with the same ACL.
+        `acl` defaults to the client's `default_acl`, or else to `OPEN_ACL`. An `ephemeral` znode is deleted
+        when the session ends. A `container` is deleted after its last child. A znode with a `ttl` is deleted
+        when it has had no changes and no children for that many seconds. `make_parents` first creates the
+        missing ancestors, with the same ACL.
 
         Raises `NodeExists`, `NoNode` (if the parent does not exist), `NoChildrenForEphemerals`, `NoAuth`,
         `InvalidACL`, `QuotaExceeded` and `BadArguments`. With a `ttl`, it raises `Unimplemented` unless the
@@ -237,7 +241,9 @@ class Operations:
     def _create_call(
         self, path: str, data: bytes | str | None, options: CreateOptions, *, with_stat: bool = False
     ) -> Call:
-        op, request = create_request(self._chroot, path, data, options, with_stat=with_stat)
+        op, request = create_request(
+            self._chroot, path, data, options, default_acl=self._default_acl, with_stat=with_stat
+        )
         return Call(op, request.encode(), path=path, operation="create")
 
     async def _send_create(self, call: Call, acl: Sequence[ACL] | None, *, make_parents: bool) -> bytes:
@@ -274,7 +280,7 @@ class Operations:
             await trio.lowlevel.checkpoint()
             return
         path = self._chroot.to_client_path(server_path)
-        op, request = create_request(Chroot(), server_path, b"", options)
+        op, request = create_request(Chroot(), server_path, b"", options, default_acl=self._default_acl)
         while True:
             try:
                 # A `repeatable` call is sent again after a lost connection.
@@ -525,7 +531,7 @@ class Operations:
     def transaction(self) -> Transaction:
         """Return a transaction, whose changes are applied atomically. Add the changes and then call `commit`,
         or use the transaction with `async with`."""
-        return Transaction(self._connector.request, self._chroot)
+        return Transaction(self._connector.request, self._chroot, self._default_acl)
 
     # -- requests -------------------------------------------------------------------------------------
 

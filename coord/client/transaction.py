@@ -57,9 +57,15 @@ class _Operation(NamedTuple):
 class Transaction(AsyncWithOnly):
     """A transaction, created by `Client.transaction`. Only `commit` sends anything."""
 
-    def __init__(self, ask: Callable[[Call], Awaitable[bytes]], chroot: Chroot) -> None:
+    def __init__(
+        self,
+        ask: Callable[[Call], Awaitable[bytes]],
+        chroot: Chroot,
+        default_acl: Sequence[ACL] | None = None,
+    ) -> None:
         self._request = ask  # sends a call, and returns its reply frame
         self._chroot = chroot
+        self._default_acl = default_acl
         self._operations: list[_Operation] = []
         self._committed = False
         self.results: list[Result] = []
@@ -91,7 +97,9 @@ class Transaction(AsyncWithOnly):
         """Like `Client.create`. The result is the path. `with_stat` asks for the new znode's Stat in `stats`,
         which some versions of Apache ZooKeeper do not send."""
         options = CreateOptions(acl, ephemeral, sequential, container, ttl)
-        op, request = create_request(self._chroot, path, data, options, with_stat=with_stat)
+        op, request = create_request(
+            self._chroot, path, data, options, default_acl=self._default_acl, with_stat=with_stat
+        )
         self._add("create", path, op, request)
 
     def set(self, path: str, data: bytes | str | None, *, version: int = -1) -> None:

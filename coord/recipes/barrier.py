@@ -30,7 +30,11 @@ from coord.recipes.base.timeouts import LongWait
 
 
 class Barrier:
-    """The barrier at `path`; `acl` is for the znode that closes it."""
+    """The barrier at `path`.
+
+    `acl` covers the znode that closes it, but not its ancestors. The parent's ACL decides who may close and
+    open the barrier. The client's `default_acl` covers the ancestors that it creates.
+    """
 
     def __init__(self, zk: Client, path: str, *, acl: Sequence[ACL] | None = None) -> None:
         self._zk = zk

@@ -120,6 +120,8 @@ class _Listing(NamedTuple):
 class _MemberNode(EphemeralNode):
     """A member's znode. If the member has lost an earlier znode, `before` is the listing that preceded it."""
 
+    _enclosing_recipe = "DoubleBarrier"
+
     def __init__(self, barrier: DoubleBarrier, data: bytes, before: _Listing | None = None) -> None:
         suffix = "" if barrier._name is None else f"-{barrier._name}"
         path = f"{barrier._below}{_PREFIX}{uuid4().hex}{suffix}"
@@ -169,6 +171,9 @@ class DoubleBarrier(SharedContextManager[Grant]):
     member's znode. `name` identifies a member across restarts, so that it is counted once: entering under a
     name removes the earlier member with that name. The object can be reused and shared by any number of
     tasks, each of which is a separate member. A task cannot enter it recursively.
+
+    `acl` covers the znodes below `path`, but not `path`, whose ACL decides who may add and remove members.
+    The client's `default_acl` covers both.
     """
 
     def __init__(

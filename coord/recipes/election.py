@@ -93,7 +93,8 @@ class Election:
     """An election at `path`. Observers see `data` while this candidate leads.
 
     The `layout` CURATOR joins the elections of Curator's LeaderSelector, and CURATOR_LATCH those of
-    LeaderLatch. A `preferred` candidate becomes the next leader ahead of ordinary candidates.
+    LeaderLatch. A `preferred` candidate becomes the next leader ahead of ordinary candidates. `acl` covers
+    the candidates' znodes, and `path` if it does not exist yet, but not the ancestors of `path`.
     """
 
     def __init__(

@@ -167,7 +167,7 @@ class Lock(QueuedRecipe):
     """An exclusive lock at `path`, shared with every client that uses the same `layout`.
 
     `data` is stored in this client's znode, where `contenders` and kazoo's method of that name show it. `acl`
-    applies to the contenders' znodes, and to their parent if it does not exist yet.
+    covers the contenders' znodes, and `path` if it does not exist yet, but not the ancestors of `path`.
 
     Contenders of another known layout cause `LayoutConflict`. The lock waits for contenders of an unknown
     layout, but they may not wait for it. With `strict`, they cause `LayoutConflict` as well.

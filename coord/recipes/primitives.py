@@ -27,7 +27,11 @@ class _Node(ephemeral_node.EphemeralNode):
 
 class EphemeralNode:
     """An ephemeral znode that is restored after a session expiry or a deletion, like Curator's
-    PersistentNode. `present.value` is true only while the znode is known to exist."""
+    PersistentNode. `present.value` is true only while the znode is known to exist.
+
+    `acl` covers the znode, but not its ancestors. The parent's ACL decides who may delete the znode. The
+    client's `default_acl` covers the ancestors that it creates.
+    """
 
     def __init__(
         self, zk: Client, path: str, data: bytes | str = b"", *, acl: Sequence[ACL] | None = None
@@ -55,7 +59,10 @@ class EphemeralNode:
 
 
 class ContenderQueue:
-    """A first-come, first-served queue of ephemeral znodes below `path`, named as in a `ReadWriteLock`."""
+    """A first-come, first-served queue of ephemeral znodes below `path`, named as in a `ReadWriteLock`.
+
+    `acl` covers the same znodes as for a `Lock`.
+    """
 
     def __init__(self, zk: Client, path: str, *, acl: Sequence[ACL] | None = None) -> None:
         self.path = path

@@ -104,7 +104,7 @@ class ReadWriteLock:
     """A lock at `path`, shared by many readers or held by one writer.
 
     `read` and `write` are used like a `Lock`. The layout is kazoo's (ReadLock and WriteLock) or Curator's
-    (InterProcessReadWriteLock).
+    (InterProcessReadWriteLock). `acl` covers the same znodes as for a `Lock`.
 
     A task that holds `read` can enter it again, also through another object, without waiting for writers.
     A nested grant that passes a writer has the outer grant's token. Writers are excluded until the last of

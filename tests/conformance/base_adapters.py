@@ -121,7 +121,7 @@ class Adapter:
         return self.options.get("function", self.body)
 
     async def connect(self):
-        async with self.api.connect(self.options["hosts"], timeout=self.options["timeout"]) as zk:
+        async with self.api.connect(**self.pick("hosts", "timeout", "auth", "default_acl")) as zk:
             await self.body(zk)
 
     async def close_client(self):

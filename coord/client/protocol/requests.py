@@ -6,7 +6,7 @@ Sans-I/O.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from coord.errors import BadArguments
@@ -68,7 +68,7 @@ class Chroot:
 
 
 class CreateOptions(NamedTuple):
-    """The options of a create. `acl` None means `OPEN_ACL`."""
+    """The options of a create. `acl` None means the client's default ACL."""
 
     acl: Sequence[ACL] | None = None
     ephemeral: bool = False
@@ -108,15 +108,38 @@ def check_acl(acl: Sequence[ACL], path: str, operation: str) -> None:
             raise BadArguments(why, path=path, operation=operation)
 
 
+def checked_default_acl(acl: Iterable[ACL] | None) -> tuple[ACL, ...] | None:
+    """Return the entries of the option `default_acl`. Raises `TypeError` and `BadArguments`."""
+    if acl is None:
+        return None
+    entries = (acl,) if isinstance(acl, str) else tuple(acl)
+    for entry in entries:
+        if not isinstance(entry, ACL):
+            raise TypeError(
+                f"default_acl must be a list of coord.ACL, such as coord.CREATOR_ACL, but it has an entry of "
+                f"type {type(entry).__name__}"
+            )
+    if not entries:
+        raise BadArguments("default_acl is empty: pass at least one entry, or None", operation="connect")
+    check_acl(entries, "", "connect")
+    return entries
+
+
 def create_request(
-    chroot: Chroot, path: str, data: bytes | str | None, options: CreateOptions, *, with_stat: bool = False
+    chroot: Chroot,
+    path: str,
+    data: bytes | str | None,
+    options: CreateOptions,
+    *,
+    default_acl: Sequence[ACL] | None,
+    with_stat: bool = False,
 ) -> tuple[Op, CreateRequest | CreateTTLRequest]:
     """Return the opcode and record of a create. Raises `BadArguments` for options that exclude each other."""
     check_path(path, "create", sequential=options.sequential)
     _check_options(path, options)
     if data.__class__ is not bytes and data is not None:
         data = as_bytes(data, path, "create")
-    acl = list(OPEN_ACL if options.acl is None else options.acl)
+    acl = list((default_acl or OPEN_ACL) if options.acl is None else options.acl)
     check_acl(acl, path, "create")
     server_path = chroot.to_server_path(path)
     if (ttl := seconds_of(options.ttl)) is not None:

@@ -24,6 +24,7 @@ from typing import Final
 
 from coord import ACL, Client, CoordError, NodeExists, NoNode, Transaction, Unimplemented
 from coord.internal.backoff import count_conflict
+from coord.recipes.base.open_path import warn_if_open
 from coord.wire.paths import ROOT, parent_of
 
 PARENT_ERRORS: Final = (NoNode, NodeExists, Unimplemented)
@@ -34,13 +35,15 @@ class ContainerParent:
     """What the attempts to create one child have revealed about its parent, the znode at `path`.
 
     The parent gets the `acl` of its children, because a parent's ACL decides who may delete them. Its
-    ancestors are persistent and open to everyone.
+    ancestors are persistent, and get the client's default ACL. If the nearest of them is a recipe's own path,
+    `enclosing_recipe` is the name of that recipe's class.
     """
 
-    def __init__(self, zk: Client, path: str, acl: Sequence[ACL] | None) -> None:
+    def __init__(self, zk: Client, path: str, acl: Sequence[ACL] | None, enclosing_recipe: str = "") -> None:
         self._zk = zk
         self._path = path
         self._acl = acl
+        self._enclosing_recipe = enclosing_recipe
         self.is_missing = False
         """Whether the next attempt must create the parent, too."""
 
@@ -66,5 +69,11 @@ class ContainerParent:
             await self._zk.ensure_path(ROOT)
         else:
             if is_about_parent:
-                await self._zk.ensure_path(parent_of(self._path))
+                await self._create_ancestors()
             self.is_missing = True
+
+    async def _create_ancestors(self) -> None:
+        path = parent_of(self._path)
+        if self._enclosing_recipe:
+            warn_if_open(self._zk, self._enclosing_recipe, path, self._acl)
+        await self._zk.ensure_path(path)

@@ -93,6 +93,7 @@ class ContenderQueue:
         *,
         strict: bool = False,
         acl: Sequence[ACL] | None = None,
+        enclosing_recipe: str = "",
         grant_policy: Loss | None = None,
     ) -> None:
         """Pass a `grant_policy` if the znode at the front will back a grant, as that of a lock does. The
@@ -109,6 +110,8 @@ class ContenderQueue:
         self._strict = strict  # whether unrecognized names also raise `LayoutConflict`
         self._acl = acl and tuple(acl)
         self._grant_policy = grant_policy
+        self.enclosing_recipe = enclosing_recipe
+        """The name of the recipe whose own path is the parent of `path`, if there is one."""
 
     async def reach_front(
         self, data: bytes, *, wait: bool = True, long_wait: LongWait | None = None
@@ -250,7 +253,7 @@ class ContenderQueue:
         zk, prefix = self._client, f"{self.path}/{self._layout.prefix(guid, self._kind)}"
         is_for_grant = self._grant_policy is not None
         expected = guess_parent(zk, self._parent) if is_for_grant and is_first_try else Parent.EXISTS
-        parent = ContainerParent(zk, self._parent, self._acl)
+        parent = ContainerParent(zk, self._parent, self._acl, self.enclosing_recipe)
         while True:
             new = None
             try:

@@ -51,6 +51,7 @@ from coord.recipes.base.grant import (
     release_znode,
 )
 from coord.recipes.base.names import checked_path
+from coord.recipes.base.open_path import warn_if_open
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import MemberNameTaken
 from coord.wire.records import in_hex
@@ -81,6 +82,9 @@ class EphemeralNode:
     declares that nobody else uses the path, which saves a read on deletion. `attempt_id` is a unique value in
     the data that distinguishes this znode from those of other tasks in the same session.
     """
+
+    _enclosing_recipe = ""
+    """The name of the recipe whose own path is the znode's parent, if there is one."""
 
     def __init__(
         self,
@@ -143,7 +147,7 @@ class EphemeralNode:
                 try:
                     stat = await self._create_znode()
                 except NoNode:
-                    await self._zk.ensure_path(self._parent)
+                    await self._create_parent()
                     stat = None
                 except NodeExists:
                     stat = await self._resolve_conflict(retry.maybe_applied)
@@ -186,6 +190,11 @@ class EphemeralNode:
     async def _create_znode(self) -> Stat | None:
         """Make one attempt to create the znode. Returning None asks for another attempt."""
         return (await self._zk.create_with_stat(self.path, self.data, acl=self._acl, ephemeral=True))[1]
+
+    async def _create_parent(self) -> None:
+        if self._enclosing_recipe:
+            warn_if_open(self._zk, self._enclosing_recipe, self._parent, self._acl)
+        await self._zk.ensure_path(self._parent)
 
     def _name_taken(self) -> CoordError:
         return MemberNameTaken("another session is a member under this name", path=self.path)

@@ -101,6 +101,9 @@ class Once:
     hundred. `within` (in seconds) applies to unnamed turns: a request this soon after that of the last turn
     refers to the same turn. Choose it a little shorter than the schedule's interval. Other clients can see
     `data` while this worker runs the job.
+
+    `acl` covers the job's lock and the records of named turns, but not `path`, which stores the last turn.
+    The client's `default_acl` covers all of them.
     """
 
     def __init__(
@@ -276,9 +279,11 @@ class Once:
     def _lock(self, key: str) -> Lock:
         layout = replace(KAZOO, head=f"{key}-")
         lock_class = _ParallelLock if self._parallel else Lock
-        return lock_class(
+        lock = lock_class(
             self._zk, self._lock_path, self._data, layout=layout, policy=self._policy, acl=self._acl
         )
+        lock._queue.enclosing_recipe = "Once"
+        return lock
 
     async def _keys_of_holders(self) -> set[str]:
         """Return the keys of the turns for which workers hold the lock."""

@@ -176,7 +176,11 @@ class ServiceMember:
 
 
 class Discovery:
-    """The services below `path`; `acl` is for their znodes."""
+    """The services below `path`.
+
+    `acl` covers the znodes of the services and their instances, but not `path`, whose ACL decides who may add
+    a service. The client's `default_acl` covers all of them.
+    """
 
     def __init__(self, zk: Client, path: str, *, acl: Sequence[ACL] | None = None) -> None:
         self._zk = zk

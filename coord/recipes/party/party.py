@@ -89,6 +89,8 @@ class Membership:
 
 
 class _MemberNode(EphemeralNode):
+    _enclosing_recipe = "Party"
+
     def __init__(self, party: Party, data: bytes, name: str | None) -> None:
         path = party._below + member_znode_name(party.layout, uuid4().hex, data, name)
         super().__init__(party._zk, path, data, acl=party._acl, unique=name is None)
@@ -115,7 +117,7 @@ class _MemberNode(EphemeralNode):
         return await super()._create_znode()
 
     async def _create_in_container(self) -> Stat | None:
-        parent = ContainerParent(self._zk, self._parent, self._acl)
+        parent = ContainerParent(self._zk, self._parent, self._acl, "Discovery")
         while True:
             try:
                 if not parent.is_missing:
@@ -129,7 +131,11 @@ class _MemberNode(EphemeralNode):
 
 
 class Party:
-    """The party at `path`. `layout` selects the naming scheme, and thus the compatible library."""
+    """The party at `path`. `layout` selects the naming scheme, and thus the compatible library.
+
+    `acl` covers the members' znodes, but not `path`, whose ACL decides who may add and remove members. The
+    client's `default_acl` covers both.
+    """
 
     def __init__(
         self,

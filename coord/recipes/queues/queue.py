@@ -104,6 +104,8 @@ class Queue:
     An item that was taken `tries` times without being consumed is set aside as a dead letter. None means no
     limit. After its third try, an item is delayed by one second. The delay then doubles with each try, up to
     `longest_delay` seconds (0 for no delay), which should be longer than a try takes.
+
+    `acl` covers every znode that the queue creates, including `path` and its missing ancestors.
     """
 
     def __init__(

@@ -58,6 +58,7 @@ from coord.recipes.base.contender_queue import (
     wait_while_queued,
 )
 from coord.recipes.base.grant import Grant, OwnZnode
+from coord.recipes.base.open_path import warn_if_open
 from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import LayoutConflict, PermitLost, SemaphoreMismatch
@@ -87,6 +88,9 @@ class Semaphore(QueuedRecipe):
     The layout is that of kazoo's Semaphore or of Curator's InterProcessSemaphoreV2. kazoo stores the limit as
     the data of `path`. With Curator, every client is given the same limit, or it is stored in a SharedCount,
     whose path is then `shared_count`. `holders` shows `data` for this client. `timeout` is as for `Lock`.
+
+    `acl` covers the waiters, the permits, their parents and the stored limit. In Curator's layout, it does
+    not cover `path` itself. The client's `default_acl` covers all of them.
     """
 
     _loss_error = PermitLost
@@ -113,7 +117,11 @@ class Semaphore(QueuedRecipe):
             limit = whole_number(limit, "limit", path)
         self._paths = semaphore_paths(layout, path, shared_count)
         self._acl = acl = acl and tuple(acl)
-        queue = ContenderQueue(zk, self._paths.queue, layout, strict=strict, acl=acl)
+        has_permits_below = self._paths.permits != self._paths.limit  # as in Curator's layout
+        self._enclosing_recipe = "Semaphore" if has_permits_below else ""
+        queue = ContenderQueue(
+            zk, self._paths.queue, layout, strict=strict, acl=acl, enclosing_recipe=self._enclosing_recipe
+        )
         super().__init__(zk, path, data, policy, queue)
         self._set_default_timeout(timeout)
         self._layout = layout
@@ -355,7 +363,7 @@ class Semaphore(QueuedRecipe):
         """At the head of the queue, wait for enough free permits, take them and leave the queue. Returns None
         if our znode in the queue was lost."""
         guids = [uuid4() for _ in range(permits)]
-        parent = ContainerParent(self._zk, self._paths.permits, self._acl)
+        parent = ContainerParent(self._zk, self._paths.permits, self._acl, self._enclosing_recipe)
         must_withdraw = False
         try:
             with self._zk.watch() as watch:  # our transaction triggers it, so it need not be removed
@@ -449,6 +457,7 @@ class Semaphore(QueuedRecipe):
 
     async def _recover_parent(self, parent: ContainerParent, error: CoordError) -> None:
         if self._paths.permits == self._paths.limit and isinstance(error, NoNode):
+            warn_if_open(self._zk, "Semaphore", self._paths.permits, self._acl)
             await self._zk.ensure_path(self._paths.permits)  # not a container, because it stores the limit
         else:
             await parent.recover(error)

@@ -94,7 +94,8 @@ class JobStatus(NamedTuple):
 class Timetable:
     """The jobs below `path`. `identifier` names this worker to others (host and process id if None).
 
-    `clock` returns the current time as an aware datetime.
+    `clock` returns the current time as an aware datetime. `acl` covers every znode that the timetable
+    creates, including `path` and its missing ancestors.
     """
 
     def __init__(

@@ -28,10 +28,9 @@ from coord.cli.completion import complete_path
 from coord.cli.job import Job
 from coord.cli.runner import Target, run_job
 from coord.cli.static_help import EPILOG, version_line
-from coord.internal.text_files import is_placeholder
-from coord.tools import formats
+from coord.client.environment import Credentials, parse_credentials, split_credentials, tls_settings_from
 from coord.tools.command_io import Content
-from coord.tools.tls import tls_settings_from
+from coord.wire.acl_text import parse_acl
 from coord.wire.records import ACL
 
 MODULES: Final = (
@@ -55,24 +54,30 @@ def parse_acl_option(
     ctx: click.Context, param: click.Parameter | None, value: str | None
 ) -> list[ACL] | None:
     try:
-        return None if value is None else formats.parse_acl(value)
+        return None if value is None else parse_acl(value)
     except ValueError as error:
         raise click.BadParameter(str(error), ctx, param) from None
 
 
-def parse_auth_option(
-    ctx: click.Context, param: click.Parameter, values: tuple[str, ...]
-) -> tuple[tuple[str, str], ...]:
-    """Split each ``digest:ann:secret`` at its first colon. Errors never show the password."""
-    pairs = [value.partition(":") for value in values]
-    if not all(scheme and colon for scheme, colon, _ in pairs):
-        raise click.BadParameter("expected scheme:credentials, e.g. digest:user:password", ctx, param)
-    for scheme, _, credentials in pairs:
-        user, colon, password = credentials.partition(":")
-        if colon and scheme in ("digest", "sasl") and (not password or is_placeholder(password)):
-            problem = "a placeholder for a" if password else "no"
-            raise click.BadParameter(f"{scheme}:{user} has {problem} password", ctx, param)
-    return tuple((scheme, credentials) for scheme, _, credentials in pairs)
+def parse_default_acl(ctx: click.Context, param: click.Parameter, value: str | None) -> list[ACL] | None:
+    return parse_acl_option(ctx, param, reject_empty(ctx, param, value))
+
+
+def parse_auth_option(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> Credentials:
+    try:
+        return parse_credentials(values)
+    except ValueError as error:
+        raise click.BadParameter(str(error), ctx, param) from None
+
+
+class _CredentialsText(click.types.StringParamType):
+    """Lets ``COORD_AUTH`` contain passwords with spaces."""
+
+    def split_envvar_value(self, rv: str) -> Sequence[str]:
+        try:
+            return split_credentials(rv)
+        except ValueError as error:
+            raise click.UsageError(f"COORD_AUTH: {error}") from None
 
 
 def reject_empty(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
@@ -193,6 +198,10 @@ def _store_auth(ctx: click.Context, param: click.Parameter, values: tuple[str, .
     store_global_option(ctx, param, parse_auth_option(ctx, param, values))
 
 
+def _store_acl(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+    store_global_option(ctx, param, parse_default_acl(ctx, param, value))
+
+
 def _store_nonempty(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
     store_global_option(ctx, param, reject_empty(ctx, param, value))
 
@@ -201,6 +210,7 @@ TRAILING_GLOBAL_OPTIONS: Final = (
     _hidden_option("--server", "-server", "servers", callback=store_global_option),
     _hidden_option("--timeout", "seconds", type=SECONDS, callback=store_global_option),
     _hidden_option("--auth", multiple=True, callback=_store_auth),
+    _hidden_option("--acl", "default_acl", callback=_store_acl),
     _hidden_option("--tls", is_flag=True, callback=store_global_option),
     *(_hidden_option(name, callback=_store_nonempty) for name in ("--tls-ca", "--tls-cert", "--tls-key")),
     _hidden_option("--json", "as_json", is_flag=True, callback=store_global_option),
@@ -258,12 +268,22 @@ class OptionWithZkCliAlias(click.Option):
 )
 @click.option(
     "--auth",
+    type=_CredentialsText(),
     callback=parse_auth_option,
     metavar="SCHEME:CREDENTIALS",
     multiple=True,
     envvar="COORD_AUTH",
     help="Credentials, e.g. digest:user:password. Repeatable. Environment: COORD_AUTH (space-separated), "
     "which other users of the machine cannot see.",
+)
+@click.option(
+    "--acl",
+    "default_acl",
+    callback=parse_default_acl,
+    metavar="ACL",
+    envvar="COORD_ACL",
+    help="ACL for new znodes that are not given one, e.g. auth::cdrwa (default: open to everyone). "
+    "Environment: COORD_ACL.",
 )
 @click.option(
     "--tls",
@@ -317,8 +337,9 @@ def bind_job(
     job: Job,
     servers: str,
     seconds: float,
-    auth: tuple[tuple[str, str], ...],
+    auth: Credentials,
     *,
+    default_acl: list[ACL] | None,
     as_json: bool,
     tls: bool,
     tls_ca: str | None,
@@ -328,7 +349,7 @@ def bind_job(
     """Return a function that runs the parsed job with the global options. The shell does not use this."""
     settings = tls_settings_from(tls=tls, ca=tls_ca, cert=tls_cert, key=tls_key)
     job = job.replaced(name=click.get_current_context().invoked_subcommand or "")
-    return partial(run_job, job, Target(servers, seconds, auth, settings), as_json=as_json)
+    return partial(run_job, job, Target(servers, seconds, auth, settings, default_acl), as_json=as_json)
 
 
 # -- commands with their own parser, which coord.__main__ runs ------------------------------------------

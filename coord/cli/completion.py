@@ -21,8 +21,9 @@ from click.shell_completion import BashComplete, CompletionItem, add_completion_
 
 import coord
 from coord.cli.runner import LastLogMessage
+from coord.client.environment import tls_settings_from
 from coord.security.tls_settings import TlsSettings
-from coord.tools.tls import current_tls, tls_settings_from, using_tls
+from coord.tools.tls import current_tls, using_tls
 
 TIMEOUT_SECONDS: Final = 1.0
 

@@ -85,7 +85,13 @@ async def _serve(
         raise ExitWith(USAGE, f"the console needs {error.name}: {how_to_install('admin')}") from None
     assert isinstance(out, Printer)
     async with open_console(
-        target.servers, tls=target.tls, writable=writable, auth=target.auth, names=names, archives=archives
+        target.servers,
+        tls=target.tls,
+        writable=writable,
+        auth=target.auth,
+        default_acl=target.default_acl,
+        names=names,
+        archives=archives,
     ) as app:
         try:
             listening = listen(address, port)

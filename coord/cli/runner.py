@@ -19,8 +19,10 @@ import click
 import trio
 
 import coord
+from coord.cli.credentials import using_credentials
 from coord.cli.job import ExitWith, Job, Needs
 from coord.cli.output import OutputClosed, OutputFailed, Printer
+from coord.client.environment import Credentials
 from coord.errors import (
     AuthFailed,
     BadArguments,
@@ -35,7 +37,7 @@ from coord.errors import (
 from coord.security.tls_settings import TlsSettings
 from coord.tools.results import escape_controls
 from coord.tools.tls import using_tls
-from coord.wire.records import QuickDataclass
+from coord.wire.records import ACL, QuickDataclass
 
 SESSION_SECONDS: Final = 10.0
 HINT_DELAY_SECONDS: Final = 0.5
@@ -53,16 +55,18 @@ class Interrupted(Exception):
 
 
 class Target(QuickDataclass):
-    """The global options: the connect string, the time limit, the credentials and the TLS settings."""
+    """The global options: the connect string, the time limit, the credentials, the TLS settings and the
+    default ACL."""
 
     servers: str
     seconds: float
-    auth: tuple[tuple[str, str], ...]
+    auth: Credentials
     tls: TlsSettings | None = None
+    default_acl: list[ACL] | None = None
 
 
 def run_job(job: Job, target: Target, *, as_json: bool = False) -> int:
-    with job.translating_errors(), using_tls(target.tls):
+    with job.translating_errors(), using_tls(target.tls), using_credentials(target.auth):
         return _run_job(job, target, as_json=as_json)
 
 
@@ -128,7 +132,12 @@ class Execution:
             servers = job.connect_string(target.servers)
             # The session keeps its timeout, because a child command can outlive this process.
             async with coord.connect(
-                servers, timeout=timeout, auth=target.auth, tls=target.tls, end_with_process=False
+                servers,
+                timeout=timeout,
+                auth=target.auth,
+                default_acl=target.default_acl,
+                tls=target.tls,
+                end_with_process=False,
             ) as zk:
                 if job.long_running:
                     limit.deadline = float("inf")

@@ -133,6 +133,9 @@ Options:
                                   Repeatable. Environment: COORD_AUTH (space-
                                   separated), which other users of the machine
                                   cannot see.
+  --acl ACL                       ACL for new znodes that are not given one,
+                                  e.g. auth::cdrwa (default: open to everyone).
+                                  Environment: COORD_ACL.
   --tls                           Connect with TLS. Implied by the next three
                                   options.
   --tls-ca FILE                   CA bundle for verifying the servers (default:

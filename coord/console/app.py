@@ -100,6 +100,7 @@ async def open_console(
     tls: TlsSettings | None = None,
     writable: bool = False,
     auth: Credentials = (),
+    default_acl: Sequence[coord.ACL] | None = None,
     names: Collection[str] = (),
     archives: Sequence[Path] = (),
 ) -> AsyncIterator[Starlette]:
@@ -107,14 +108,15 @@ async def open_console(
 
     If `writable` is true, the browser can change znodes. `auth` holds the credentials for users who have not
     logged in. `names` are the allowed host names besides the console's address and localhost. `archives` are
-    directories with a server's log (an archive or its dataDir), which provide the history of znodes.
+    directories with a server's log (an archive or its dataDir), which provide the history of znodes. New
+    znodes get `default_acl`, unless the user chooses an ACL.
 
     Raises `BadArguments` if `hosts` is invalid.
     """
 
     def connect(credentials: Credentials) -> Client:
         # `read_only` also accepts a server without a quorum. It does not forbid writes.
-        return coord.connect(hosts, tls=tls, auth=credentials, read_only=True)
+        return coord.connect(hosts, tls=tls, auth=credentials, default_acl=default_acl, read_only=True)
 
     connect(auth)  # fail early if `hosts` is invalid
     clients = ClientPool(connect)

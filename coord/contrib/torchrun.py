@@ -11,13 +11,14 @@ Synopsis::
 
 from __future__ import annotations
 
+import logging
 import os
 import socket
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from datetime import timedelta
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 from uuid import uuid4
 
 from torch.distributed import DistStoreError, Store
@@ -28,11 +29,15 @@ from torch.distributed.elastic.rendezvous import (
 )
 from torch.distributed.elastic.rendezvous.dynamic_rendezvous import RendezvousBackend, create_handler
 
-from coord import BadVersion, NodeExists, NoNode
+from coord import BadVersion, NoAuth, NodeExists, NoNode
 from coord.blocking import Client, Lock, Party, TooSlowError, connect, fail_after
+from coord.client.environment import ACCESS_VARIABLES, options_from_environment
 from coord.contrib.configured_server import configured_server
 from coord.internal.retry import Retry
+from coord.internal.urgent_warning import warn
 from coord.internal.znode_names import znode_name
+
+logger = logging.getLogger("coord.contrib")
 
 T = TypeVar("T")
 
@@ -52,7 +57,8 @@ def _join_run(params: RendezvousParameters) -> RendezvousHandler:
     # By default, PyTorch keeps a store on the first host, and other hosts still use it after that host fails.
     os.environ.setdefault("TORCH_DISABLE_SHARE_RDZV_TCP_STORE", "1")
     server = configured_server(params.endpoint, "--rdzv-endpoint")
-    zk = connect(server, timeout=float(params.get("session_timeout", 10))).start()
+    timeout = float(params.get("session_timeout", 10))
+    zk = connect(server, timeout=timeout, **_access_options(server)).start()
     zk.ensure_chroot()
     run = f"{RUNS}/{znode_name(params.run_id)}"
     agents, membership = Party(zk, f"{run}/agents"), ExitStack()
@@ -69,13 +75,32 @@ def _join_run(params: RendezvousParameters) -> RendezvousHandler:
     )
 
 
+def _access_options(server: str) -> dict[str, Any]:
+    """Return the credentials, default ACL and TLS settings for `server`. They come from the environment,
+    because torchrun logs its arguments. They belong to ``COORD_SERVER``, so no other server gets them."""
+    if os.environ.get("COORD_SERVER", "") in ("", server):
+        return options_from_environment()
+    if ignored := [variable for variable in ACCESS_VARIABLES if variable in os.environ]:
+        warn(
+            logger,
+            "ignoring %s, because --rdzv-endpoint differs from COORD_SERVER; omit one of the two",
+            ", ".join(ignored),
+        )
+    return {}
+
+
 def _delete_old_runs(zk: Client) -> None:
-    for run in (f"{RUNS}/{name}" for name in zk.children(RUNS)):
-        state = zk.exists(f"{run}/state")
-        is_old = state is not None and state.mtime / 1000 < time.time() - RETENTION_SECONDS
-        if is_old and not Party(zk, f"{run}/agents").members():
-            with suppress(NoNode):
-                zk.delete_recursive(run)
+    with suppress(NoAuth):
+        for name in zk.children(RUNS):
+            with suppress(NoNode, NoAuth):  # it may be another team's run
+                _delete_if_old(zk, f"{RUNS}/{name}")
+
+
+def _delete_if_old(zk: Client, run: str) -> None:
+    state = zk.exists(f"{run}/state")
+    is_old = state is not None and state.mtime / 1000 < time.time() - RETENTION_SECONDS
+    if is_old and not Party(zk, f"{run}/agents").members():
+        zk.delete_recursive(run)
 
 
 class CoordBackend(RendezvousBackend):

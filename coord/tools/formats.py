@@ -1,4 +1,4 @@
-"""Parses and formats ACLs, Stats and lists as zkCli does, sorts names, and formats times. Sans-I/O."""
+"""Formats ACLs, Stats and lists as zkCli does, sorts names, and formats times. Sans-I/O."""
 
 from __future__ import annotations
 
@@ -7,47 +7,11 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import Final
 
-from coord.wire.records import ACL, PERMISSION_LETTERS, Id, Stat, format_perms, in_hex
-
-ACL_SYNTAX = "scheme:id:perms[,scheme:id:perms …], where perms are letters from cdrwa"
-
-_SCHEMES = ("auth", "digest", "ip", "sasl", "world", "x509")
-_ENTRY_SEPARATOR = re.compile(r"(?<!\\),(?!\s*[\w.]+=)")
-"""A comma that is neither escaped nor followed by a component of a certificate's subject, such as ``O=``."""
+from coord.wire.records import ACL, Stat, format_perms, in_hex
 
 NATURAL_SORT_MAX: Final = 20_000
 """Longer lists are sorted by code point, which is ten times faster than a natural sort."""
 _NUMBERS: Final = re.compile(r"(\d+)")
-
-
-def parse_acl(text: str) -> list[ACL]:
-    """Parse ``scheme:id:perms,…``. Raises `ValueError`.
-
-    An id may contain colons: the scheme ends at the first colon, and the permissions start after the last. It
-    may contain commas only if it is a certificate's subject, as in ``x509:CN=ann,O=Example:r``.
-    """
-    return [_parse_entry(entry.strip()) for entry in _ENTRY_SEPARATOR.split(text)]
-
-
-def looks_like_acl(text: str) -> bool:
-    """Whether the text is a valid ACL that uses only well-known schemes."""
-    try:
-        return all(entry.id.scheme in _SCHEMES for entry in parse_acl(text))
-    except ValueError:
-        return False
-
-
-def _parse_entry(entry: str) -> ACL:
-    scheme, first_colon, rest = entry.partition(":")
-    name, last_colon, letters = rest.rpartition(":")
-    if not (scheme and first_colon and last_colon and letters):
-        raise ValueError(f"expected {ACL_SYNTAX}; got {entry!r}")
-    perms = 0
-    for letter in letters:
-        if letter not in PERMISSION_LETTERS:
-            raise ValueError(f"unknown permission {letter!r}; expected {ACL_SYNTAX}")
-        perms |= PERMISSION_LETTERS[letter]
-    return ACL(perms, Id(scheme, name))
 
 
 def format_acl(acl: Iterable[ACL]) -> str:

@@ -6,7 +6,6 @@ sessions, four-letter words and the sockets of `coord bench`.
 
 from __future__ import annotations
 
-import os
 import socket
 import ssl
 from collections.abc import Iterator
@@ -22,21 +21,10 @@ from coord.client.connection.hosts import LOCAL_PORT, Address, Host, OpenStream
 from coord.client.connection.hosts import open_stream as open_plain_stream
 from coord.security.tls_settings import TlsSettings
 
-PASSWORD_VARIABLE: Final = "COORD_TLS_PASSWORD"
-"""The variable with the private key's password. It has no option, because other users can see arguments."""
-
 _TLS_RECORD_TYPES: Final = (b"\x15", b"\x16")
 """The first byte of a TLS alert record and of a TLS handshake record."""
 
 _current: ContextVar[TlsSettings | None] = ContextVar("tls", default=None)
-
-
-def tls_settings_from(*, tls: bool, ca: str | None, cert: str | None, key: str | None) -> TlsSettings | None:
-    """Return the settings for the ``--tls*`` options, or None if none is set. Raises `ConfigError`."""
-    if not (tls or ca or cert or key):
-        return None
-    password = os.environ.get(PASSWORD_VARIABLE, "")
-    return TlsSettings.from_files(ca=ca or None, cert=cert or None, key=key or None, password=password)
 
 
 @contextmanager

@@ -53,7 +53,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "coord.bridge": (*CLIENT_API, "coord.client.connection.hosts"),
     "coord.blocking": (*CLIENT_API, "coord.bridge"),
     "coord.aio": (*CLIENT_API, "coord.bridge"),
-    "coord.contrib": ("coord", "coord.aio", "coord.blocking", *CLIENT_INTERNALS),
+    "coord.contrib": ("coord", "coord.aio", "coord.blocking", "coord.client.environment", *CLIENT_INTERNALS),
     "coord.web": ("coord.security",),
     "coord.tools": (*CLIENT_API, "coord.client", "coord.security", "coord.wire"),
     "coord.console": (*CLIENT_API, "coord.tools", "coord.client", "coord.web", "coord.wire"),

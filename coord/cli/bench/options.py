@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from coord import OPEN_ACL
 from coord.cli.bench.workload import DEFAULT_OPERATIONS, OPERATIONS, Plan
 from coord.cli.command_line import cli, store_global_option
 from coord.cli.job import Job, long_running, with_client
@@ -139,8 +140,9 @@ def bench(operations: tuple[str, ...], requests: int | None, seconds: float | No
     if requests is None and seconds is None:
         seconds = SECONDS
     chosen = tuple(dict.fromkeys(operations)) or DEFAULT_OPERATIONS
-    plan = Plan(operations=chosen, requests=requests, seconds=seconds, **options)
     global_options = click.get_current_context().find_root().params
+    acl = global_options.get("default_acl") or OPEN_ACL
+    plan = Plan(operations=chosen, requests=requests, seconds=seconds, acl=acl, **options)
     return long_running(
         with_client(
             load, plan, auth=global_options.get("auth") or (), timeout=global_options.get("seconds") or 10.0

@@ -15,7 +15,7 @@ from random import Random
 from struct import Struct
 from typing import Final, NamedTuple, Protocol
 
-from coord import OPEN_ACL
+from coord import ACL, OPEN_ACL
 from coord.tools.results import Note
 from coord.wire.records import CreateRequest, Op, PathWatchRequest, SetDataRequest
 
@@ -58,6 +58,8 @@ class Plan:
     """The seconds of unmeasured load before each operation."""
     rate: float | None = None
     """The requests per second of all clients together, or None to send a request after each reply."""
+    acl: Sequence[ACL] = OPEN_ACL
+    """The ACL of the znodes that the load creates."""
 
     @property
     def data(self) -> bytes:
@@ -162,7 +164,7 @@ class _CreateWorkload:
         self._number = 0
         prefixes = (f"{_create_parent(root, number)}/" for number in range(CREATE_PARENTS))
         self._prefixes = [prefix.encode() for prefix in prefixes]
-        self._tail = CreateRequest("", plan.data, list(OPEN_ACL), 0).encode()[4:]  # [4:] drops the path
+        self._tail = CreateRequest("", plan.data, list(plan.acl), 0).encode()[4:]  # [4:] drops the path
 
     def requests(self, position: int, count: int) -> Sequence[Request]:
         count = min(count, self.cycle - position)

@@ -112,7 +112,9 @@ def lock(shared: bool, nonblock: bool, **options: Any) -> Job:
 
     The command's environment contains COORD_LOCK_PATH, COORD_ZNODE, COORD_SESSION, COORD_SERVER and
     COORD_TOKEN. COORD_TOKEN is a fencing token: it increases with each holder, so other systems can reject
-    earlier holders.
+    earlier holders. The environment also has coord's credentials, TLS options and --acl.
+
+    Without --acl or COORD_ACL, any client can delete the lock's znode, and thus stop the command.
     """
     return _job(run_locked.lock, shared=shared, nonblock=nonblock, **options)
 
@@ -137,6 +139,8 @@ def elect(rejoin: bool, **options: Any) -> Job:
     One process becomes the leader and the others wait. The leadership ends when the command exits. If the
     leadership can no longer be guaranteed, the command is stopped as with `lock`. Its environment contains
     COORD_ELECTION_PATH and the other variables of `lock`.
+
+    Without --acl or COORD_ACL, any client can delete the leader's znode, and thus stop the command.
     """
     return _job(run_locked.elect, rejoin=rejoin, **options)
 

@@ -28,6 +28,7 @@ from typing import Final
 import trio
 
 from coord import Client, CoordError
+from coord.cli.credentials import access_environment
 from coord.cli.job import ExitWith
 from coord.cli.locks.deadline import Deadlines, compute_deadlines, grace_period
 from coord.cli.locks.supervisor import (
@@ -249,6 +250,7 @@ class GuardedCommand:
             **os.environ,
             **self._extra_environment,
             **tls.tls_environment(),
+            **access_environment(self._zk),
             "COORD_SERVER": self._zk.hosts,
             "COORD_TOKEN": str(grant.token),
             "COORD_ZNODE": grant.path,

@@ -6,6 +6,7 @@ and watch events while the user types.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from enum import Enum
 from functools import partial
@@ -15,8 +16,9 @@ from typing import Final, NamedTuple
 import trio
 
 import coord
-from coord import Client, CoordError, Events, NoWatcher, Resynced, SessionState, Watch
+from coord import ACL, Client, CoordError, Events, NoWatcher, Resynced, SessionState, Watch
 from coord.cli.shell.readers import Severity
+from coord.client.environment import Credentials
 from coord.tools.results import EventResult, Message, Result
 from coord.tools.tls import current_tls
 from coord.wire.records import in_hex
@@ -47,7 +49,13 @@ class ShellSession:
     A connection loss, a session expiry and a new connection are each reported once to `notify`.
     """
 
-    def __init__(self, nursery: trio.Nursery, notify: Callable[[str, Severity], object]) -> None:
+    def __init__(
+        self,
+        nursery: trio.Nursery,
+        notify: Callable[[str, Severity], object],
+        default_acl: Sequence[ACL] | None,
+    ) -> None:
+        self._default_acl = default_acl
         self._nursery = nursery
         self._notify = notify
         self._client: Client | None = None
@@ -67,7 +75,9 @@ class ShellSession:
         This does not wait, so the shell is usable without a server. An invalid connect string raises
         `BadArguments` and changes nothing.
         """
-        client = coord.connect(servers, auth=auth, tls=current_tls(), end_with_process=False)
+        client = coord.connect(
+            servers, auth=auth, default_acl=self._default_acl, tls=current_tls(), end_with_process=False
+        )
         await self.close()
         self.servers = servers
         self._client = client
@@ -99,11 +109,21 @@ class ShellSession:
         return self._client
 
     def new_client(self, servers: str, timeout: float) -> Client:
-        """Return a new client with the same credentials and TLS settings, whose session timeout is `timeout`
-        seconds."""
+        """Return a new client with the same credentials, default ACL and TLS settings, whose session timeout
+        is `timeout` seconds."""
         return coord.connect(
-            servers, timeout=timeout, auth=self._auth, tls=current_tls(), end_with_process=False
+            servers,
+            timeout=timeout,
+            auth=self._auth,
+            default_acl=self._default_acl,
+            tls=current_tls(),
+            end_with_process=False,
         )
+
+    @property
+    def credentials(self) -> Credentials:
+        """The credentials of `new_client`, as text."""
+        return tuple((scheme, os.fsdecode(secret)) for scheme, secret in self._auth)
 
     async def add_auth(self, scheme: str, credentials: bytes) -> None:
         """Add credentials. Waits and raises like `client`."""

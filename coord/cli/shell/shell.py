@@ -21,6 +21,7 @@ import click
 import trio
 
 from coord import BadArguments, Watch
+from coord.cli.credentials import using_credentials
 from coord.cli.job import Job, Needs
 from coord.cli.output import OutputClosed, OutputFailed, Printer
 from coord.cli.quoting import UnclosedQuote, split_lines
@@ -73,7 +74,9 @@ class Shell:
         self._exiting = False
         self._signal = 0
         self._output_ended: Exception | None = None
-        self.session = ShellSession(nursery, lambda text, severity: self.reader.notify(text, severity))
+        self.session = ShellSession(
+            nursery, lambda text, severity: self.reader.notify(text, severity), target.default_acl
+        )
         self.watches = ShellWatches(nursery, self._print_event)
         self.auth: Auth = target.auth
         self.history: list[str] = []
@@ -246,7 +249,8 @@ class Shell:
         elif job.needs is Needs.CLIENT and job.session_timeout is not None:
             await self.session.client()  # raises if the shell has no session
             async with self.session.new_client(self.session.servers, job.session_timeout) as zk:
-                yield zk
+                with using_credentials(self.session.credentials):
+                    yield zk
         elif job.needs is Needs.ROOT_CLIENT:
             async with self.session.new_client(
                 job.connect_string(self.session.servers), SESSION_SECONDS

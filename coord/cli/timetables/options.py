@@ -149,6 +149,8 @@ def once(
 
     The command's environment contains COORD_JOB_PATH, the variables of `lock`, and COORD_SCHEDULED_TIME,
     which is the same in every attempt and can serve as an idempotency key.
+
+    Without --acl or COORD_ACL, any client can pause the job or stop the command.
     """
     name = f"{socket.gethostname()}:{os.getpid()}" if data is None else data
     options = LockOptions(as_bytes(name), grace=grace)

@@ -94,7 +94,7 @@ def topics() -> Job:
     Example: coord topics describe --chroot /kafka --offline
 
     A partition is written as TOPIC-NUMBER, such as orders-0. Without a subcommand, the topics are listed. Run
-    `coord topics COMMAND --help` for details.
+    `coord topics COMMAND --help` for details. New znodes get the ACL from --acl or COORD_ACL.
     """
     return _in_cluster(commands.list_topics)
 

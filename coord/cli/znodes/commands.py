@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from coord import OPEN_ACL, Client, NoNode, Unimplemented, Watch
+from coord import Client, NoNode, Unimplemented, Watch
 from coord.tools.command_io import Content, Output
 from coord.tools.results import (
     AclResult,
@@ -47,7 +47,7 @@ async def create(
         created = await zk.create(
             path,
             data,
-            acl=acl or OPEN_ACL,
+            acl=acl,
             sequential=sequential,
             ephemeral=ephemeral,
             container=container,

@@ -27,10 +27,10 @@ from coord.cli.command_line import (
 from coord.cli.completion import complete_path
 from coord.cli.job import ClientCommand, Job, long_running, with_client
 from coord.cli.znodes import commands, quotas
-from coord.tools import formats
 from coord.tools.command_io import Content
 from coord.tools.subtrees import commands as subtrees
 from coord.tools.subtrees.walk import BATCH_SIZE
+from coord.wire.acl_text import looks_like_acl
 
 WATCH_WORDS: Final = ("watch", "true", "1")
 """The usual values for zkCli's ``[watch]`` argument. zkCli accepts any word there, which hides mistakes."""
@@ -114,7 +114,7 @@ def create(path: str, data: str | None, file: str | None, **options: Any) -> Job
         if options["acl"] is not None:
             raise click.UsageError("DATA and --file cannot be combined")
         data, options["acl"] = None, parse_acl_option(click.get_current_context(), None, data)
-    if data is not None and options["acl"] is None and formats.looks_like_acl(data):
+    if data is not None and options["acl"] is None and looks_like_acl(data):
         raise click.UsageError("DATA looks like an ACL; to set an ACL, put DATA (which may be '') before it")
     if options["container"] and (options["ephemeral"] or options["sequential"]):
         raise click.UsageError("-c cannot be combined with -s or -e")

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from itertools import repeat
 from typing import Final
 
-from coord import BadArguments, Client, CoordError, Stat
+from coord import OPEN_ACL, BadArguments, Client, CoordError, Stat
 from coord.tools.command_io import Output
 from coord.tools.results import Note
 from coord.tools.subtrees.export_format import Znode
@@ -127,7 +127,7 @@ async def _advance(zk: Client, parent: str, gap: int, progress: Callable[[int], 
     for steps in batches(repeat(child, gap), size=lambda _: size):
         transaction = zk.transaction()
         for path in steps:
-            transaction.create(path)
+            transaction.create(path, acl=OPEN_ACL)  # no client ever sees it
             transaction.delete(path)
         await transaction.commit()
         progress(len(steps))

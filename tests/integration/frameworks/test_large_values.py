@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import runpy
-import sys
 from datetime import UTC, datetime
-from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +11,7 @@ from coord.blocking import Election, connect
 from coord.contrib.beat_term import BeatTerm
 from coord.internal.beat_record import BeatRecord
 from coord.testing import server_in_thread
+from tests.integration.frameworks.torch_stand_in import load_torchrun
 
 LARGE = "x" * 1_100_000
 
@@ -26,15 +24,7 @@ def zk():
 
 @pytest.fixture
 def torchrun(monkeypatch):
-    """The plugin with empty base classes, because PyTorch is too large to be installed for these tests."""
-    torch = SimpleNamespace(
-        **dict.fromkeys(("Store", "RendezvousBackend", "RendezvousHandler", "RendezvousParameters"), object),
-        **dict.fromkeys(("DistStoreError", "RendezvousConnectionError"), TimeoutError),
-        create_handler=None,
-    )
-    for name in ("", ".elastic.rendezvous", ".elastic.rendezvous.dynamic_rendezvous"):
-        monkeypatch.setitem(sys.modules, f"torch.distributed{name}", torch)
-    return SimpleNamespace(**runpy.run_module("coord.contrib.torchrun"))
+    return load_torchrun(monkeypatch)
 
 
 def test_torchrun_raises_for_a_value_that_is_too_large(zk, torchrun):

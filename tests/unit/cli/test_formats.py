@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.tools.formats import format_acl, format_list, format_stat, parse_acl
+from coord.tools.formats import format_acl, format_list, format_stat
+from coord.wire.acl_text import parse_acl
 from coord.wire.records import ACL, Id, Stat, format_perms
 
 STAT = """\

@@ -81,9 +81,10 @@ class Ensemble:
         team = {"auth": TEAM, "default_acl": DEFAULT_ACL}
         self.subjects = {name: self._subject(flavor, team) for name, flavor in self.flavors.items()}
         self.peer = self.connect(self.proxy.hosts, **team)
-        self.reader, self.member = self.connect(hosts, auth=READER), self.connect(hosts, **team)
+        self.reader = self.connect(hosts, auth=READER)
+        self.member = self.connect(hosts, **team)
         self.inspector = stack.enter_context(blocking.connect(hosts, timeout=SESSION_SECONDS, auth=TEAM))
-        self.intruder = stack.enter_context(blocking.connect(hosts, timeout=SESSION_SECONDS))
+        self.anonymous = stack.enter_context(blocking.connect(hosts, timeout=SESSION_SECONDS))
         self.numbers = itertools.count()
 
     def connect(self, hosts, stack=None, **options):
@@ -112,7 +113,9 @@ class Stage:
     """The actors of one test, on a path whose parent does not exist yet."""
 
     def __init__(self, ensemble, adapter, options):
-        self.ensemble, self.adapter, self._options = ensemble, adapter, options
+        self.ensemble = ensemble
+        self.adapter = adapter
+        self._options = options
         self.root = f"/team{next(ensemble.numbers)}"
         self.path = f"{self.root}/recipe"
         self.actors = []
@@ -202,7 +205,7 @@ def test_a_member_of_the_team_takes_over_from_another(ensemble, adapter, options
 
 @pytest.mark.parametrize(("adapter", "options"), VARIANTS)
 def test_a_client_without_rights_can_change_nothing(ensemble, adapter, options):
-    zk = ensemble.intruder
+    zk = ensemble.anonymous
     with staged(ensemble, adapter, options) as stage:
         ensemble.inspector.create(stage.root, acl=DEFAULT_ACL)
         if adapter is adapters.Barrier:

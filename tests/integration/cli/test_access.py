@@ -178,8 +178,8 @@ def test_the_list_of_locks_says_what_acls_hide(run, zk, root):
         Lock(zk, f"{root}/private contenders", acl=CREATOR_ACL),
         Lock(zk, f"{root}/team/lock"),
     ):
-        stranger, as_json, owner = (run(f"{start} locks {root}") for start in ("", "--json", ANN))
-    assert f"{root}/open" in stranger.out
-    assert f"ACLs hide any locks at or below {root}/private contenders, {root}/team;" in stranger.err
+        anonymous, as_json, owner = (run(f"{start} locks {root}") for start in ("", "--json", ANN))
+    assert f"{root}/open" in anonymous.out
+    assert f"ACLs hide any locks at or below {root}/private contenders, {root}/team;" in anonymous.err
     assert json.loads(as_json.out)["hidden"] == [f"{root}/private contenders", f"{root}/team"]
     assert (owner.err, owner.out.count("holds ")) == ("", 4)  # "nobody holds" the root itself

@@ -8,6 +8,7 @@ stop all clients of the process.
 
 from __future__ import annotations
 
+import atexit
 import gc
 import threading
 from functools import partial
@@ -27,4 +28,7 @@ collector: Final = _Collector()
 
 # The collector calls this with the phase's name. The callback must consist of C functions: in a Python
 # function, a Ctrl-C that has arrived during the collection would be raised, and the collector would drop it.
-gc.callbacks.append(partial(getattr, collector))
+_callback: Final = partial(getattr, collector)
+gc.callbacks.append(_callback)
+# If gevent has replaced `threading.local`, the callback would fail while the interpreter shuts down.
+atexit.register(gc.callbacks.remove, _callback)

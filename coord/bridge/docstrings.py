@@ -74,6 +74,7 @@ _CALLBACKS_IN_THREADS: Final = {
     "each in its own task. This method runs until it is cancelled.": (
         "each in its own thread. This method runs until it is interrupted."
     ),
+    "down. This method runs until it is cancelled.": "down. This method runs until it is interrupted.",
     "`fn` is cancelled before the session can expire,": (
         "`fn` has to return when `grant.lost` becomes true. That happens before the session can expire,"
     ),
@@ -106,9 +107,7 @@ _RESULTS_IN_THREADS: Final = {
     "`WouldBlock`.": (
         "not the term. If it expires, or if `wait` is false and there is a leader, the result is falsy."
     ),
-    "the others to arrive, and raises `TooSlowError`.": (
-        "the others to arrive. If it expires, the result is falsy."
-    ),
+    "but not leaving, and raises `TooSlowError`.": "but not leaving. If it expires, the result is falsy.",
     "this raises `WouldBlock` if one of the locks": "the result is falsy if one of the locks",
 }
 
@@ -116,6 +115,7 @@ _TASKS_IN_THREADS: Final = {
     "all waiting tasks": "all waiters",
     "any number of tasks": "any number of threads",
     "A task cannot enter it": "A thread cannot enter it",
+    "A task that holds `read`": "A thread that holds `read`",
     "if this task is already": "if this thread is already",
     "if the task would wait": "if the thread would wait",
     "the task's own permits": "the thread's own permits",

@@ -95,6 +95,7 @@ def _topics_call(method, *arguments, **keywords):
         options=("timeout",),
         allow="control",
         acquires=False,
+        checks_session=False,
     )
 
 

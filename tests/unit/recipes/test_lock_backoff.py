@@ -62,6 +62,7 @@ async def downgrade(zk):
 async def read_twice(zk):
     lock = ReadWriteLock(zk, PATH)
     async with lock.read:
+        await zk.create(f"{PATH}/{'0' * 32}__lock__", ephemeral=True, sequential=True)  # a waiting writer
         await enter(lock.read)
 
 

@@ -45,10 +45,12 @@ def _without_fencing(file: str, row_lock: str) -> tuple[Edit, ...]:
 
 _GUNICORN: Final = f"gunicorn --bind=fd://{{fd}} --workers={WORKERS} --threads={GUNICORN_THREADS} --timeout=0"
 
+# If a worker is killed during its health check, uvicorn waits for the check's whole timeout before it
+# replaces the worker. That timeout must therefore be shorter than the trial's wait.
 FASTAPI: Final = Application(
     "fastapi",
     "howto/fastapi.md",
-    f"uvicorn --fd={{fd}} --workers={WORKERS} --timeout-worker-healthcheck=120 --no-access-log "
+    f"uvicorn --fd={{fd}} --workers={WORKERS} --timeout-worker-healthcheck=60 --no-access-log "
     f"{SITES}.fastapi_site:app",
     threads=40,
     threaded_action="refund",

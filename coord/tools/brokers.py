@@ -73,7 +73,7 @@ class Summary:
         leaderless = report.view.leaderless
         unlisted = set(report.under_replicated).difference(leaderless)
         lists: dict[str, Sequence[object]] = {
-            "damaged or failing": _troubled(report),
+            "damaged or failing": _failing_subjects(report),
             "under-replicated": sorted(unlisted),
             "moving": report.moving,
             "without a leader": leaderless,
@@ -91,11 +91,11 @@ class Summary:
             "leaderless": [list(partition) for partition in report.view.leaderless],
             "under_replicated": [list(partition) for partition in report.under_replicated],
             "moving": [list(partition) for partition in report.moving],
-            "problems": _troubled(report),
+            "problems": _failing_subjects(report),
         }
 
 
-def _troubled(report: ClusterReport) -> list[str]:
+def _failing_subjects(report: ClusterReport) -> list[str]:
     return list(dict.fromkeys(subject for subject, _ in report.problems))
 
 

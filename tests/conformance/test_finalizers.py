@@ -166,7 +166,9 @@ class Garbage:
     """Only the collector frees this object, and with it the `payload`. It then calls `finalize`."""
 
     def __init__(self, payload=None, finalize=lambda: None):
-        self.cycle, self.payload, self.finalize = self, payload, finalize
+        self.cycle = self
+        self.payload = payload
+        self.finalize = finalize
 
     def __del__(self):
         self.finalize()
@@ -301,7 +303,10 @@ def test_a_finalizer_closes_an_object(world, flavor, name, collect, caplog):
     """The object's block stays open, so only its method can close it."""
 
     async def close_in_asyncio(value):
-        await value.aclose() if hasattr(value, "aclose") else value.close()
+        if hasattr(value, "aclose"):
+            await value.aclose()
+        else:
+            value.close()
 
     with _scene(world, flavor, caplog) as scene:
         steps = BLOCKS[CLOSEABLE[name]][:1]

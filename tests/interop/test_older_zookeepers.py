@@ -58,7 +58,9 @@ def zookeeper_3_5(tmp_path_factory):
 
 async def use_recipe(adapter, hosts):
     """Run the recipe until its body is entered, with a peer if it needs one. Count the connections."""
-    path, actor, seen = f"/{adapter.__name__}", BriefActor(), Recorder()
+    path = f"/{adapter.__name__}"
+    actor = BriefActor()
+    seen = Recorder()
     async with (
         coord.connect(hosts, timeout=SESSION_SECONDS, observer=seen) as zk,
         coord.connect(hosts, timeout=SESSION_SECONDS) as peer,

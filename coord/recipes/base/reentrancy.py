@@ -190,7 +190,7 @@ class Claim:
                 claim
                 for (other, where), claims in _claims.items()
                 if where == self._where and isinstance(other, Caller) and other.runner == owner.runner
-                if not other.has_ended  # its release is already under way
+                if not other.has_ended  # its release is already in progress
                 for claim in claims
                 if not claim.is_unbound
             ]

@@ -181,7 +181,7 @@ def test_a_finalizer_ends_its_own_block_and_not_that_of_the_interrupted_task(wor
 
 
 @pytest.mark.parametrize("reentrant", [False, True])
-def test_a_thread_acquires_anew_after_its_abandoned_block_was_finalized(zk, reentrant):
+def test_a_thread_acquires_again_after_its_abandoned_block_was_finalized(zk, reentrant):
     lock = blocking.Lock(zk, "/lock", reentrant=reentrant)
     abandoned = abandon(hold(lock))
     gc.collect(0)
@@ -189,7 +189,7 @@ def test_a_thread_acquires_anew_after_its_abandoned_block_was_finalized(zk, reen
         assert grant.token > abandoned.token
 
 
-def test_an_event_loop_acquires_anew_after_its_abandoned_block_was_finalized(zk):
+def test_an_event_loop_acquires_again_after_its_abandoned_block_was_finalized(zk):
     async def main():
         abandoned = abandon(hold(blocking.Lock(zk, "/lock")))
         gc.collect(0)
@@ -316,7 +316,9 @@ def test_a_function_without_a_thread_fails_only_its_own_call(zk, no_threads):
 
 @pytest.mark.parametrize("logging_fails", [False, True])
 def test_a_failed_done_callback_does_not_end_the_trio_thread(world, zk, logging_fails, caplog):
-    logger, called, may_end = logging.getLogger("coord.client"), threading.Event(), trio.Event()
+    logger = logging.getLogger("coord.client")
+    called = threading.Event()
+    may_end = trio.Event()
     call = world.portal.submit(may_end.wait)
     call.add_done_callback(lambda _: 1 / 0)
     call.add_done_callback(lambda _: called.set())

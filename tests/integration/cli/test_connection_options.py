@@ -13,7 +13,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from itertools import count
 from pathlib import Path
 from threading import Event
@@ -93,7 +93,7 @@ EXAMPLES = {
     "bench": Example("bench --op set --requests 2 --clients 2 --warm-up 0", "set: 2 replies"),
 }
 TESTED_SEPARATELY = {"shell", "console", "completion"}
-CONNECTION_OPTIONS = {"servers", "seconds", "auth", "tls", "tls_ca", "tls_cert", "tls_key"}
+CONNECTION_OPTIONS = {"servers", "seconds", "auth", "default_acl", "tls", "tls_ca", "tls_cert", "tls_key"}
 WAYS_TO_RUN = [
     *(pytest.param(command, False, id=command) for command in EXAMPLES),
     *(pytest.param(command, True, id=f"{command} in a shell") for command in EXAMPLES if command != "bench"),
@@ -173,7 +173,7 @@ def options(protected: Protected, tls_options: str, monkeypatch: pytest.MonkeyPa
     monkeypatch.setenv("COORD_TLS_PASSWORD", KEY_PASSWORD)
     return (
         f"--server {protected.tls_address}{chroot} --timeout {WAIT_SECONDS} "
-        f"--auth {protected.scheme}:ann:secret {tls_options}"
+        f"--auth {protected.scheme}:ann:secret --acl auth::cdrwa {tls_options}"
     )
 
 
@@ -184,6 +184,22 @@ def command_line(command: str, directory: Path, *, in_shell: bool) -> str:
 
 def top_level_znodes(protected: Protected) -> set[str]:
     return set(protected.do(lambda zk: zk.children("/")))
+
+
+def open_znodes(protected: Protected) -> set[str]:
+    """The znodes below /node in the newest chroot that have the open ACL."""
+
+    async def find(zk: coord.Client) -> set[str]:
+        node = f"/{max(set(await zk.children('/')) - {'zookeeper'})}/node"
+        names = await zk.children(node) if await zk.exists(node) else []
+        found = set()
+        for name in names:
+            with suppress(coord.NoNode):  # an empty container
+                if (await zk.get_acl(f"{node}/{name}"))[0] == [*coord.OPEN_ACL]:
+                    found.add(name)
+        return found
+
+    return protected.do(find)
 
 
 @contextmanager
@@ -224,6 +240,7 @@ def test_a_command_uses_credentials_tls_and_the_chroot(
     assert ran.code == EXAMPLES[command].exit_code, ran.err
     assert EXAMPLES[command].output in ran.out + ran.err
     assert top_level_znodes(protected) == before
+    assert open_znodes(protected) <= {"child", "copy"}  # an import keeps the ACLs of its file
 
 
 @pytest.mark.parametrize("command", ["config", "lock"])

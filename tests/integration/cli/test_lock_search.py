@@ -11,6 +11,7 @@ import trio
 
 from coord import CREATOR_ACL, Client
 from coord.tools.lock_listing import locks
+from coord.tools.results import Note
 from coord.tools.subtrees.search_walk import SearchWalk
 from coord.wire.records import in_hex
 from recipes import CURATOR, KAZOO, Election, Layout, Lock, Once, Semaphore
@@ -23,7 +24,7 @@ GUID = "f" * 32
 async def listing(zk: Client, path: str) -> dict[str, Any]:
     out = Recorder()
     await locks(zk, out, path)
-    (result,) = out.results
+    (result,) = [result for result in out.results if not isinstance(result, Note)]
     return result.json()
 
 

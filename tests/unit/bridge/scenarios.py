@@ -40,6 +40,7 @@ async def reads_and_writes(c: Any, zk: Any) -> None:
     await zk.add_auth("digest", "me:secret")
     assert any(identity.scheme == "digest" for identity in await zk.who_am_i())
     assert zk.chroot == ""
+    assert zk.default_acl is None
     assert zk.janitor.pending == 0
     await zk.janitor.idle()
     try:

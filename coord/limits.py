@@ -290,6 +290,10 @@ EPOCHS_SKIPPED = 1 << 16
 """How many epochs a takeover from ZooKeeper skips, and a rollback if the clock is wrong. Clients may have
 seen later epochs than the data has, and a server rejects clients that have seen a later zxid than it has."""
 
+RAISED_TOKEN_MAX = (1 << 63) - (1 << 56) - 1
+"""The highest value above which an operator can raise the fencing tokens. It leaves 16 million epochs for
+later elections and restarts."""
+
 SEQUENCE_MAX = 2_147_483_647
 """The last sequence number below a parent. The next sequential create is refused (see `state.writes`)."""
 

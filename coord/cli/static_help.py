@@ -116,6 +116,7 @@ Servers:
   config                Print the members of the ensemble.
   reconfig              Change the members of the ensemble, and print them.
   backup                Back up the ensemble's state to a file.
+  raise-tokens          Make all later fencing tokens exceed a given one.
   version               Print the versions of coord and of the servers.
   bench                 Measure the throughput and latency of servers.
 

@@ -7,10 +7,8 @@ from typing import Final
 import trio
 
 from coord.client.client import Client
+from coord.client.extensions import require_coord_server
 from coord.client.protocol.calls import Call
-from coord.client.protocol.missing_operations import unsupported_error
-from coord.client.protocol.request_gate import is_from_coord, new_probe
-from coord.errors import NotReadOnly
 from coord.wire.records import REPLY_HEADER_BYTES, BackupReply, BackupRequest, Op
 
 PAUSE_SECONDS: Final = 0.02
@@ -31,8 +29,8 @@ class BackupPull:
         backup, `OperationTimeout` if the server has aborted this one, and `Unimplemented`. After
         `ConnectionLost`, the download cannot be resumed.
         """
-        if self._offset < 0 and not await self._is_coord_server():
-            raise unsupported_error(Op.BACKUP.title, operation="backup")
+        if self._offset < 0:
+            await require_coord_server(self._zk, Op.BACKUP)
         while True:
             call = Call(Op.BACKUP, BackupRequest(self._offset).encode(), operation="backup")
             reply = await self._zk._connector.request(call)
@@ -41,11 +39,3 @@ class BackupPull:
             if data is not None:
                 return data
             await trio.sleep(PAUSE_SECONDS)
-
-    async def _is_coord_server(self) -> bool:
-        """Other servers would close the connection after the request."""
-        connector = self._zk._connector
-        try:
-            return connector.is_coord_server or is_from_coord(await connector.request(new_probe()))
-        except NotReadOnly:
-            return False

@@ -4,9 +4,9 @@ The fields are session, user, ip, operation, znode, znode_type, acl and result, 
 fields are omitted. The member that a client is connected to writes the lines for that client's changes. Every
 member writes the lines for the deletion of a session's ephemeral znodes.
 
-coord adds three operations to ZooKeeper's: createSession, closeSession, and authenticate, which is logged
-only if it fails. It also appends the field digest_names. That field lists the names in `user` that the client
-chose itself, because the digest scheme accepts any name with any password.
+coord adds four operations to ZooKeeper's: createSession, closeSession, raiseTokens, and authenticate, which
+is logged only if it fails. It also appends the field digest_names. That field lists the names in `user` that
+the client chose itself, because the digest scheme accepts any name with any password.
 
 The routine failures of a lock are not logged: a createContainer for an existing znode, alone or at the
 start of a multi, and a create2 of an ephemeral sequential znode whose parent is missing.
@@ -83,7 +83,9 @@ class Audit:
                     )
         if origin is None or _is_routine_failure(op, body, err, reply):
             return
-        if op == Op.ERROR and origin.pipeline:  # the error replaced the client's oldest pending request
+        if op == Op.NOOP and body:
+            op = Op.RAISE_TOKENS
+        elif op == Op.ERROR and origin.pipeline:  # the error replaced the client's oldest pending request
             op, body = origin.pipeline[0][1], b""
         try:
             lines = list(_describe_request(op, body, err, reply))

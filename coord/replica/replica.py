@@ -84,6 +84,7 @@ from coord.replica.members.replica_messages import (
     send_message,
 )
 from coord.replica.stats import ServerStats, Summary
+from coord.replica.token_floor import elect_above, unreached_token
 from coord.state.machine import STEPWISE_OPS, Change, Machine
 from coord.wire.log_entry import Batch, Request
 from coord.wire.peer_messages import Proposal
@@ -299,13 +300,17 @@ class Replica:
             self.peer.step_down()
             return
         batch = self._next_batch(role)
-        if batch is not None:
-            assign_session_ids(batch.requests, batch.first_zxid)
-            self._proposed[batch.first_zxid] = batch
-            payload = batch.encode()
-            self.totals.proposals.add(len(payload))
-            self.totals.proposal_count += len(batch.requests)
-            role.propose(Proposal(batch.first_zxid, batch.last_zxid, payload))
+        if batch is None:
+            return
+        if token := unreached_token(batch):
+            elect_above(token, self.peer, self.machine)  # the next leader gets the batch's requests again
+            return
+        assign_session_ids(batch.requests, batch.first_zxid)
+        self._proposed[batch.first_zxid] = batch
+        payload = batch.encode()
+        self.totals.proposals.add(len(payload))
+        self.totals.proposal_count += len(batch.requests)
+        role.propose(Proposal(batch.first_zxid, batch.last_zxid, payload))
 
     def _next_batch(self, role: Leading) -> Batch | None:
         """Return a batch of requests, a no-op, or a reconfiguration, which is always alone in its batch.

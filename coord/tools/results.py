@@ -200,7 +200,7 @@ class EventResult(QuickDataclass):
         return f"WATCHER:: WatchedEvent state:SyncConnected type:{kind} path:{path}"
 
     def json(self) -> dict[str, Any]:
-        zxid = {"zxid": self.event.zxid} if self.event.zxid >= 0 else {}
+        zxid = long_json(zxid=self.event.zxid) if self.event.zxid >= 0 else {}
         return {"event": EVENT_NAMES[self.event.type], "path": self.event.path, **zxid}
 
 
@@ -225,6 +225,12 @@ def data_json(data: bytes | None) -> dict[str, Any]:
         return {"data_base64": base64.b64encode(data).decode()}
 
 
+def long_json(**numbers: int | None) -> dict[str, Any]:
+    """Return ``{"NAME": 17, "NAME_str": "17"}`` for 64-bit numbers, which jq and JavaScript may round."""
+    strings = {f"{name}_str": None if number is None else str(number) for name, number in numbers.items()}
+    return numbers | strings
+
+
 def acl_json(acl: Sequence[ACL]) -> list[dict[str, str]]:
     """Return a list of entries such as ``{"scheme": "world", "id": "anyone", "perms": "cdrwa"}``."""
     return [
@@ -238,15 +244,15 @@ def stat_json(stat: Stat | None) -> dict[str, Any]:
         return {}
     return {
         "stat": {
-            "cZxid": stat.czxid,
+            **long_json(cZxid=stat.czxid),
             "ctime": stat.ctime,
-            "mZxid": stat.mzxid,
+            **long_json(mZxid=stat.mzxid),
             "mtime": stat.mtime,
-            "pZxid": stat.pzxid,
+            **long_json(pZxid=stat.pzxid),
             "cversion": stat.cversion,
             "dataVersion": stat.version,
             "aclVersion": stat.aversion,
-            "ephemeralOwner": stat.ephemeral_owner,
+            **long_json(ephemeralOwner=stat.ephemeral_owner),
             "dataLength": stat.data_length,
             "numChildren": stat.num_children,
         }

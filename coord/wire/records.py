@@ -597,6 +597,10 @@ class WhoAmIReply(Record):
     identities: Ids
 
 
+class RaiseTokensRequest(Record):
+    token: Long
+
+
 class BackupRequest(Record):
     offset: Long
     """The number of bytes that the client has received, or -1 to start a new backup."""
@@ -692,6 +696,8 @@ class Op(IntEnum):
     WHO_AM_I = 107, EmptyRequest, WhoAmIReply, "HOMI"
     BACKUP = 10_001, BackupRequest, BackupReply
     """A coord extension that requests the next part of a backup."""
+    RAISE_TOKENS = 10_002, RaiseTokensRequest, EmptyReply, "", "raiseTokens", Usage.WRITE
+    """A coord extension that makes all later zxids exceed a fencing token. It is logged as a `NOOP`."""
     CREATE_SESSION = -10, CreateSessionRequest, None, "SESS", "createSession"
     CLOSE_SESSION = -11, EmptyRequest, EmptyReply, "CLOS", "closeSession", Usage.WRITE
     SET_SECRET = -20, None, None, "", "setSecret"
@@ -699,7 +705,7 @@ class Op(IntEnum):
     SET_OPTIONS = -21, None, None, "", "setOptions"
     """Sets the replicated options, such as whether TTL znodes are enabled, with one boolean for each."""
     NOOP = -22, None, None, "", "nothing"
-    """Has no effect. It is proposed when a new zxid is needed."""
+    """Has no effect. It is proposed when a new zxid is needed. Its body may be a `RaiseTokensRequest`."""
     SET_MEMBERS = -23, None, None, "", "reconfig"
     """Sets the member list. The body is the text of /zookeeper/config."""
     LAST_CHANGES = -24, None, None, "", "lastChanges"

@@ -257,6 +257,13 @@ class Peer:
         """Stop leading or following and start an election, for example if the epoch has no zxids left."""
         self._core.start_election()
 
+    def skip_epochs(self, epoch: int) -> None:
+        """Accept `epoch` and start an election. Any leader that this member meets then chooses a later epoch.
+        This is always safe, because it only promises to reject the leaders of earlier epochs."""
+        core = self._core
+        core.set_epochs(core.epochs._replace(accepted=max(epoch, core.epochs.accepted)))
+        core.start_election()
+
     def transfer_leadership(self) -> None:
         """If this member leads, transfer the leadership to another member, for example before a shutdown."""
         if isinstance(self.role, Leading):

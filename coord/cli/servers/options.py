@@ -1,6 +1,6 @@
-"""The options of the commands `members`, `config`, `reconfig`, `yield`, `backup` and `version`.
+"""The options of `members`, `config`, `reconfig`, `yield`, `backup`, `raise-tokens` and `version`.
 
-`reconfig` is implemented here, and `backup` in the module of that name. The others are in
+`reconfig` is implemented here, and `backup` and `raise-tokens` in modules of their own. The others are in
 `coord.tools.server_queries`.
 """
 
@@ -26,8 +26,10 @@ from coord import (
 )
 from coord.cli.command_line import cli, content_from, stat_option, wants_json, watch_option
 from coord.cli.job import Job, long_running, with_client, with_root_client, with_servers
+from coord.cli.servers import raise_tokens
 from coord.cli.static_help import version_line
 from coord.internal.text_files import decode_text
+from coord.internal.tokens import parse_fencing_token
 from coord.tools import server_queries
 from coord.tools.command_io import Content, Output
 from coord.tools.results import DataResult, Message, Note
@@ -60,6 +62,13 @@ def parse_version(ctx: click.Context, param: click.Parameter, value: str | None)
     if not re.fullmatch(r"(0x)?[0-7]?[0-9a-fA-F]{1,15}", value):
         raise click.BadParameter("expected the version as `config` prints it, e.g. 100000005", ctx, param)
     return int(value, 16)
+
+
+def parse_highest_token(ctx: click.Context, param: click.Parameter, value: str) -> int:
+    try:
+        return parse_fencing_token(value)
+    except ValueError as error:
+        raise click.BadParameter(str(error), ctx, param) from None
 
 
 @cli.command("members")
@@ -175,6 +184,27 @@ def make_backup(file: str, *, force: bool) -> Job:
     name = None if file == "-" else file
     job = long_running(with_client(back_up, file=name))
     return job if force else job.replaced(before=partial(check_absent, name))
+
+
+@cli.command("raise-tokens")
+@click.option(
+    "--above",
+    required=True,
+    callback=parse_highest_token,
+    metavar="NUMBER",
+    help="The highest fencing token so far, in decimal or as 0x….",
+)
+def raise_fencing_tokens(above: int) -> Job:
+    """Make all later fencing tokens exceed a given one.
+
+    Use this after you have discarded a history, such as one side of a split brain. `coord inspect` prints the
+    highest token of a discarded data directory. If tokens are lower, the servers elect a leader in a later
+    epoch, and sessions stay. This cannot be undone, and is safe to repeat.
+
+    Only the super user may do this, unless the ACL of /zookeeper/config allows others. Apache ZooKeeper
+    servers do not support this command.
+    """
+    return with_client(raise_tokens.run, above=above)
 
 
 @cli.command()

@@ -30,6 +30,7 @@ NEWER_OPS: Final = frozenset(
         Op.SET_WATCHES2,
         Op.WHO_AM_I,
         Op.BACKUP,
+        Op.RAISE_TOKENS,
     }
 )
 """The client's operations that Apache ZooKeeper 3.4 lacks. Every compatible server has the others."""
@@ -40,6 +41,7 @@ _SUPPORTED_SERVERS: Final = "use a coord server, or Apache ZooKeeper 3.6 or late
 _ADVICE: Final = {
     Op.WHO_AM_I.title: "use a coord server, or Apache ZooKeeper 3.7 or later",
     Op.BACKUP.title: "use a current coord server",
+    Op.RAISE_TOKENS.title: "use a current coord server",
 }
 
 

@@ -71,6 +71,7 @@ from coord.replica.clients.request_limits import (
 )
 from coord.replica.interfaces import UNIX_SOCKET_HOST, ConnectionPhase, Transport
 from coord.replica.stats import ConnectionStats, RecentCounts
+from coord.replica.token_floor import entry_for_request
 from coord.state.reads import READS, Refused
 from coord.state.steps import run_to_completion
 from coord.wire.client_names import name_of_address, read_announcement, unwrap_owner_query
@@ -112,6 +113,7 @@ _SYNC = int(Op.SYNC)
 _AUTH = int(Op.AUTH)
 _CLOSE_SESSION = int(Op.CLOSE_SESSION)
 _MULTI = int(Op.MULTI)
+_RAISE_TOKENS = int(Op.RAISE_TOKENS)
 _PING = int(Op.PING)
 _GET_DATA = int(Op.GET_DATA)
 _MULTI_READ = int(Op.MULTI_READ)
@@ -381,7 +383,7 @@ class Connection:
             self._inspects_writes = (
                 must_inspect_acls(self.context.config, self.identities) or self._is_at_ephemeral_limit
             )
-        if len(frame) > self.context.small_write_bytes or self._inspects_writes:
+        if len(frame) > self.context.small_write_bytes or self._inspects_writes or op == _RAISE_TOKENS:
             frame, logged_op, cost = self._inspect_write(op, frame)
         elif op == _MULTI:
             cost = write_cost(op, frame)
@@ -661,6 +663,9 @@ class Connection:
         """Check a write against the limits. Return the frame to log, its opcode and its cost. A write that
         exceeds a limit becomes an `Op.ERROR`. The caller must add the frame to the pipeline."""
         cost = write_cost(op, frame)
+        if op == _RAISE_TOKENS:
+            logged_op, body = entry_for_request(frame[8:], self.identities, self.context.machine)
+            return frame[:4] + pack_int(logged_op) + body, logged_op, cost
         try:
             if 0 <= self.context.config.large_request_threshold < len(frame):
                 self._check_large(len(frame))

@@ -331,6 +331,16 @@ def epoch_in_session_id(session_id: int) -> int:
     return (session_id & _ZXID_MASK) >> 32
 
 
+def avoid_session_ids(accepted: int, used: Iterable[int], elections: int) -> int:
+    """Return the first epoch from `accepted` on whose next `elections` successors do not repeat the session
+    ids of the epochs in `used`."""
+    epoch = accepted
+    for distance in sorted({(other - accepted) % SESSION_ID_EPOCHS for other in used}):
+        if accepted + distance <= epoch + elections:
+            epoch = accepted + distance
+    return epoch
+
+
 def is_local(session_id: int) -> bool:
     """Whether the session was opened as a local one. Some ids that ZooKeeper has assigned match, too."""
     return bool(session_id & _LOCAL)

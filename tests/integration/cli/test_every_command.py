@@ -46,6 +46,7 @@ LINES = {
     "config": [],
     "reconfig": [],
     "backup": [],
+    "raise-tokens": [],
     "version": ["version"],
 }
 """Commands without a line here print nothing, or nothing with a standalone server. (For a backup see

@@ -75,4 +75,5 @@ def test_the_event_as_json() -> None:
         "event": "NodeChildrenChanged",
         "path": "/a",
         "zxid": 7,
+        "zxid_str": "7",
     }

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.harness.wire import four_letter_word, serves
+from coord.__main__ import main
 from coord.blocking import connect
 from coord.wire.server_status import parse_status
 from tests.repository.released.lock_contender import PERMITS
@@ -213,6 +214,51 @@ def test_both_versions_share_locks_during_a_rolling_upgrade(versions, tmp_path):
             restart(first_leader, "new")
             contenders.take_turns()
             wait_until(lambda: not zk.exists("/unused"), "the deletion of the unused container")
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+def test_tokens_are_raised_or_the_command_fails_during_a_rolling_upgrade(versions, tmp_path, capsys):
+    members = {f"server.{member}": f"{HOST}:{free_port()}:{free_port()}" for member in (1, 2, 3)}
+    config = {"tickTime": "6000", "initLimit": "10", "syncLimit": "5", "skipACL": "yes", **members}
+    servers = [Server(tmp_path / str(member), config) for member in (1, 2, 3)]
+    highest = 75_000_000 << 32
+
+    def raise_tokens(server):
+        code = main(["--server", server.hosts, "--timeout=60", "raise-tokens", f"--above={highest}"])
+        return code, capsys.readouterr().err
+
+    def restart(server, version):
+        server.launch(versions[version])
+        server.wait_until_it_serves()
+
+    with ExitStack() as stack:
+        for member, server in enumerate(servers, start=1):
+            (server.directory / "data").mkdir()
+            (server.directory / "data/myid").write_text(f"{member}\n")
+            stack.callback(server.kill)
+            server.launch(versions["old"])
+        for server in servers:
+            server.wait_until_it_serves()
+        leader, *followers = sorted(servers, key=lambda server: not server.leads)
+        restart(followers[0], "new")
+        for server, reason in (
+            (leader, "use a current coord server"),
+            (followers[0], "the leader runs an older"),
+        ):
+            code, message = raise_tokens(server)
+            assert code == 1
+            assert reason in message
+        restart(followers[1], "new")
+        leader.kill()
+        wait_until(lambda: any(server.leads for server in followers))
+        restart(leader, "old")
+        assert raise_tokens(followers[0])[0] == 0
+        for server in followers:
+            restart(server, "old")
+        for server in servers:
+            with connect(server.hosts, timeout=60) as zk:
+                assert zk.set("/", b"").mzxid > highest
 
 
 @pytest.mark.parametrize(

@@ -109,6 +109,7 @@ GREEDY: dict[Op, Callable[[], Record | bytes]] = {
     Op.ADD_WATCH: lambda: AddWatchRequest(LONG, 1),
     Op.WHO_AM_I: lambda: b"",
     Op.BACKUP: lambda: pack(">q", -1),
+    Op.RAISE_TOKENS: lambda: LARGE,
     Op.CLOSE_SESSION: lambda: b"",
 }
 """the largest requests, or those that ask for most"""
@@ -353,6 +354,7 @@ LEGITIMATE: dict[Op, Record | bytes] = {
     Op.ADD_WATCH: AddWatchRequest("/many", 1),
     Op.WHO_AM_I: b"",
     Op.BACKUP: pack(">q", 0),
+    Op.RAISE_TOKENS: pack(">q", 0),
     Op.CLOSE_SESSION: b"",
 }
 """an ordinary request of each kind"""

@@ -1,0 +1,46 @@
+"""`coord raise-tokens`: makes all later fencing tokens exceed a given one, and prints the next steps."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from coord import Client, NoAuth
+from coord.client.extensions import raise_tokens
+from coord.internal.tokens import epochs_after, precision_note
+from coord.tools.command_io import Output
+from coord.tools.results import Note, long_json
+from coord.wire.records import QuickDataclass
+
+_NO_AUTH: Final = (
+    "only the super user may do this, unless the ACL of /zookeeper/config allows others: put --auth "
+    "digest:super:PASSWORD before the command's name. If there is no super user, set "
+    "DigestAuthenticationProvider.superDigest in the zoo.cfg of this server, and restart it"
+)
+_NEXT_STEPS: Final = (
+    "Current holders and waiters keep their lower tokens, so restart those programs. Pass the highest token "
+    "to any later restore or salvage, with --raise-tokens-above."
+)
+
+
+class RaisedTokens(QuickDataclass):
+    """`floor` is a committed zxid, which all later tokens exceed."""
+
+    floor: int
+
+    def text(self) -> str:
+        return f"fencing tokens: above {self.floor}, with {epochs_after(self.floor):,} epochs left"
+
+    def json(self) -> dict[str, Any]:
+        return {**long_json(above=self.floor), "epochs_left": epochs_after(self.floor)}
+
+
+async def run(zk: Client, out: Output, *, above: int) -> None:
+    """Raises `NoAuth` and `Unimplemented`."""
+    try:
+        floor = await raise_tokens(zk, above)
+    except NoAuth:
+        raise NoAuth(_NO_AUTH) from None
+    out(RaisedTokens(floor))
+    out(Note(_NEXT_STEPS))
+    if note := precision_note(floor):
+        out(Note(note))

@@ -19,7 +19,7 @@ from coord.cli.job import Job, long_running, with_client
 from coord.cli.output_file import OWNER_ONLY, output_file
 from coord.internal.formatting import format_size
 from coord.tools.command_io import Output
-from coord.tools.results import Message, Note
+from coord.tools.results import Message, Note, long_json
 from coord.tools.server_queries import count_watches
 from coord.tools.subtrees.export_format import FORMATS, Format, Writer
 from coord.tools.subtrees.exporter import Exporter
@@ -177,7 +177,7 @@ class TreeNode:
             "data_bytes": self.own_bytes,
             "subtree_bytes": self.bytes,
             "subtree_znodes": self.znodes,
-            "ephemeral_owner": self.owner or None,
+            **long_json(ephemeral_owner=self.owner or None),
             "watches": self.watches,
         }
 

@@ -15,6 +15,7 @@ from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.records import CONTROLLER_EPOCH, decode_epoch
 from coord.tools.command_io import Output
 from coord.tools.formats import printable
+from coord.tools.results import long_json
 
 UNHEALTHY = 1
 """The exit code if there is no controller, or if a partition has no leader."""
@@ -50,7 +51,7 @@ class BrokerLine:
             "broker": self.broker.id,
             "rack": info.rack if info else None,
             "endpoints": [listener.endpoint for listener in info.endpoints] if info else None,
-            "epoch": self.broker.epoch,
+            **long_json(epoch=self.broker.epoch),
             "leads": self.leads,
             "controller": self.is_controller,
         }

@@ -28,7 +28,7 @@ from coord.recipes.base.contender_names import (
 from coord.recipes.base.grant import REVOKE
 from coord.recipes.semaphore.layout import semaphore_paths
 from coord.tools.formats import format_age, format_time, printable
-from coord.tools.results import data_json
+from coord.tools.results import data_json, long_json
 from coord.wire.records import in_hex
 
 _PERMIT: Final = re.compile(r"[0-9a-f]{32}\Z")
@@ -115,7 +115,7 @@ class ContenderStatus:
             "kind": self.kind,
             **data_json(self.data),
             "session": in_hex(self.stat.ephemeral_owner),
-            "token": self.stat.czxid,  # the fencing token
+            **long_json(token=self.stat.czxid),  # the fencing token
             "since_ms": self.stat.ctime,
             "owner": self.owner or None,
         }

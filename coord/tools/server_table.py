@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+from coord.tools.results import long_json
 from coord.wire.records import in_hex
 from coord.wire.server_status import UNREACHABLE, WAITING, ServerStatus, mode_label
 
@@ -213,7 +214,7 @@ class Row:
         return {
             "server": self.sample.server,
             "mode": status.mode,
-            "zxid": status.zxid,
+            **long_json(zxid=status.zxid),
             "epoch": status.epoch,
             "received_per_s": None if self.rate.received is None else round(self.rate.received, 3),
             "sent_per_s": None if self.rate.sent is None else round(self.rate.sent, 3),

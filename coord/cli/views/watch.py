@@ -30,7 +30,7 @@ from coord import (
 from coord.internal.tasks import background_task, gather, unwrap_group
 from coord.tools.command_io import Output
 from coord.tools.formats import printable
-from coord.tools.results import data_json
+from coord.tools.results import data_json, long_json
 
 EVENT_LABELS: Final = {
     EventType.CREATED: "created",
@@ -68,7 +68,7 @@ class Change:
         fields: dict[str, Any] = {"time": round(self.time, 3), "event": self.event, "path": self.path}
         if self.node is not None:
             stat = self.node.stat
-            fields |= {"version": stat.version, "size": stat.data_length, "mzxid": stat.mzxid}
+            fields |= {"version": stat.version, "size": stat.data_length, **long_json(mzxid=stat.mzxid)}
             if self.with_data:
                 fields |= data_json(self.node.data)
         return fields

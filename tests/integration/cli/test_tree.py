@@ -32,6 +32,7 @@ def test_the_tree_shows_totals(ok: Coord, refused: Refused) -> None:
         "subtree_bytes": 4,
         "subtree_znodes": 3,
         "ephemeral_owner": None,
+        "ephemeral_owner_str": None,
         "watches": 0,
     }
     assert refused("tree /none") == (1, "tree /none: there is no such znode")

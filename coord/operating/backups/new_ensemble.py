@@ -10,7 +10,6 @@ Every command that continues from an older state calls `roll_back` (docs/design/
 from __future__ import annotations
 
 import shutil
-import time
 from dataclasses import replace
 from hashlib import blake2b
 from pathlib import Path
@@ -20,6 +19,7 @@ from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import CoordError
 from coord.limits import EPOCHS_SKIPPED
+from coord.operating.backups.rollback_epoch import RollbackEpoch, choose_epoch
 from coord.replica.clients.session_tracker import SESSION_ID_EPOCHS, epoch_in_session_id
 from coord.server.disk.code_version import installed_version
 from coord.server.disk.disk_owner import claim_disk, write_owner_files
@@ -31,15 +31,7 @@ from coord.storage import metadata_files, snapshots
 from coord.storage.files import delete_files, has_data, make_directory, wrap_os_errors
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR
 from coord.wire.records import Op
-from coord.zab.clock_epochs import epoch_at, is_clock_epoch, start_of
 from coord.zab.history import epoch_of
-
-_CLOCK_LAG_EPOCHS_MAX: Final = 20
-"""A rollback waits for a clock that is up to ten seconds behind the state."""
-_CLOCK_EPOCH_MAX: Final = (1 << 31) - EPOCHS_SKIPPED
-"""A zxid is a signed 64-bit number, and later elections need epochs, too."""
-_FIRST_ELECTIONS: Final = 8
-"""An upper estimate of the elections between a rollback and the expiry of the sessions that it restored."""
 
 _FILES_ABOUT_OLD_ENSEMBLE: Final = (metadata_files.STARTS, FORMER, RECOVERING)
 
@@ -82,13 +74,15 @@ def roll_back(
     *,
     members: Membership | None = None,
     accepted_before: int = 0,
-) -> str:
-    """Write an older state as that of a new ensemble, whose zxids exceed those of the lost history. Return a
-    warning if the clock is too wrong to ensure that, and otherwise "". Raises `StorageFailed`.
+    highest_token: int | None = None,
+) -> RollbackEpoch:
+    """Write an older state as that of a new ensemble, whose zxids exceed those of the lost history. Return
+    the epoch from which they continue. Raises `StorageFailed`.
 
     The new state depends only on the old one, the operator's `token` and the members' shared secret, so all
     members that share these form one ensemble. Its configuration is `members`, or else that in zoo.cfg.
-    `accepted_before` is the epoch that the old disk had accepted, if it is known.
+    `accepted_before` is the epoch that the old disk had accepted, and `highest_token` is the highest fencing
+    token of the lost history, if they are known.
 
     Sessions remain until they expire, because their clients may still rely on them. A client cannot resume
     its session, because it may have made writes that this state lacks.
@@ -96,34 +90,10 @@ def roll_back(
     _replace_secret(machine, token, config)
     machine.sessions.revoke_zookeeper_passwords()
     _begin_epoch(machine, epoch_of(machine.zxid) + 1, members)
-    known = max(accepted_before, epoch_of(machine.zxid))
-    now = epoch_at(time.time())
-    if not is_clock_epoch(now) or not known - _CLOCK_LAG_EPOCHS_MAX <= now <= _CLOCK_EPOCH_MAX:
-        write_disk(config, machine, accepted=_avoid_session_ids(machine, known + EPOCHS_SKIPPED))
-        return _describe_wrong_clock(known)
-    accepted = _avoid_session_ids(machine, max(known, now))
-    write_disk(config, machine, accepted=accepted)
-    # The next rollback, however soon it comes, must read a later epoch than the first leader's.
-    first_leader = accepted + 1
-    time.sleep(max(0, start_of(first_leader + 1) - time.time()))
-    return ""
-
-
-def _describe_wrong_clock(known_epoch: int) -> str:
-    shown = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time.time()))
-    return (
-        f"this machine's clock shows {shown}, which is implausible for data of epoch {known_epoch}. The new "
-        f"ensemble skips {EPOCHS_SKIPPED:,} epochs instead, so it may repeat the fencing tokens of an "
-        "earlier restore or salvage. If the clock is wrong, correct it and start over"
-    )
-
-
-def _avoid_session_ids(machine: Machine, accepted: int) -> int:
-    """Return the first epoch from `accepted` on whose successors do not repeat the id of a session."""
-    used = set(map(epoch_in_session_id, machine.sessions.timeouts))
-    while any((accepted + n) % SESSION_ID_EPOCHS in used for n in range(1, _FIRST_ELECTIONS + 1)):
-        accepted += 1
-    return accepted
+    epoch = choose_epoch(machine, accepted_before, highest_token)
+    write_disk(config, machine, accepted=epoch.accepted)
+    epoch.wait_for_clock()
+    return epoch
 
 
 def convert_migrated_state(machine: Machine, token: str, config: Config) -> None:

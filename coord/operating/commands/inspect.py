@@ -17,11 +17,12 @@ from typing import Any, NamedTuple
 from coord.errors import CoordError, ProtocolError
 from coord.internal.formatting import format_size, utc_time
 from coord.internal.logs import one_line
+from coord.internal.tokens import last_token_of
 from coord.operating.backups.archive_reader import DataNotFound, coord_directory_in, find_files, read_batches
 from coord.replica.audit import digest_names, names_of
 from coord.replica.request_parts import parts_of
 from coord.state.snapshot_codec import SnapshotScanner
-from coord.storage import backup_file, snapshots
+from coord.storage import backup_file, metadata_files, snapshots
 from coord.storage.files import FileGone, StorageDamaged, total_size
 from coord.storage.metadata_files import add_version_hint
 from coord.storage.segments import first_zxid_of, read_valid_prefix, scan_segment
@@ -105,6 +106,7 @@ def logged_requests(batch: Batch, below: str = ROOT) -> Iterator[LoggedRequest]:
 _EPILOG = """\
 PATH is a file from `coord backup`, a snapshot, a log segment, or a directory of such files (a server's
 dataDir or an archive). For a directory, every file is listed, and the sizes come from the newest snapshot.
+For a data directory, the first line has the highest fencing token that its history can have granted.
 
 --log prints the clients' write requests in order: time, zxid, session, identity, operation, path and data
 size. Rejected requests (with a wrong version, for example) are included.
@@ -132,6 +134,7 @@ class Inspector:
     def inspect(self, path: Path) -> None:
         """Describe and verify a file or a directory. Raises `CoordError` for damage that prevents this."""
         if path.is_dir():
+            self._attempt(self._highest_token, coord_directory_in(path))
             files = find_files(path)
             for snapshot in reversed(files.snapshots):
                 self._attempt(self._snapshot, snapshot)
@@ -168,6 +171,15 @@ class Inspector:
             pass
         except CoordError as error:
             self.report_damage(error)
+
+    def _highest_token(self, coord_dir: Path) -> None:
+        """Report an upper bound of the tokens that a data directory knows of. An archive has no epochs."""
+        if (epochs := metadata_files.load_epochs(coord_dir)) is not None:
+            token = last_token_of(epochs.accepted)
+            self._report(
+                f"highest possible fencing token: {token}",
+                {"file": str(coord_dir / "epochs"), "kind": "epochs", "highest_token": str(token)},
+            )
 
     def _snapshot(self, path: Path) -> None:
         snapshot, size = snapshots.verify(path), total_size([path])

@@ -31,6 +31,7 @@ from coord.operating.backups.new_ensemble import (
     require_empty,
     roll_back,
 )
+from coord.operating.backups.rollback_epoch import RAISE_OPTION, add_raise_option
 from coord.operating.joining.member_disk import drop_records
 from coord.server.disk.disk_owner import lock_directories
 from coord.server.disk.saved_membership import SavedMembership
@@ -71,7 +72,8 @@ after all runs have finished. Never reuse a token for a later restore: the token
 For an ensemble that uses --join, run it on one machine. Start all servers, and run `coord init` there.
 
 Clients open new sessions. The old sessions expire after their timeout, which deletes their ephemeral znodes.
-Fencing tokens continue above all earlier ones, provided that the machines' clocks are correct.
+Fencing tokens continue above all earlier ones if you pass the highest of them to --raise-tokens-above.
+Without that option, they rely on the clocks of this restore and of all earlier ones.
 """
 
 
@@ -166,14 +168,13 @@ def main(argv: Sequence[str]) -> int:
             with lock_directories(*coord_directories_of(config)):
                 require_empty(config)
                 clear_directories(config)  # Directories without data may still have metadata files.
-                warning = roll_back(config, machine, token)
+                epoch = roll_back(config, machine, token, highest_token=options.highest_token)
     except CoordError as error:
         print(f"coord restore: {error}", file=sys.stderr)
         return 1
-    if warning:
-        print(f"coord restore: warning: {warning}", file=sys.stderr)
     when = f" ({local_time(time_ms)})" if time_ms else ""
     print(f"restored: {len(machine.tree.nodes)} znodes, as they were at zxid 0x{zxid:x}{when}")
+    epoch.report("coord restore")
     if options.config is None:
         print(f"data directory: {config.data_dir}")
     if was_joined or options.config is None:
@@ -188,7 +189,9 @@ def main(argv: Sequence[str]) -> int:
     if config.is_ensemble and options.token is None:
         # Pin the zxid, because the directory may contain more entries later or on another host.
         until = ["--until", f"0x{zxid:x}"] if options.source.is_dir() else []
-        command = ["coord", "restore", str(options.source), str(options.config), *until, "--token", token]
+        above = [] if options.highest_token is None else [RAISE_OPTION, str(options.highest_token)]
+        arguments = [str(options.source), str(options.config), *until, *above]
+        command = ["coord", "restore", *arguments, "--token", token]
         print(f"On the other members' machines, run:\n  {shlex.join(command)}")
     else:
         print("Start the server.")
@@ -227,4 +230,5 @@ def _parser() -> argparse.ArgumentParser:
         type=parse_token,
         help="restore token: printed by the first run; pass it on the other members",
     )
+    add_raise_option(parser)
     return parser

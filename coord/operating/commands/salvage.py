@@ -22,6 +22,7 @@ from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import CoordError
 from coord.operating.backups.new_ensemble import coord_directories_of, roll_back
+from coord.operating.backups.rollback_epoch import add_raise_option
 from coord.operating.commands.restore import INIT_HINT, read_offline_config
 from coord.operating.joining.member_disk import FENCE_FILE, MEMBERS_FILE, drop_records, saved_membership_in
 from coord.replica.members.membership_changes import membership_in_file
@@ -44,7 +45,9 @@ Without --write, the command only shows what would be kept and what would be los
 If an ensemble has permanently lost its quorum:
   1. Stop the remaining members.
   2. Run this command on each of them, and choose the one with the highest zxid.
-  3. Run it there with --write, and start that server as an ensemble of one.
+  3. Run it there with --write, and start that server as an ensemble of one. Add
+     --raise-tokens-above with the highest fencing token that `coord inspect`
+     shows on any member, or that your databases have stored.
   4. Start the others with empty data directories. With --join they join
      automatically. Otherwise, first delete their zoo.cfg.members and list that
      server in their zoo.cfg, or they may bootstrap a second ensemble. Then
@@ -113,7 +116,7 @@ def _forget_membership(coord_dir: Path, coord_log_dir: Path) -> None:
     delete_files([coord_dir / MEMBERS_FILE])
 
 
-def write(config: Config, salvaged: SalvagedState) -> Path:
+def write(config: Config, salvaged: SalvagedState, highest_token: int | None = None) -> Path:
     """Write the state as that of a new ensemble. Return the directory to which the old files were moved.
     Raises `StorageFailed`."""
     coord_dir, coord_log_dir = coord_directories_of(config)
@@ -129,8 +132,15 @@ def write(config: Config, salvaged: SalvagedState) -> Path:
         members = Membership({config.my_id: line._replace(role="participant")})
     old_files = _move_old_files(coord_dir, coord_log_dir)
     accepted = epochs.accepted if epochs else 0
-    if warning := roll_back(config, machine, secrets.token_hex(), members=members, accepted_before=accepted):
-        print(f"coord salvage: warning: {warning}", file=sys.stderr)
+    epoch = roll_back(
+        config,
+        machine,
+        secrets.token_hex(),
+        members=members,
+        accepted_before=accepted,
+        highest_token=highest_token,
+    )
+    epoch.report("coord salvage")
     if (coord_dir / FENCE_FILE).exists():
         delete_files([coord_dir / FENCE_FILE])  # It blocks serving, but the operator chose this member.
     if config.is_ensemble:
@@ -171,6 +181,7 @@ def main(argv: Sequence[str]) -> int:
         action="store_true",
         help="write the recovered data, and move the old files to a directory next to it",
     )
+    add_raise_option(parser)
     options = parser.parse_args(argv)
     config = read_offline_config(options.config)
     if config is None:
@@ -183,13 +194,13 @@ def main(argv: Sequence[str]) -> int:
         )
         return 2
     try:
-        return _salvage(config, should_write=options.write)
+        return _salvage(config, should_write=options.write, highest_token=options.highest_token)
     except CoordError as error:
         print(f"coord salvage: {error}", file=sys.stderr)
         return 1
 
 
-def _salvage(config: Config, *, should_write: bool) -> int:
+def _salvage(config: Config, *, should_write: bool, highest_token: int | None) -> int:
     with lock_directories(*coord_directories_of(config)):
         salvaged = read_disk(config)
         machine = salvaged.machine
@@ -205,7 +216,7 @@ def _salvage(config: Config, *, should_write: bool) -> int:
             return 1 if salvaged.lost else 0
         if is_joined:
             config = _with_own_line(config, machine)
-        old_files = write(config, salvaged)
+        old_files = write(config, salvaged, highest_token)
         if is_joined and not config.is_ensemble:
             print(INIT_HINT)
         print(f"The old files are in {old_files}. Start the server.")

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
+import shutil
 import time
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -10,7 +13,7 @@ import pytest
 import coord
 from coord.__main__ import main
 from coord.config.loading import load_config
-from coord.limits import EPOCHS_SKIPPED
+from coord.limits import EPOCHS_SKIPPED, RAISED_TOKEN_MAX
 from coord.server.disk.saved_membership import SavedMembership
 from coord.storage import metadata_files
 from coord.testing import embedded_server
@@ -52,11 +55,12 @@ def state_in(epoch: int) -> Applier:
     return state
 
 
-def restore(directory: Path, state: Applier, my_id: int = 0) -> Path:
+def restore(directory: Path, state: Applier, my_id: int = 0, *options: str) -> Path:
     """Restore a backup of the state, and return the dataDir."""
     directory.mkdir(exist_ok=True)
     a_backup(directory / "backup", state)
-    assert main(["restore", str(directory / "backup"), zoo_cfg(directory, my_id), "--token", TOKEN]) == 0
+    arguments = [str(directory / "backup"), zoo_cfg(directory, my_id), "--token", TOKEN, *options]
+    assert main(["restore", *arguments]) == 0
     return directory / str(my_id)
 
 
@@ -98,6 +102,81 @@ def test_a_wrong_clock_is_reported_and_epochs_are_skipped_instead(
     assert accepted_epoch(restore(tmp_path, state_in(epoch))) == epoch + 1 + EPOCHS_SKIPPED
     assert "coord restore: warning: this machine's clock" in capsys.readouterr().err
     assert clock.seconds == start_of(clock_epoch), "the command does not wait for a wrong clock"
+
+
+@pytest.mark.parametrize("clock_epoch", [epoch_at(0), NOW], ids=["never set", "correct"])
+@pytest.mark.parametrize("command", ["restore", "salvage"])
+async def test_tokens_exceed_the_one_that_the_operator_names(
+    tmp_path: Path, clock: Clock, capsys: pytest.CaptureFixture[str], command: str, clock_epoch: int
+) -> None:
+    highest = NOW + 14_400 << 32 | 77  # granted after a restore whose clock was two hours ahead
+    option = f"--raise-tokens-above={highest}"
+    clock.seconds = start_of(clock_epoch)
+    if command == "restore":
+        restore(tmp_path, state_in(5), 0, option)
+    else:
+        await next_token(tmp_path / "0")
+        assert main(["salvage", zoo_cfg(tmp_path), "--write", option]) == 0
+    out, err = capsys.readouterr()
+    assert (
+        highest <= int(re.search(r"fencing tokens: above (\d+)", out)[1]) < await next_token(tmp_path / "0")
+    )
+    assert "a later restore or salvage needs --raise-tokens-above" in out
+    assert (err, clock.seconds) == ("", start_of(clock_epoch))
+
+
+def test_a_low_token_does_not_lower_the_epoch(
+    tmp_path: Path, clock: Clock, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert accepted_epoch(restore(tmp_path, state_in(5), 0, "--raise-tokens-above=0x700000001")) == NOW
+    assert "ahead of the clock" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("text", ["2.6e17", "-1", "", "1_000", str(RAISED_TOKEN_MAX + 1)])
+def test_an_invalid_token_is_refused_before_anything_is_written(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str
+) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        restore(tmp_path, state_in(5), 0, f"--raise-tokens-above={text}")
+    assert "expected a fencing token" in capsys.readouterr().err
+    assert not (tmp_path / "0/coord").exists()
+
+
+def test_the_other_members_get_the_highest_token_too(
+    tmp_path: Path, clock: Clock, capsys: pytest.CaptureFixture[str]
+) -> None:
+    a_backup(tmp_path / "backup")
+    assert main(["restore", str(tmp_path / "backup"), zoo_cfg(tmp_path, 1), "--raise-tokens-above=99"]) == 0
+    assert " --raise-tokens-above 99 --token " in capsys.readouterr().out
+
+
+def test_a_restore_shows_its_clock_and_says_that_tokens_are_large(
+    tmp_path: Path, clock: Clock, capsys: pytest.CaptureFixture[str]
+) -> None:
+    clock.seconds = datetime(2037, 1, 2, tzinfo=UTC).timestamp()
+    restore(tmp_path, state_in(5))
+    out = capsys.readouterr().out
+    assert "clock, which shows 2037-01-02 00:00:00 UTC" in out
+    assert "exceed 2^53" in out
+
+
+def test_small_tokens_get_no_note_on_precision(
+    tmp_path: Path, clock: Clock, capsys: pytest.CaptureFixture[str]
+) -> None:
+    clock.seconds = 0
+    restore(tmp_path, state_in(5))
+    out, err = capsys.readouterr()
+    assert "2^53" not in out
+    assert "--raise-tokens-above" in err
+
+
+async def test_inspect_prints_the_highest_token_even_if_the_log_is_gone(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    token = await next_token(tmp_path)
+    shutil.rmtree(tmp_path / "coord/log")
+    main(["inspect", str(tmp_path)])
+    assert f"highest possible fencing token: {token | 0xFFFF_FFFF}\n" in capsys.readouterr().out
 
 
 def test_new_sessions_do_not_get_the_ids_of_restored_ones(tmp_path: Path, clock: Clock) -> None:

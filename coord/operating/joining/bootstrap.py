@@ -24,6 +24,7 @@ from coord.config import Config
 from coord.errors import CoordError
 from coord.internal.listening import listen
 from coord.internal.logs import fields
+from coord.internal.tokens import HOW_TO_KEEP_TOKENS
 from coord.operating.joining.control_socket import ALREADY_BOOTSTRAPPED
 from coord.operating.joining.discovery import (
     Discovery,
@@ -153,7 +154,8 @@ class WaitingServer:
             if len(ensembles) == 1:
                 why = (
                     f"this server has data that joining the ensemble {why} would replace; "
-                    f"{how_to_compare(self._config.data_dir)}. To join, move this server's data away"
+                    f"{how_to_compare(self._config.data_dir)}. To join, move this server's data away. "
+                    f"{HOW_TO_KEEP_TOKENS}"
                 )
             else:
                 why = f"found several ensembles: {why}" if ensembles else _why_no_ensemble(probed)
@@ -239,12 +241,13 @@ class WaitingServer:
             if peer.info.ensemble == HAS_DATA:
                 raise CannotBootstrap(
                     f"the server at {peer.address} has data: run `coord init` there to keep it. If "
-                    "`coord inspect` shows that you do not need that data, move it away instead"
+                    "`coord inspect` shows that you do not need that data, move it away instead. "
+                    f"{HOW_TO_KEEP_TOKENS}"
                 )
             if peer.is_member:
                 raise CannotBootstrap(
                     f"there is an ensemble at {peer.address}, and this server has data of its own: move "
-                    "that data away to join the ensemble"
+                    f"that data away to join the ensemble. {HOW_TO_KEEP_TOKENS}"
                 )
             if peer.member != UNKNOWN_ID or peer.info.ensemble not in ("", BOOTSTRAPPING):
                 return f"the server at {peer.address} belongs to an ensemble, but does not serve"

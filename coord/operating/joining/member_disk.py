@@ -20,6 +20,7 @@ from urllib.parse import quote, unquote
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import ConfigError, CoordError, NodeExists, NoNode
+from coord.internal.tokens import HOW_TO_KEEP_TOKENS
 from coord.replica.members.deployment import Addresses
 from coord.replica.members.divergence import how_to_compare
 from coord.replica.members.peer_info import DISK_RECORDS
@@ -94,7 +95,7 @@ class MemberDisk:
         return (
             f"{how_to_compare(self.directory.parent)}. If this server has the right data, stop the other "
             f"side, run `rm {fence_file}` and restart this server. Otherwise run `{move}` and restart this "
-            "server, which then joins the other side as a new member"
+            f"server, which then joins the other side as a new member. {HOW_TO_KEEP_TOKENS}"
         )
 
     def why_no_vote(self) -> str:

@@ -20,6 +20,7 @@ from coord.config import Config, Member
 from coord.config.membership import MEMBER_ID_MAX, READ_REPLICA_ID_STEP, Membership
 from coord.errors import CoordError, ReconfigInProgress
 from coord.internal.logs import fields
+from coord.internal.tokens import HOW_TO_KEEP_TOKENS
 from coord.operating.joining.advertised_address import AdvertisedAddress
 from coord.operating.joining.bootstrap import CannotBootstrap, WaitingServer
 from coord.operating.joining.control_socket import ALREADY_BOOTSTRAPPED
@@ -147,7 +148,7 @@ class MemberStartup:
                 f"{self._disk.directory} contains data from a different ensemble than the one led by "
                 f"{rival.address}; {how_to_compare(self._config.data_dir)}. To keep this data, stop the "
                 "other ensemble, or pass a different DNS name to --join. To join the other ensemble, move "
-                "this directory away"
+                f"this directory away. {HOW_TO_KEEP_TOKENS}"
             )
         # This disk may be an old copy from before other members joined. They have the newer configuration.
         # `listed` is the version of a peer's configuration.

@@ -24,6 +24,7 @@ from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import ConfigError
 from coord.internal.logs import fields
+from coord.internal.tokens import HOW_TO_KEEP_TOKENS
 from coord.replica.log_throttle import LogThrottle
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo
 from coord.wire.peer_messages import Lineage
@@ -176,7 +177,8 @@ class DivergenceMonitor:
             "own_history": _describe(ours),
             "to_recover": f"{how_to_compare(config.data_dir)}. Then stop each member that has the wrong "
             f"history, move its data away (here: {moves or 'it has none'}), and start it again. If the right "
-            "history has no quorum, run `coord salvage --write` on one of its members",
+            "history has no quorum, run `coord salvage --write` on one of its members. "
+            f"{HOW_TO_KEEP_TOKENS}",
         }
 
 

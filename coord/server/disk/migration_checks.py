@@ -108,7 +108,8 @@ def _require_latest_data(
         raise MigrationIncomplete(
             f"ZooKeeper has advanced to zxid 0x{reached:x}, but coord migrated its data only up to "
             f"0x{known:x}; move {coord_dir} away to repeat the takeover, or move the directory version-2 "
-            "away to keep coord's data"
+            "away to keep coord's data. In that case, also run `coord raise-tokens --above` with the highest "
+            "fencing token that ZooKeeper has granted"
         )
 
 

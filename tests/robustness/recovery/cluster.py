@@ -19,6 +19,7 @@ import gc
 import io
 import logging
 import os
+import re
 import shutil
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
@@ -31,10 +32,12 @@ import trio
 from trio.testing import MockClock
 
 import coord
+from coord.client.extensions import raise_tokens
 from coord.config.membership import Membership
 from coord.errors import CoordError
 from coord.internal.logs import TextFormatter
 from coord.internal.tasks import leaf_exceptions
+from coord.operating.commands import inspect
 from coord.operating.commands.serve import read_config
 from coord.operating.hooks import OperatorHooks
 from coord.operating.joining.joined_member import create_joined_member
@@ -80,6 +83,8 @@ class Write(NamedTuple):
     path: str
     machine: str
     sent_at: float
+    token: int
+    """Its zxid, which a lock would have granted as its fencing token."""
 
 
 class View(NamedTuple):
@@ -174,6 +179,18 @@ class Machine:
             status = await trio.to_thread.run_sync(main, [str(self.zoo_cfg), *options])
         return status, output.getvalue()
 
+    async def highest_token(self) -> int:
+        """Return the highest token that `coord inspect` prints for this disk, or 0 if it prints none."""
+        _, output = await self.command(lambda _: inspect.main([str(self.data_dir)]))
+        found = re.search(r"highest possible fencing token: (\d+)", output)
+        return int(found[1]) if found else 0
+
+    async def raise_tokens(self, above: int) -> None:
+        """Do what `coord raise-tokens` does."""
+        with time_limit("the tokens are raised", LIMIT_SECONDS):
+            async with self.client() as zk:
+                await raise_tokens(zk, above)
+
     def client(self) -> coord.Client:
         return coord.connect(f"{self.host.address}:{CLIENT_PORT}", auth=[SUPER_USER])
 
@@ -206,8 +223,8 @@ class Cluster:
 
         async def write(machine: Machine, zk: coord.Client) -> None:
             path, now = f"/{self.write_prefix}-{next(self._write_numbers)}", trio.current_time()
-            await zk.create(path)
-            self.writes.append(Write(path, machine.name, now))
+            _, stat = await zk.create_with_stat(path)
+            self.writes.append(Write(path, machine.name, now, stat.czxid))
             acknowledged.append(machine)
 
         async def read(machine: Machine, zk: coord.Client) -> None:

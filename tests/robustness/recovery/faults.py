@@ -12,6 +12,7 @@ import trio
 
 import coord
 from coord.operating.commands import init
+from coord.storage import metadata_files
 from tests.robustness.recovery.cluster import Cluster, Machine, Write, copy_directory, on_each
 
 LATEST = 4
@@ -115,6 +116,15 @@ def stale_disks(
     return Damage(affected)
 
 
+def stale_after_many_restarts(cluster: Cluster, history: History) -> Damage:
+    """The stale machine has been in a restart loop, so its tokens are higher than those of the others."""
+    damage = _single_voter_again(cluster, history)
+    coord_dir = cluster.machines[0].data_dir / "coord"
+    epochs = metadata_files.load_epochs(coord_dir)
+    metadata_files.save_epochs(coord_dir, epochs._replace(accepted=epochs.accepted + 1000))
+    return damage
+
+
 def blank_disk(cluster: Cluster, _: History) -> Damage:
     shutil.rmtree(cluster.machines[0].data_dir / "coord")
     return Damage(cluster.machines[:1])
@@ -210,6 +220,7 @@ _single_voter_again = partial(stale_disks, stage=1, whole_machine=True)
 FAULTS = [
     *_stale_faults(),
     Fault("stale_and_idle", _single_voter_again, idle=True, needs_operator=True),
+    Fault("stale_with_higher_tokens", stale_after_many_restarts, needs_operator=True),
     Fault("blank_disk", blank_disk),
     Fault("blank_machine", partial(blank_machines, machines=1)),
     Fault("clone_replaces_disk", clone_replaces_disk, needs_operator=True),

@@ -16,6 +16,7 @@ Step = Callable[[], Awaitable[None]]
 
 MOVE_DATA_AWAY = r"ERROR .*(has diverged|has stopped serving|start with an empty directory)"
 STOP_DUPLICATE = r"two servers claim to be member \d+: stop one of them"
+RAISE_TOKENS = r"coord raise-tokens --above"
 SALVAGE = r"(WARNING|ERROR) .*coord salvage"
 RECONFIG = r"coord reconfig --add '?([^' ]+)"
 
@@ -41,7 +42,7 @@ class Operator:
             if self._logged(machine, STOP_DUPLICATE):
                 return partial(self._stop, machine)
             if self._logged(machine, MOVE_DATA_AWAY):
-                return partial(self._move_data_away, machine)
+                return partial(self._discard, machine, serving[0])
         for machine in serving:
             if advice := self._logged(machine, RECONFIG):
                 return partial(self._reconfig, machine, advice[1])
@@ -58,6 +59,12 @@ class Operator:
     async def _stop(self, machine: Machine) -> None:
         await machine.kill()
         self._note(machine, "stop")
+
+    async def _discard(self, machine: Machine, kept: Machine) -> None:
+        await machine.kill()
+        if self._logged(machine, RAISE_TOKENS):
+            await kept.raise_tokens(await machine.highest_token())
+        await self._move_data_away(machine)
 
     async def _move_data_away(self, machine: Machine) -> None:
         await machine.kill()
@@ -82,7 +89,8 @@ class Operator:
             kept = re.search(r"^kept: .* zxid 0x(\w+)", report, re.MULTILINE)
             zxids[machine] = int(kept[1], 16) if kept else -1
         survivor = max(machines, key=zxids.__getitem__)
-        status, report = await survivor.command(salvage.main, "--write")
+        highest = max([await machine.highest_token() for machine in machines])
+        status, report = await survivor.command(salvage.main, "--write", f"--raise-tokens-above={highest}")
         assert status == 0, report
         assert "lost: any acknowledged writes that had not reached" in report
         self.has_salvaged = True

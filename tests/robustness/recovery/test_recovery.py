@@ -4,7 +4,8 @@ All servers are down when the fault strikes. Clients then write through every se
 
 - the ensemble recovers, by itself or by the commands that its logs name;
 - once the members can reach each other, at most one ensemble accepts writes;
-- no acknowledged write is discarded silently.
+- no acknowledged write is discarded silently;
+- afterwards, fencing tokens exceed all that any server has granted.
 """
 
 from __future__ import annotations
@@ -89,6 +90,15 @@ async def check_cell(history: History, fault: Fault, order: str, cluster: Cluste
     assert fault.hits_majority or not operator.has_salvaged, "an intact majority needed salvage"
     assert fault.needs_operator or not operator.steps_taken, f"needed an operator: {operator.steps_taken}"
     assert len(cluster.running) >= 3
+    await check_tokens(cluster, history)
+
+
+async def check_tokens(cluster: Cluster, history: History) -> None:
+    highest = max(write.token for write in (*history.writes, *cluster.writes))
+    earlier = len(cluster.writes)
+    await cluster.write_until(cluster.all_serve, "all servers acknowledge another write")
+    lower = [write for write in cluster.writes[earlier:] if write.token <= highest]
+    assert not lower, f"the token {highest:#x} was granted before {lower}"
 
 
 async def start_after_fault(cluster: Cluster, history: History, fault: Fault, order: str) -> None:

@@ -7,6 +7,8 @@ After each rollback:
 - fencing tokens are higher than any that were granted before;
 - no old session resumes;
 - the released lock becomes free again.
+
+Tokens also keep rising if the clock was wrong in a rollback, and if the operator discards a rollback.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ import trio
 
 import coord
 from coord.client.backup import BackupPull
-from coord.operating.backups import new_ensemble
+from coord.operating.backups import rollback_epoch
 from coord.operating.commands import init, restore, salvage
 from coord.recipes import Lock
 from tests.robustness.recovery.cluster import LIMIT_SECONDS, Cluster, Machine, copy_directory, run_cluster
@@ -38,6 +40,9 @@ LOCK = "/lock"
 SESSION_SECONDS = 30.0
 """Long enough for a restored session to be alive when its client tries to resume it."""
 CONTACT_SECONDS = 15.0
+YEAR_SECONDS = 365 * 86_400
+CLOCK_ERRORS = (7200, 0, -30 * YEAR_SECONDS, 10 * YEAR_SECONDS, 0)
+"""How many seconds the clock is ahead, in consecutive rollbacks."""
 QUICK_CELLS = {"static-disk_copies-separate_log", "joined-salvage-one_directory"}
 
 
@@ -60,6 +65,7 @@ class Site:
         self.pair = [self.first, self.second]
         self.log_dir_name = "log" if has_log_dir else "data"
         self.highest_token = 0
+        self.rollback_options: list[str] = []
 
     def configure(self, machines: list[Machine]) -> None:
         for machine in machines:
@@ -128,7 +134,7 @@ class Site:
 
     async def restore(self, source: Path) -> None:
         def run(argv: list[str]) -> int:
-            return restore.main([str(source), *argv])
+            return restore.main([str(source), *self.rollback_options, *argv])
 
         status, output = await self.first.command(run)
         assert status == 0, output
@@ -152,7 +158,7 @@ async def from_disk_copies(site: Site, copies: Copies) -> None:
 async def from_surviving_disk(site: Site, copies: Copies) -> None:
     for name in ("data", site.log_dir_name):
         copy_directory(copies.machine / name, site.first.directory / name)
-    status, output = await site.first.command(salvage.main, "--write")
+    status, output = await site.first.command(salvage.main, "--write", *site.rollback_options)
     assert status == 0, output
     site.first.start()
     await site.wait_until_healthy()
@@ -178,16 +184,31 @@ def cells() -> list:
     ]
 
 
-def use_virtual_wall_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+def cells_by_kind(*, quick: str) -> list:
+    found = {
+        f"{kind}-{name}": (kind == "joined", procedure)
+        for kind in ("static", "joined")
+        for name, procedure in PROCEDURES.items()
+    }
+    assert quick in found
+    return [
+        pytest.param(*values, id=name, marks=() if name == quick else pytest.mark.nightly)
+        for name, values in found.items()
+    ]
+
+
+def use_virtual_wall_clock(monkeypatch: pytest.MonkeyPatch, error_seconds: float = 0) -> None:
     """Elections happen in virtual time, so the clock that a rollback reads must advance with it."""
-    clock, offset = trio.lowlevel.current_clock(), time.time()
+    clock, offset = trio.lowlevel.current_clock(), time.time() + error_seconds
 
     def sleep(seconds: float) -> None:
         nonlocal offset
         offset += seconds
 
-    wall_clock = SimpleNamespace(time=lambda: offset + clock.current_time(), sleep=sleep)
-    monkeypatch.setattr(new_ensemble, "time", wall_clock)
+    wall_clock = SimpleNamespace(
+        time=lambda: offset + clock.current_time(), sleep=sleep, gmtime=time.gmtime, strftime=time.strftime
+    )
+    monkeypatch.setattr(rollback_epoch, "time", wall_clock)
 
 
 async def set_up(
@@ -231,6 +252,58 @@ def test_the_ensemble_can_be_rolled_back_repeatedly(
         restored = await site.make_copies("restored")
         for copies in (restored, restored, original):
             await roll_back_and_check(site, procedure, copies)
+
+    run_cluster(scenario, tmp_path, joined=joined)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("joined", "procedure"), cells_by_kind(quick="static-backup"))
+def test_the_highest_token_of_the_discarded_disks_outweighs_wrong_clocks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, joined: bool, procedure: Procedure
+) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        site, copies = await set_up(cluster, monkeypatch, has_log_dir=False)
+        for error_seconds in CLOCK_ERRORS:
+            use_virtual_wall_clock(monkeypatch, error_seconds)
+            highest = max([await machine.highest_token() for machine in site.pair])
+            site.rollback_options = ["--raise-tokens-above", str(highest)]
+            await roll_back_and_check(site, procedure, copies)
+
+    run_cluster(scenario, tmp_path, joined=joined)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("joined", "procedure"), cells_by_kind(quick="static-salvage"))
+def test_tokens_keep_rising_after_the_repair_of_a_split_brain(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, joined: bool, procedure: Procedure
+) -> None:
+    """A rollback has created a second ensemble on the first machine, which the operator then discards."""
+
+    async def scenario(cluster: Cluster) -> None:
+        site, copies = await set_up(cluster, monkeypatch, has_log_dir=False)
+        site.configure(cluster.machines)
+        await site.add(site.third)
+        await site.stop_all()
+        copy_directory(site.second.directory, tmp_path / "second")
+        site.empty_pair()
+        await procedure(site, copies)
+        await site.check_next_token()
+
+        await site.stop_all()
+        highest = max([await machine.highest_token() for machine in site.pair])
+        site.empty_pair()
+        copy_directory(tmp_path / "second", site.second.directory)
+        site.configure(cluster.machines)
+        for machine in (site.second, site.third):
+            machine.start()
+        await cluster.write_until(cluster.all_serve, "the original ensemble serves")
+        assert cluster.writes[-1].token < site.highest_token
+        await site.second.raise_tokens(highest)
+        site.first.start()
+        await site.wait_until_healthy()
+        await site.check_next_token()
+
+        await roll_back_and_check(site, procedure, copies)
 
     run_cluster(scenario, tmp_path, joined=joined)
 

@@ -99,6 +99,7 @@ class Site:
         self._backups.mkdir()
         self._spare_port = str(free_port())
         self._token = ""
+        self._highest_token = 0
         self._background: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
@@ -137,6 +138,8 @@ class Site:
         )
         if token := re.search(r"--token (\w+)", done.stdout):
             self._token = token[1]
+        if highest := re.search(r"highest possible fencing token: (\d+)", done.stdout):
+            self._highest_token = max(self._highest_token, int(highest[1]))
         return done.returncode, self._to_documented(machine, done.stdout)
 
     def _end_background(self) -> None:
@@ -151,6 +154,7 @@ class Site:
         text = re.sub(r"\b(\w+):2888:3888;2181", lambda match: self.machines[match[1]].address, text)
         text = re.sub(r"\b(?:zk|staging)\d\b", lambda match: self.machines[match[0]].client_address, text)
         text = text.replace("PASSWORD", PASSWORD).replace("TOKEN", self._token)
+        text = text.replace("HIGHEST", str(self._highest_token))
         text = text.replace("/backup/", f"{self._backups}/")
         text = _MACHINE_PATHS.sub(lambda match: f"{machine.directory}{match[0]}", text)
         return re.sub(r"journalctl -u coord --since \S+", f"cat {machine.log}", text)

@@ -26,6 +26,8 @@ PRODUCTION = ("zk1", "zk2", "zk3")
 STAGING = ("staging1", "staging2", "staging3")
 RESTORE = "Restore from a backup"
 RECONFIG = "coord --server zk1 --auth digest:super:PASSWORD reconfig"
+AHEAD_OF_THE_CLOCK = 1 << 62
+"""A token that a restore grants in 2043."""
 REPEATABLE = re.compile(r"coord --server .* (members$|config$|reconfig |get |set )|journalctl ")
 """Commands that an operator repeats until they show the expected result."""
 
@@ -190,17 +192,21 @@ def split_brain(drill: Drill) -> None:
     (zk1.directory / "old").rename(zk1.directory / "var")
     zk1.start()
     drill.type("coord --server zk1 --timeout 60 create /refunds 3")
+    drill.type(f"coord --server zk1 --auth digest:super:PASSWORD raise-tokens --above {1000 << 32}")
+    token = drill.next_token()
     for machine in others:
         machine.start()
     wait_until(lambda: "has diverged" in zk1.log.read_text(), "the stale member notices the others")
     drill.follow("Split brain")
     drill.check_healthy(PRODUCTION, "18")
     drill.type("coord --server zk1 get /refunds", "3")
+    assert drill.next_token() > token
 
 
 def restore_from_backup(drill: Drill) -> None:
     drill.type("coord --server zk1 backup /backup/monday")
     drill.type("coord --server zk1 delete /orders")
+    drill.type(f"coord --server zk1 --auth digest:super:PASSWORD raise-tokens --above {AHEAD_OF_THE_CLOCK}")
     token = drill.next_token()
     drill.follow(RESTORE)
     drill.check_healthy(PRODUCTION, "17")

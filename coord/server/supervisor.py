@@ -3,7 +3,7 @@
 After a failed write, the contents of the disk are unknown, so the server stops and closes all its
 connections. The other members have the data and continue without it. The supervisor periodically tries to
 write and sync a file in both dataDir and dataLogDir. Once that succeeds, it starts a new server, which
-recovers from the disk as a new process would.
+recovers from the disk as a new process would. A member also waits for a log volume that is not mounted.
 
 The server is restarted without that test if it raises `RestartRequired`, for example because its disk was
 restored from a backup, or if it finds corrupt data that other members can replace. If that does not help,
@@ -30,6 +30,7 @@ from coord.internal.logs import fields
 from coord.internal.tasks import leaf_exceptions
 from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.server.backoff import Backoff
+from coord.server.disk.disk_owner import LogVolumeWaiter
 from coord.server.disk.free_space import free_bytes, reclaim_space
 from coord.server.disk.saved_membership import NewerMembership
 from coord.server.environment import Environment
@@ -83,11 +84,16 @@ class Supervisor:
         self._backoff = backoff or Backoff(SHORTEST_PAUSE_SECONDS, LONGEST_PAUSE_SECONDS)
         self._has_other_voters = config.has_other_voters  # according to zoo.cfg, until the log is read
         self._has_served = False
+        self._log_volume = LogVolumeWaiter()
         self._server: Server | None = None
 
     @property
     def server(self) -> Server | None:
         return self._server
+
+    def why_no_server(self) -> str:
+        """Return why the server is deliberately not running, or "" if it runs or is about to."""
+        return self._log_volume.reason
 
     async def drain(self) -> None:
         """Call `Server.drain` if a server is running."""
@@ -98,6 +104,8 @@ class Supervisor:
         """Serve until cancelled. Raises the errors that need an operator."""
         steady = True
         while True:
+            if self.config.is_ensemble:
+                await self._log_volume.wait(self.config)
             began = trio.current_time()
             disk_failed = await self._serve()
             collect_everything()  # the old state is large, and the new one needs the memory

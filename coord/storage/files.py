@@ -15,7 +15,8 @@ import errno
 import fcntl
 import os
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from coord.errors import CoordError
@@ -126,12 +127,35 @@ def wrap_read_errors(file: Path) -> Iterator[None]:
         raise
 
 
+class _ThreadState(threading.local):
+    on_sync: Callable[[], None] | None = None
+
+
+_this_thread = _ThreadState()
+
+
+class SyncObserver:
+    """A context manager that calls `on_sync` after each sync by this thread. An operation may need many
+    syncs, so only their progress distinguishes a slow disk from a hung one."""
+
+    def __init__(self, on_sync: Callable[[], None]) -> None:
+        self._on_sync = on_sync
+
+    def __enter__(self) -> None:
+        _this_thread.on_sync = self._on_sync
+
+    def __exit__(self, *exception: object) -> None:
+        _this_thread.on_sync = None
+
+
 def sync_data(fd: int) -> None:
     """Make the contents and the size of an open file durable."""
     if sys.platform == "darwin":
         _full_fsync(fd)
     else:
         os.fdatasync(fd)
+    if _this_thread.on_sync is not None:
+        _this_thread.on_sync()
 
 
 def _full_fsync(fd: int) -> None:
@@ -154,6 +178,8 @@ def fsync_directory(directory: Path) -> None:
         _full_fsync(fd)
     finally:
         os.close(fd)
+    if _this_thread.on_sync is not None:
+        _this_thread.on_sync()
 
 
 def make_directory(directory: Path) -> None:

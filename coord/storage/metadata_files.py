@@ -21,9 +21,10 @@ Apache ZooKeeper that uses the same directories. The code calls these two paths 
         log/                log segments (see `segments`)
         lock, owner, starts as above
 
-Each metadata file is one line with a checksum, such as ``accepted=3 current=2 crc=1f2e3d4c``, and is replaced
-atomically and durably. All functions raise `StorageFailed` on an I/O error, and `StorageDamaged` if a file
-that they read is corrupt, unless their docstring says otherwise.
+Each metadata file is one line with a checksum, such as ``coord=0.3.0 crc=1f2e3d4c``, and is replaced
+atomically and durably. Only `update_epochs` and `save_watermark` overwrite a file in place. All functions
+raise `StorageFailed` on an I/O error, and `StorageDamaged` if a file that they read is corrupt, unless their
+docstring says otherwise.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ import math
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
@@ -80,6 +81,23 @@ def save_line(path: Path, text: str) -> None:
     replace_durably(path, [_line_with_crc(text)])
 
 
+def _overwrite_line(path: Path, text: str, *, sync: bool = True) -> None:
+    """Like `save_line`, with one sync instead of two. The line must fit into a sector, which a disk writes
+    atomically, and the file's name must be durable. A missing file, or one of another size, is replaced."""
+    line = _line_with_crc(text)
+    with wrap_os_errors(path), suppress(FileNotFoundError):
+        fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+        try:
+            if os.fstat(fd).st_size == len(line):
+                write_all(fd, line, 0)
+                if sync:
+                    sync_data(fd)
+                return
+        finally:
+            os.close(fd)
+    save_line(path, text)
+
+
 def _line_with_crc(text: str) -> bytes:
     data = text.encode()
     return b"%s crc=%08x\n" % (data, crc32(data))
@@ -88,6 +106,8 @@ def _line_with_crc(text: str) -> bytes:
 # -- epochs --------------------------------------------------------------------------------------------
 
 _EPOCHS_FORMAT = re.compile(r"accepted=(\d+) current=(\d+)( blank)?")
+_EPOCH_DIGITS: Final = 10
+"""Epochs have leading zeros, so that the file keeps its size. Versions up to 0.3.0 write none."""
 
 
 class SavedEpochs(NamedTuple):
@@ -104,18 +124,35 @@ class SavedEpochs(NamedTuple):
 
 
 def load_epochs(directory: Path) -> SavedEpochs | None:
-    match = load_line(directory / "epochs", _EPOCHS_FORMAT, "two epochs")
+    match = _load_epochs_line(directory)
     return None if match is None else SavedEpochs(int(match[1]), int(match[2]), bool(match[3]))
 
 
+def _load_epochs_line(directory: Path) -> re.Match[str] | None:
+    return load_line(directory / "epochs", _EPOCHS_FORMAT, "two epochs")
+
+
 def save_epochs(directory: Path, epochs: SavedEpochs, *, seeded: bool = False) -> None:
-    """Save the epochs. If the member is recovering and not `seeded`, first undo any `mark_seeded`."""
+    """Save the epochs. If the member is recovering and not `seeded`, first undo any `mark_seeded`.
+
+    This makes any file `extent` valid, so a caller that has not maintained that file must save it first.
+    """
+    save_line(directory / "epochs", _prepare_epochs(directory, epochs, seeded=seeded))
+
+
+def update_epochs(directory: Path, epochs: SavedEpochs, *, seeded: bool = False) -> None:
+    """Like `save_epochs`, with a single sync. It is for a running server, whose start has saved the file."""
+    _overwrite_line(directory / "epochs", _prepare_epochs(directory, epochs, seeded=seeded))
+
+
+def _prepare_epochs(directory: Path, epochs: SavedEpochs, *, seeded: bool) -> str:
+    """Undo `mark_seeded` if necessary, and return the line to save."""
     if not 0 <= epochs.current <= epochs.accepted:
         raise ValueError(f"the current epoch is beyond the accepted one: {epochs}")
     if epochs.recovering and not seeded:
         unmark_seeded(directory / SNAPSHOT_DIR)
     blank = " blank" if epochs.recovering else ""
-    save_line(directory / "epochs", f"accepted={epochs.accepted} current={epochs.current}{blank}")
+    return f"accepted={epochs.accepted:0{_EPOCH_DIGITS}} current={epochs.current:0{_EPOCH_DIGITS}}{blank}"
 
 
 # -- extent --------------------------------------------------------------------------------------------
@@ -126,18 +163,24 @@ _EXTENT_FORMAT = re.compile(r"upto=([0-9a-f]{16}) epoch=(\d+)")
 def load_extent(directory: Path) -> int | None:
     """Return the zxid that the snapshot and the log must reach, or None if it is unknown.
 
-    A file from an earlier epoch is ignored: a version of coord that does not maintain it has run since, and
-    may have truncated the log.
+    The file is ignored if an older version of coord has begun a later epoch, because version 0.1.0 may then
+    have truncated the log without lowering the extent.
     """
     match = load_line(directory / "extent", _EXTENT_FORMAT, "a zxid and an epoch")
-    if match is None or int(match[2]) < _current_epoch(directory):
+    if match is None or int(match[2]) < _epoch_of_older_version(directory):
         return None
     return int(match[1], 16)
 
 
+def _epoch_of_older_version(directory: Path) -> int:
+    """Return the current epoch if the file `epochs` has no leading zeros, and otherwise 0."""
+    match = _load_epochs_line(directory)
+    return int(match[2]) if match is not None and len(match[2]) < _EPOCH_DIGITS else 0
+
+
 def save_extent(directory: Path, upto: int, epoch: int | None = None) -> None:
     """Record that the snapshot and the log are durable up to the zxid `upto`. The file may lag behind the
-    data, but must never be ahead of it. Before an epoch becomes current, call this with that `epoch`."""
+    data, but must never be ahead of it. `epoch` is the current epoch, if the file `epochs` lacks it yet."""
     epoch = _current_epoch(directory) if epoch is None else epoch
     save_line(directory / "extent", f"upto={upto:016x} epoch={epoch}")
 
@@ -279,19 +322,7 @@ def save_lineage(directory: Path, ends: Sequence[int], tags: Sequence[int]) -> N
 def save_watermark(directory: Path, zxid: int, *, sync: bool) -> None:
     """Save the highest zxid that is known to be committed. It changes with every write, so the file is
     overwritten in place, within one sector. It survives a power failure only if `sync` is true."""
-    path, text = directory / COMMITTED, f"upto={zxid:016x}"
-    with wrap_os_errors(path):
-        try:
-            fd = os.open(path, os.O_WRONLY)
-        except FileNotFoundError:
-            save_line(path, text)
-            return
-        try:
-            write_all(fd, _line_with_crc(text), 0)
-            if sync:
-                sync_data(fd)
-        finally:
-            os.close(fd)
+    _overwrite_line(directory / COMMITTED, f"upto={zxid:016x}", sync=sync)
 
 
 def delete_lineage(directory: Path) -> None:

@@ -157,10 +157,17 @@ class PeerCore(ABC):
         self.ready.writes.lineage = self._lineage.adopt(lineage)
 
     def begin_epoch(self, epoch: int) -> None:
-        """Make `epoch` current, after a quorum has accepted it with this member as the leader."""
+        """Make `epoch` current, after a quorum has accepted it with this member as the leader. Call
+        `save_lineage` before logging its first entry."""
         if tag := self.policy.new_epoch_tag():
-            self.ready.writes.lineage = self._lineage.begin_epoch(epoch, tag)
+            self._lineage.begin_epoch(epoch, tag)
         self.set_epochs(self.epochs._replace(current=epoch))
+
+    def save_lineage(self) -> None:
+        """Save the tag of the epoch that this member leads, if it has one."""
+        lineage = self.lineage
+        if lineage.tags[-1]:
+            self.ready.writes.lineage = lineage
 
     def log(self, proposal: Proposal) -> None:
         self.history.append(proposal)

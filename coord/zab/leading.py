@@ -8,7 +8,8 @@ A leader has one epoch, in which it goes through Zab's three phases (Junqueira, 
    they have are uncommitted, and stepping down would not help, because the next leader would lack them, too.
 2. Synchronization: the leader persists the epoch first (`election.seeded_vote_counts` relies on this order).
    It then makes each follower's history equal to its own; a `Learner` tracks each follower. Once a quorum has
-   the history and the epoch on disk, the history is committed and the leader is *established*.
+   the history and the epoch on disk, the history is committed and the leader is *established*. No disk waits
+   meanwhile: the followers save the leader's lineage during the first step, and the leader during the second.
 3. Broadcast: proposals get consecutive zxids, and are committed once a quorum has them on disk.
 
 The leader sends itself the same acknowledgements that it needs from its followers, after its own disk write.
@@ -101,6 +102,7 @@ class Leading:
         self._last_zxid = 0
         self._early = _EarlyCommits(peer)
         self._ticks = 0
+        self._step_began = 0  # the tick at which the current step of discovery or synchronization began
         self.last_ping = 0
         """The number of the latest ping."""
         self.transferring = False
@@ -252,7 +254,7 @@ class Leading:
                 peer.abstain()
             elif not self._has_active_quorum():
                 peer.start_election()
-        elif self._ticks >= (
+        elif self._ticks - self._step_began >= (
             timing.join_timeout if self._quorum_has_epoch() else 2 * timing.handshake_timeout
         ):
             self._on_join_timeout()
@@ -307,9 +309,10 @@ class Leading:
             case AckEpoch(epoch) if epoch == self.epoch:
                 self._count_epoch(self._peer.my_id)
             case AckNewLeader(epoch) if epoch == self.epoch:
-                for learner in self.learners.values():
-                    if learner.phase is LearnerPhase.WAITING:
-                        learner.synchronize(self._peer, epoch)
+                self._step_began = self._ticks
+                self._peer.save_lineage()
+                for learner in self._waiting_learners():
+                    learner.synchronize(self._peer, epoch)
                 self._count_leader(self._peer.my_id)
 
     def fetched(self, fetch: Fetch, snapshot: Install | None, proposals: Sequence[Proposal]) -> None:
@@ -367,6 +370,8 @@ class Leading:
         learner.phase = LearnerPhase.WAITING
         if peer.durable_epochs.current == self.epoch:
             learner.synchronize(peer, self.epoch)
+        elif self._epoch_agreed:
+            learner.send_lineage(peer)
         elif learner.has_vote and message.counts:  # False if the follower had already accepted this epoch
             self._count_epoch(learner.member)
 
@@ -377,11 +382,17 @@ class Leading:
         if self._epoch_agreed or not peer.quorum.reached(self._epoch_acks):
             return
         self._epoch_agreed = True
+        self._step_began = self._ticks
         self._last_zxid = self.epoch << 32
         peer.begin_epoch(self.epoch)
         peer.ack_after_persist(AckNewLeader(self.epoch, peer.history.logged))
+        for learner in self._waiting_learners():
+            learner.send_lineage(peer)
 
     # -- synchronization -------------------------------------------------------------------------------
+
+    def _waiting_learners(self) -> list[Learner]:
+        return [learner for learner in self.learners.values() if learner.phase is LearnerPhase.WAITING]
 
     def _on_ack_new_leader(self, learner: Learner, message: AckNewLeader) -> None:
         if learner.phase is not LearnerPhase.SYNCHRONIZED or message.epoch != self.epoch:
@@ -483,8 +494,8 @@ class Leading:
         return self.epoch > 0 and self._are_quorum(self.learners.values())
 
     def _on_join_timeout(self) -> None:
-        """Handle the timeout of discovery and synchronization. Step down, unless a quorum is still catching
-        up. Step down in any case if this member's disk hangs, because the followers may be waiting for it.
+        """Handle a step of discovery or synchronization that has timed out. Step down, unless a quorum is
+        still catching up. Step down in any case if this member's disk hangs, because others may wait for it.
 
         A follower that retries after a stall does not count. Otherwise followers that time out in turns would
         keep this member in its role forever.

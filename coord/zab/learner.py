@@ -56,7 +56,7 @@ class LearnerPhase(Enum):
     CONNECTED = auto()  # the follower has not sent Hello yet
     HELLO_RECEIVED = auto()  # the leader has not chosen the epoch yet
     DISCOVERY = auto()  # the leader has sent the epoch
-    WAITING = auto()  # the follower has acknowledged the epoch, but a quorum has not
+    WAITING = auto()  # the follower has acknowledged the epoch, but it is not current at the leader yet
     FETCHING = auto()  # the leader is reading history from its disk
     SYNCHRONIZED = auto()  # the whole history is sent, but not acknowledged
     ACTIVE = auto()  # the follower has acknowledged the history, and serves clients
@@ -80,6 +80,7 @@ class Learner:
         self.admission_zxid = 0
         """The last zxid that was sent before the follower was admitted as a voter; 0 until then."""
         self.ends: tuple[int, ...] = ()  # the last zxid of each epoch in the follower's history
+        self._has_lineage = False
         self.sent = 0
         """The last zxid that the follower has, or that is in flight to it."""
         self.idle_ticks = 0
@@ -110,10 +111,15 @@ class Learner:
             and self.member in peer.quorum.electable
         )
 
+    def send_lineage(self, peer: PeerCore) -> None:
+        """Let the follower check that no commit is missing. A quorum must have accepted the epoch."""
+        if not self._has_lineage and peer.policy.supports_lineage(self.member):
+            peer.send(self.link, peer.lineage)
+        self._has_lineage = True
+
     def synchronize(self, peer: PeerCore, epoch: int) -> None:
         """Start to make the follower's history equal to the leader's."""
-        if peer.policy.supports_lineage(self.member):
-            peer.send(self.link, peer.lineage)  # lets the follower check that no commit is missing
+        self.send_lineage(peer)
         common = peer.history.last_common_zxid(self.ends)
         if common is None:
             self._fetch(peer, FROM_A_SNAPSHOT)

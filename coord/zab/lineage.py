@@ -59,11 +59,10 @@ class LineageTracker:
         kept = tuple(ends[-EPOCHS_KEPT:])
         return Lineage(kept, tuple(tags.get(epoch_of(end), 0) for end in kept), self.watermark)
 
-    def begin_epoch(self, epoch: int, tag: int) -> Lineage:
-        """Record the tag of a new epoch that this member leads. Return the lineage to save."""
+    def begin_epoch(self, epoch: int, tag: int) -> None:
+        """Record the tag of a new epoch that this member leads."""
         lineage = self.lineage(epoch)
         self._saved = lineage.replaced(tags=(*lineage.tags[:-1], tag))
-        return self._saved
 
     def adopt(self, leaders: Lineage) -> Lineage:
         """Adopt the leader's lineage before synchronizing with it. Return the lineage to save: the leader's,

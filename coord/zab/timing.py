@@ -19,7 +19,7 @@ class Timing:
     """The time within which a follower must learn its leader's epoch. A leader waits twice as long for a
     quorum of `Hello` messages."""
     join_timeout: int = 200
-    """The time allowed for discovery and synchronization, like ZooKeeper's `initLimit`."""
+    """The time allowed for each step of discovery and synchronization, like ZooKeeper's `initLimit`."""
     finalize_wait: int = 2
     """The time that a member waits for better votes if its candidate has a quorum, but not every vote."""
     revote: int = 4

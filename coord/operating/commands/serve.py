@@ -216,7 +216,7 @@ def shutdown_signals() -> list[signal.Signals]:
 def _start_status_reporting(nursery: trio.Nursery, supervisor: Supervisor | JoinedMember) -> None:
     """Start the HTTP ports and the notifications for systemd, if they are enabled."""
     config = supervisor.config
-    why_no_server = str if isinstance(supervisor, Supervisor) else supervisor.why_no_server
+    why_no_server = supervisor.why_no_server
     if config.admin_enable_server or config.metrics is not None:
         from coord.operating.admin.ports import run_admin_ports
 

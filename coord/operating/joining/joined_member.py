@@ -42,6 +42,7 @@ from coord.operating.joining.probe import Conflict, ConflictProbe
 from coord.operating.joining.reconcile import Reconciler
 from coord.operating.joining.startup import MemberStartup, read_membership
 from coord.operating.joining.stateful_set import surplus_members
+from coord.server.disk.disk_owner import LogVolumeWaiter
 from coord.server.environment import Environment
 from coord.server.server import ServerHooks
 from coord.server.supervisor import Supervisor
@@ -84,6 +85,7 @@ class JoinedMember:
         self._reconciler: Reconciler | None = None
         self._fenced = ""  # Why this member must not serve, or "" if it may.
         self.probe = ConflictProbe(discovery, lambda: self.server, timings)
+        self._log_volume = LogVolumeWaiter()
         self._has_directory = trio.Event()
         self._removed = trio.Event()
 
@@ -95,7 +97,7 @@ class JoinedMember:
         """Return why the server is deliberately not running, or "" if it runs or is about to."""
         if self._supervisor is None and self._startup is not None and not self._fenced:
             return self._startup.status
-        return self._fenced
+        return self._fenced or self._log_volume.reason
 
     async def drain(self) -> None:
         if self._supervisor is not None:
@@ -103,6 +105,7 @@ class JoinedMember:
 
     async def run(self) -> None:
         """Join the ensemble, and serve forever. Raises the errors that stop a server."""
+        await self._log_volume.wait(self.config)
         with open_member_disk(self.config) as disk:
             self._has_directory.set()
             disk_id = disk.owner.disk

@@ -43,10 +43,13 @@ class DiskActivity:
     def __exit__(self, *exception: object) -> None:
         self._is_running = False
 
+    def record_progress(self) -> None:
+        self._steps += 1
+
     def with_progress(self, parts: Iterable[T]) -> Iterator[T]:
         """Yield the parts of a long operation, such as the chunks of a snapshot. Each counts as progress."""
         for part in parts:
-            self._steps += 1
+            self.record_progress()
             yield part
 
     def check(self) -> int:

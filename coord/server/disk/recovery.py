@@ -29,7 +29,13 @@ from coord.limits import PEER_TIMEOUT_ZAB_TICKS
 from coord.replica.members.membership import MigrationZxids
 from coord.replica.members.membership_changes import changes_in, configuration_in, configuration_of
 from coord.replica.stats import ServerStats
-from coord.server.disk.disk_owner import claim_disk, ensemble_id_from_log, lock_directories, write_owner_files
+from coord.server.disk.disk_owner import (
+    claim_disk,
+    ensemble_id_from_log,
+    lock_directories,
+    require_log_volume,
+    write_owner_files,
+)
 from coord.server.disk.migration_checks import check_migration, require_migrated_data
 from coord.server.disk.recovering_voter import (
     VoteLoss,
@@ -100,7 +106,7 @@ def recover(
     """Recover the member. The directories stay locked, and the log stays open, until the block ends.
 
     Without a dataDir, the member continues from `memory`. `loaded` is the newest snapshot's state, if it is
-    already in memory. Raises `DirectoryInUse`, `StorageDamaged` or `StorageFailed`.
+    already in memory. Raises `DirectoryInUse`, `WrongDisk`, `StorageDamaged` or `StorageFailed`.
     """
     if config.data_dir is None:
         yield _recover_in_memory(config, memory or MemoryDisk(MemoryLog(), keep=config.is_ensemble))
@@ -108,6 +114,7 @@ def recover(
     assert config.log_dir is not None
     coord_dir, coord_log_dir = directories = config.data_dir / COORD_DIR, config.log_dir / COORD_DIR
     directory = coord_dir / SNAPSHOT_DIR
+    require_log_volume(config)
     with lock_directories(coord_dir, coord_log_dir):
         require_migrated_data(config, coord_dir, coord_log_dir)
         owner = claim_disk(coord_dir, coord_log_dir, config.my_id if config.members else None)
@@ -169,8 +176,8 @@ def _make_names_durable(snapshots: Path) -> None:
 def _rewrite_metadata(coord_dir: Path, saved: Epochs, last_zxid: int, *, seeded: bool) -> None:
     """Rewrite the epochs and the extent (the zxid up to which data must exist) even if they are unchanged,
     because the last write may have failed and be only in the page cache."""
+    metadata_files.save_extent(coord_dir, last_zxid, saved.current)
     metadata_files.save_epochs(coord_dir, metadata_files.SavedEpochs(*saved[:3]), seeded=seeded)
-    metadata_files.save_extent(coord_dir, last_zxid)
 
 
 def _log_recovery(snapshot: int, last_zxid: int, epoch: int) -> None:

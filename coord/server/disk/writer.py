@@ -46,6 +46,7 @@ from coord.server.disk.free_space import FreeSpace
 from coord.server.threads import in_thread, start_in_thread
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
+from coord.storage.files import SyncObserver
 from coord.storage.log import Log, MemoryLog
 from coord.storage.segments import Segment
 from coord.wire.peer_messages import Install, Proposal
@@ -72,7 +73,7 @@ DEFERRED_SYNC_SECONDS: Final = 1.0
 """After this delay, the next batch performs a deferred sync. An idle log syncs before its trailer."""
 
 UNRESPONSIVE_SECONDS: Final = 3.0
-"""If one write takes this long, the disk is unresponsive and the member must not lead."""
+"""If a write completes no sync for this long, the disk is unresponsive and the member must not lead."""
 
 COALESCED_BYTES_MAX: Final = 8 * 1024 * 1024
 
@@ -137,9 +138,8 @@ def write_task(
     if work.members and save_members is not None:
         save_members(work.members)
     if work.epochs is not None and directory is not None:
-        metadata_files.save_extent(directory, log.last_zxid, work.epochs.current)
         saved = metadata_files.SavedEpochs(*work.epochs[:3])
-        metadata_files.save_epochs(directory, saved, seeded=work.epochs.seeded)
+        metadata_files.update_epochs(directory, saved, seeded=work.epochs.seeded)
     if task.roll:
         log.roll()
 
@@ -153,7 +153,7 @@ def _install(
     if directory is not None:
         chunks = activity.with_progress(snapshot.chunks)
         snapshots.save(directory / metadata_files.SNAPSHOT_DIR, machine.zxid, machine.digest, chunks)
-        metadata_files.lower_extent(directory, machine.zxid)
+        metadata_files.save_extent(directory, machine.zxid)
     log.clear(snapshot.zxid)
     return machine
 
@@ -192,7 +192,7 @@ class Disk(iteration.Disk, Protocol):
 
     @property
     def is_responsive(self) -> bool:
-        """False if the current write has taken `UNRESPONSIVE_SECONDS`."""
+        """False if the current write has completed no sync for `UNRESPONSIVE_SECONDS`."""
 
     @property
     def needs_trio(self) -> bool:
@@ -331,7 +331,7 @@ class ThreadedDisk:
     @property
     def is_responsive(self) -> bool:
         writing = self._writing
-        is_late = writing is not None and self._clock() - writing.began >= UNRESPONSIVE_SECONDS
+        is_late = writing is not None and self._clock() - writing.last_progress >= UNRESPONSIVE_SECONDS
         return not is_late or self.free_space.is_blocking_writes
 
     def begin(self, work: WriteBatch, *, roll: bool) -> bool:
@@ -443,7 +443,7 @@ class ThreadedDisk:
         if self.free_space.must_wait(writing.size) and not _is_urgent(writing.tasks):
             self.free_space.wait(writing.size, lambda: _is_urgent(self._queued))
             writing.began = self._clock()
-        with self._in_use:
+        with self._in_use, SyncObserver(partial(self._on_sync, writing)):
             try:
                 for task in coalesce(writing.tasks):
                     self._write_task(task)
@@ -455,6 +455,10 @@ class ThreadedDisk:
                 return
             finally:
                 writing.ended()
+
+    def _on_sync(self, writing: _InFlightWrite) -> None:
+        writing.synced = self._clock()
+        self.monitor.log_writes.record_progress()
 
     def _write_task(self, task: WriteTask) -> None:
         activity = self.monitor.log_writes
@@ -542,6 +546,8 @@ class _InFlightWrite:
         self.size = sum([task.size for task in tasks])
         self.began = began
         """The start of the current task, or the end of the last one once all are done."""
+        self.synced = began
+        """The end of the last sync. A task may need several."""
         self.times: list[float] = []
         """The duration of each sync of the log, in seconds."""
         self.failure: Exception | None = None
@@ -549,6 +555,10 @@ class _InFlightWrite:
         """Whether the loop is blocked on this write, so that it need not be woken."""
         self._running = Lock()  # held until `ended`
         self._running.acquire()
+
+    @property
+    def last_progress(self) -> float:
+        return max(self.began, self.synced)
 
     def written(self, task: WriteTask, now: float) -> None:
         """Record that the task is durable and that the next one begins."""

@@ -158,7 +158,7 @@ def renumber(member: Member | Client) -> None:
     core.abstention_ticks = 0  # the model has no votes
     core.flapping.clear()
     if isinstance(role, Leading):
-        role._ticks = role._transfer_ticks = role._next_transfer_tick = 0
+        role._ticks = role._step_began = role._transfer_ticks = role._next_transfer_tick = 0
         for learner in role.learners.values():
             learner.idle_ticks = learner.active_ticks = learner.unacknowledged_ticks = learner._late_ticks = 0
     elif isinstance(role, Following):

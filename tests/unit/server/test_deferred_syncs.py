@@ -153,7 +153,7 @@ def test_the_extent_is_never_ahead_of_the_log(tmp_path):
     for image in crashes.images:
         extents.add(extent := metadata_files.load_extent(image) or 0)
         assert extent <= Log.open(image / "log").last_zxid
-    assert extents == {0, 1, 2, 4}
+    assert extents == {0, 1, 4}
 
 
 # -- the server -------------------------------------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -116,7 +117,8 @@ async def test_each_sync_of_the_log_is_measured(tmp_path: Path, log: Log) -> Non
         disk.begin(later, roll=False)
         assert disk.finish() is None
         await reported(disk, later.ticket)
-    assert (stats.fsynctime.count, stats.fsynctime.low, stats.fsynctime.high) == (2, 7, 7)
+    # A write in a thread reads the clock once more, after its sync.
+    assert (stats.fsynctime.count, stats.fsynctime.low, stats.fsynctime.high) == (2, 7, 15)
 
 
 async def test_a_slow_disk_is_written_by_the_thread_until_its_penalty_has_decayed(
@@ -432,3 +434,26 @@ async def test_a_corrupt_last_record_is_not_mistaken_for_a_torn_write(
     (left / segment.name).write_bytes(data)
     with pytest.raises(StorageDamaged, match="durable"):
         Log.open(left)
+
+
+async def test_a_write_with_several_slow_syncs_is_responsive(tmp_path: Path, log: Log, monkeypatch) -> None:
+    clock = Clock()
+    disk = ThreadedDisk(log, tmp_path, clock)
+    responsive: list[bool] = []
+    tickets: list[int] = []
+
+    def slow_sync(fd: int) -> None:
+        clock.now += 2 / 3 * UNRESPONSIVE_SECONDS
+        responsive.append(disk.is_responsive)
+
+    with monkeypatch.context() as patch:
+        for name in ("fsync", "fdatasync"):
+            patch.setattr(os, name, slow_sync, raising=False)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(disk.run, tickets.append)
+            disk.begin(work(1), roll=True)
+            disk.finish()
+            await until(lambda: tickets, interval=0)
+            nursery.cancel_scope.cancel()
+    assert len(responsive) > 2
+    assert all(responsive)

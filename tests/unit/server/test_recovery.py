@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +15,7 @@ import pytest
 
 from coord.config import Config, Member
 from coord.config.membership import Membership
-from coord.server.disk.disk_owner import WrongDisk
+from coord.server.disk.disk_owner import LogVolumeMissing, WrongDisk
 from coord.server.disk.recovering_voter import INITIALIZE
 from coord.server.disk.recovery import recover
 from coord.server.disk.writer import WriteTask, write_task
@@ -105,6 +106,12 @@ def test_a_voter_that_has_lost_its_log_is_recovering(tmp_path: Path) -> None:
         become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
     assert not is_recovering(two_disks)
     shutil.rmtree(tmp_path / "log")
+    with pytest.raises(LogVolumeMissing) as missing, recover(two_disks):
+        pass
+    create, copy = (shlex.split(command) for command in str(missing.value).split("`")[1].split(" && "))
+    assert (create[:2], copy[0]) == (["mkdir", "-p"], "cp")
+    Path(create[2]).mkdir(parents=True)
+    shutil.copy(*copy[1:])
     with recover(two_disks) as recovered:
         assert recovered.peer.epochs == Epochs(5, 0, recovering=True), (
             "what it has accepted is still accepted"
@@ -118,18 +125,69 @@ def test_a_standalone_server_that_has_lost_its_log_does_not_start(tmp_path: Path
     for only_voter in (alone, observed):
         with recover(only_voter):
             become(tmp_path / "data" / "coord", SavedEpochs(1, 1))
-        shutil.rmtree(tmp_path / "log")
+        shutil.rmtree(tmp_path / "log" / "coord" / "log")
         for _ in ("now", "and when it is started again"):
             with pytest.raises(StorageDamaged, match="the log directory is missing"), recover(only_voter):
                 pass
         shutil.rmtree(tmp_path / "data")
 
 
+def files_in(directory: Path) -> dict[Path, bytes | None]:
+    return {path: path.read_bytes() if path.is_file() else None for path in directory.rglob("*")}
+
+
+@pytest.mark.parametrize("members", [MEMBERS, {}], ids=["member", "standalone"])
+def test_a_start_without_the_log_volume_changes_nothing(tmp_path: Path, members: dict) -> None:
+    two_disks = replace(config(tmp_path / "data"), members=members, data_log_dir=tmp_path / "log")
+    with recover(two_disks):
+        become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
+    (tmp_path / "log").rename(tmp_path / "volume")
+    (tmp_path / "log").mkdir()
+    before = files_in(tmp_path)
+    with pytest.raises(LogVolumeMissing, match="mount the volume"), recover(two_disks):
+        pass
+    assert files_in(tmp_path) == before
+    (tmp_path / "volume").rename(tmp_path / "log")
+    assert not is_recovering(two_disks)
+
+
+def test_a_member_starts_after_a_log_volume_is_added_or_removed(tmp_path: Path) -> None:
+    """The operator has not moved the log, so the member catches up from the others."""
+    one_disk = config(tmp_path / "data")
+    two_disks = replace(one_disk, data_log_dir=tmp_path / "log")
+    write_history(tmp_path / "data" / "coord", *HISTORY)
+    assert not is_recovering(one_disk)
+    assert is_recovering(two_disks)
+    shutil.rmtree(tmp_path / "data" / "coord" / "log")
+    shutil.rmtree(tmp_path / "log")
+    assert is_recovering(one_disk)
+
+
+def test_a_log_volume_that_has_lost_only_its_owner_is_used(tmp_path: Path) -> None:
+    two_disks = replace(config(tmp_path / "data"), data_log_dir=tmp_path / "log")
+    with recover(two_disks):
+        become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
+    (tmp_path / "log" / "coord" / "owner").unlink()
+    assert not is_recovering(two_disks)
+
+
+@pytest.mark.slow
+def test_a_crash_in_the_first_start_does_not_look_like_a_missing_log_volume(tmp_path: Path) -> None:
+    def two_disks(root: Path) -> Config:
+        return replace(config(root / "data"), data_log_dir=root / "log")
+
+    root = tmp_path / "root"
+    root.mkdir()
+    with Crashes(root, tmp_path / "crashed") as crashes, recover(two_disks(root)):
+        pass
+    assert all(is_recovering(two_disks(image)) for image in crashes.images)
+
+
 def test_a_start_that_fails_does_not_hide_that_the_log_was_lost(tmp_path: Path) -> None:
     alone = Config(data_dir=tmp_path / "data", data_log_dir=tmp_path / "log")
     with recover(alone):
         become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
-    shutil.rmtree(tmp_path / "log")
+    shutil.rmtree(tmp_path / "log" / "coord" / "log")
     damaged = tmp_path / "data" / "coord" / "snapshots" / f"snapshot.{4 << 32 | 1:016x}"
     damaged.parent.mkdir(exist_ok=True)
     damaged.write_bytes(b"damaged")
@@ -208,7 +266,7 @@ def test_entries_that_were_truncated_are_not_missed(tmp_path: Path) -> None:
 def test_an_older_version_may_have_truncated_the_log(tmp_path: Path) -> None:
     root = tmp_path / "coord"
     files = write_history(root, range(1, 4), range(4, 7))
-    metadata_files.save_epochs(root, SavedEpochs(2, 2))
+    metadata_files.save_line(root / "epochs", "accepted=2 current=2")  # as older versions write it
     files[1].unlink()
     assert not is_recovering(config(tmp_path))
 

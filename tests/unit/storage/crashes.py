@@ -97,7 +97,11 @@ class Crashes:
             name = str(path.relative_to(self._root))
             files |= {f"{name}/": b""} if path.is_dir() else {name: path.read_bytes()}
         self._keep(files)
-        self._keep(self._durable(self._root.stat().st_ino, ""))
+        self._keep(self.after_power_failure())
+
+    def after_power_failure(self) -> dict[str, bytes]:
+        """Return the files that a power failure would leave now, by their paths relative to the root."""
+        return self._durable(self._root.stat().st_ino, "")
 
     def _durable(self, directory: int, prefix: str) -> dict[str, bytes]:
         """Return the durable files, and the directories with a trailing slash, under their durable names."""

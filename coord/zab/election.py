@@ -51,7 +51,8 @@ communicate with a quorum in both directions.
 others. A leader that fails to synchronize a quorum therefore *abstains*: it is no candidate, and it neither
 supports nor follows a member with an older history, whom its `AckEpoch` would force to step down. It joins
 the others' leader once that leader has a newer epoch. The abstention ends when this member has synchronized,
-or after `Timing.join_timeout` ticks of elections, or earlier if no quorum of other voters takes part.
+or after `Timing.join_timeout` ticks of elections, or as soon as no quorum of other voters takes part any
+more. A member whose disk hangs takes no part, because it could not accept an epoch.
 
 **Bootstrapping.** If all voters are new, there is no state to protect, and they start a new ensemble. Each
 voter persists ``recovering=False`` before it names a candidate. Member A does not bootstrap with member B if
@@ -83,7 +84,7 @@ class Looking:
         self._votes: dict[int, Vote] = {}  # the other voters' votes in this round
         self._new_members: set[int] = set()  # members that report no history and no accepted epoch
         self._senders: set[int] = set()  # members that have sent a vote to this member
-        self._active_voters: set[int] = set()  # members that have voted for a candidate other than this one
+        self._active_voters: set[int] = set()  # members that have recently voted for another candidate
         self._began_at = peer.ticks
         self._decided_votes: dict[int, Vote] = {}  # the latest votes of followers and leaders
         self._quiet_ticks = 0  # ticks since this member last adopted a better vote
@@ -109,9 +110,11 @@ class Looking:
         """Count a tick of the abstention. Return True if the others seem unable to elect a leader."""
         peer = self._peer
         peer.abstention_ticks -= 1
-        had_time_to_vote = peer.ticks - self._began_at >= 2 * peer.timing.handshake_timeout
-        is_needed = had_time_to_vote and not peer.quorum.reached(self._active_voters)
-        return is_needed or peer.abstention_ticks == 0
+        if (peer.ticks - self._began_at) % (2 * peer.timing.handshake_timeout) == 0:
+            if not peer.quorum.reached(self._active_voters):
+                return True
+            self._active_voters.clear()
+        return peer.abstention_ticks == 0
 
     def _vote_again(self) -> None:
         peer = self._peer
@@ -207,7 +210,7 @@ class Looking:
     def _adopt_better(self, sender: int, vote: Vote) -> bool:
         if vote.rank <= self._vote.rank:
             return False
-        if self._abstains_from(vote):
+        if self._abstains_from(vote) or not self._peer.disk_responsive:
             return False
         if not self._peer.may_vote and (sender != vote.leader or not seeded_vote_counts(self._peer, vote)):
             return False

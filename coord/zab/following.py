@@ -111,7 +111,7 @@ class Following:
         state = MemberRole.FOLLOWING if peer.is_voter else MemberRole.OBSERVING
         if self.established:
             peer.send(sender, Vote(peer.round, self.leader, self._epoch, peer.history.durable, state))
-        else:
+        elif peer.disk_responsive:
             peer.repeat_final_vote(sender, state)
 
     def observer_link_opened(self, link: Link) -> bool:

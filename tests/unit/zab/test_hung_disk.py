@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from coord.zab.leading import Leading
 from tests.unit.zab.cluster import Cluster
 
@@ -90,3 +92,28 @@ def test_a_leader_whose_disk_hangs_gives_up_while_others_wait_for_its_history() 
     hang(cluster, 3)
     cluster.run_until(lambda: cluster.serves([1, 2]), ticks=2 * cluster.peer(3)._core.timing.join_timeout)
     assert cluster.leader == 2
+
+
+def test_a_member_whose_disk_hangs_votes_for_nobody() -> None:
+    cluster = serving()
+    hang(cluster, 1)
+    cluster.crash(3)
+    for _ in range(100):
+        cluster.run(ticks=1)
+        assert not cluster.peer(2).elected
+    cluster.hosts[1].disk_hangs = False
+    cluster.peer(1).report_disk_health(responsive=True)
+    cluster.run_until(cluster.serves, ticks=50)
+
+
+@pytest.mark.parametrize("writes", [0, 1], ids=["accepted_epoch", "current_epoch"])
+def test_a_new_leader_whose_disk_makes_no_progress_is_replaced(writes: int) -> None:
+    cluster = serving()
+    cluster.hosts[3].disk_hangs = True
+    cluster.step_down(3)
+    cluster.run_until(lambda: cluster.peer(3).elected and cluster.leading(3).epoch > 1)
+    for _ in range(writes):
+        cluster.write(3)
+    hang(cluster, 3)
+    timing = cluster.peer(3)._core.timing
+    cluster.run_until(lambda: cluster.serves([1, 2]), ticks=timing.join_timeout + timing.handshake_timeout)

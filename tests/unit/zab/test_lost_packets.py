@@ -207,3 +207,22 @@ def test_followers_that_time_out_now_and_then_do_not_disturb_the_leader() -> Non
         cluster.run(ticks=4 * TIMING.peer_timeout)
         block_links_from(cluster, [follower], 3, ticks=TIMING.peer_timeout + 2 * TIMING.ping)
     assert cluster.peer(3).role is role
+
+
+@pytest.mark.parametrize("noticed_after", [0, 60], ids=["known_to_hang", "hangs_in_the_election"])
+def test_a_hung_disk_does_not_prolong_an_abstention(noticed_after: int) -> None:
+    """Member 3 abstains. Member 2 has an older history, and only member 1 to vote for it."""
+    timing = Timing(join_timeout=1000)
+    cluster = Cluster([1, 2, 3], timing=timing, lineages=True)
+    cluster.start(1, 2, 3)
+    cluster.run_until(cluster.serves)
+    lose_large(cluster, [3], [1, 2])
+    cluster.propose(3, b"large")
+    until_synchronizing(cluster, 3)
+    cluster.hosts[1].disk_hangs = True
+    cluster.run_until(lambda: cluster.peer(3).status().abstains, 2 * timing.join_timeout)
+    lose_large(cluster, [], [])
+    cluster.run(ticks=noticed_after)
+    cluster.peer(1).report_disk_health(responsive=False)
+    cluster.run_until(lambda: cluster.serves([2, 3]), 5 * timing.handshake_timeout)
+    assert cluster.log(2) == [b"large"]

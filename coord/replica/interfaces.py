@@ -50,6 +50,13 @@ class KnownStarts(Protocol):
     def met(self) -> str:
         """The starts of other members that this member's disk has recorded."""
 
+    @property
+    def recent(self) -> str:
+        """The ids of this member's recent starts."""
+
+    def has_lost_starts(self, member: int, recent: str) -> bool:
+        """Whether another member's `recent` lacks a start that this disk has recorded for it."""
+
     def unknown_starts(self, met: str, *, as_outsider: bool = False) -> list[int]:
         """Return this member's starts that another member's `met` lists, and that this disk has lost.
         `as_outsider` includes those that it recorded while this member was in another deployment."""

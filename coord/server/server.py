@@ -207,6 +207,7 @@ class Server:
         members.load_disk_state(recovered.ensemble, recovered.disk_id, recovered.starts, recovered.zookeeper)
         members.why_recovering = recovered.why_recovering
         self._starts = recovered.starts
+        self._was_recovering = recovered.peer.epochs.recovering
         self._former_file = FormerAddressFile(self.config, members.deployment)
         self._divergence = DivergenceMonitor(self.config, recovered.peer, members.peer_info)
 
@@ -282,16 +283,23 @@ class Server:
         if self._starts is not None:
             nursery.start_soon(self._starts.run, network.repeat_handshakes)
 
-    async def _on_handshake(self, member: int, peer_info: PeerInfo) -> None:
+    async def _on_handshake(self, member: int, peer_info: PeerInfo, is_link: bool) -> None:
         """Check the `PeerInfo` from another member's handshake. Its messages are processed only after this
-        returns. Raises `NewerMembership`, `DiskRestored` or `StorageFailed`."""
+        returns. Raises `NewerMembership`, `DiskRestored` or `StorageFailed`.
+
+        A recorded start costs any other disk with that id its vote, so it is recorded only if this server can
+        vote, or opens a link on which the leader may admit it.
+        """
         if self.config.members_file is not None and self.replica.peer.status().is_new:
             check_for_newer_membership(self.config, member, peer_info)
         is_trusted = self._learn_from(member, peer_info)
         self._check_divergence()
-        if self._starts is not None:
-            record = self._starts.record_peer if is_trusted else self._starts.record_outsider
-            await record(member, peer_info)
+        may_vote = is_link or not peer_info.recovering
+        if self._starts is not None and is_trusted:
+            is_stale = self.replica.members.deployment.is_stale(member, peer_info)
+            await self._starts.record_peer(member, peer_info, may_vote=may_vote and not is_stale)
+        elif self._starts is not None and may_vote:
+            await self._starts.record_outsider(member, peer_info)
         await self._former_file.save()
 
     def _learn_from(self, member: int, peer_info: PeerInfo) -> bool:
@@ -398,6 +406,15 @@ class Server:
         peer.report_disk_health(self._disk.is_responsive)
         peer.tick()
         self._check_divergence()
+        if self._was_recovering:
+            self._announce_vote()
+
+    def _announce_vote(self) -> None:
+        """Repeat the handshakes once this member has a vote, so that all members record its start."""
+        peer = self.replica.peer
+        if self._network is not None and peer.has_live_leader and peer.status().may_vote:
+            self._was_recovering = False
+            self._network.repeat_handshakes()
 
     def run_iteration(self) -> None:
         """Carry out everything that is due since `begin_iteration`: propose, write, apply and send. After

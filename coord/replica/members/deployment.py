@@ -216,6 +216,15 @@ class Deployment:
     def is_outsider(self, ours: PeerInfo, member: int, theirs: PeerInfo) -> bool:
         return not is_same_deployment(self._config.my_id, ours, member, theirs)
 
+    def is_stale(self, member: int, theirs: PeerInfo) -> bool:
+        """Whether a server of this deployment will give up its vote when it sees this member's handshake."""
+        has_other_voters = bool(self.recorded().voters - {member})
+        return (
+            has_other_voters
+            and self.starts is not None
+            and self.starts.has_lost_starts(member, theirs.starts)
+        )
+
     def may_be_own_peer(self, outsider: PeerInfo) -> bool:
         """Whether an outsider with this ensemble's id may be a peer that does not know this member's new
         address yet. That happens if the peers have other --join hosts."""

@@ -138,6 +138,8 @@ class Members:
             disk=self.disk,
             start=starts.start if starts else "",
             met=starts.met if starts else "",  # the other members' starts that this disk recorded
+            starts=starts.recent if starts else "",
+            recovering=not status.may_vote,
             zookeeper=f"{self.zookeeper.migrated:x}" if self.zookeeper.migrated else "",
             guards=self._security,
             followed_by=" ".join(map(str, self._followed_by())),

@@ -55,6 +55,10 @@ class PeerInfo:
     """Its *start number* in hex, which changes at each start and every hour. It reveals a restored disk."""
     met: str = ""
     """The start numbers of other members that it has recorded, as ``1=… 2=…``."""
+    starts: str = ""
+    """Its own recent start numbers, oldest first. They show the other side whether its disk is stale."""
+    recovering: bool = False
+    """Whether it has no vote until a leader admits it."""
 
     zookeeper: str = ""
     """The last zxid of the ZooKeeper data that it has migrated, in hex, or ""."""

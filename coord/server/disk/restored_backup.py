@@ -8,6 +8,9 @@ that is missing from the file and later than the file's first number, the disk i
 records that, and restarts as a *recovering* (non-voting) member with a new file. If no other member votes, it
 only logs a warning.
 
+Only the starts of a server that can vote are recorded (see `Server._on_handshake`). Otherwise a replaced
+machine that boots again would make its replacement look like a backup.
+
 The file is in both `coord_dir` (dataDir/coord) and `coord_log_dir` (dataLogDir/coord), so the two files
 differ if only one directory was restored. A restore of both is not detected if no connected member remembers
 a start number that the backup lacks.
@@ -16,9 +19,10 @@ a start number that the backup lacks.
 from __future__ import annotations
 
 import logging
+import re
 import secrets
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from threading import Lock
@@ -48,7 +52,10 @@ REPORTED_BY_PEERS: Final = (
 OUTSIDER_ID_OFFSET: Final = 1000
 """The file `met` lists an outsider under its id plus this number, which older versions ignore."""
 
+STARTS_SENT: Final = 100
+
 _RANDOM_BITS = 32
+_START_NUMBER: Final = re.compile("[0-9a-f]{1,32}")
 
 
 class DiskRestored(RestartRequired):
@@ -121,11 +128,22 @@ class StartTracker:
     def met(self) -> str:  # for `PeerInfo.met`: the start numbers that it has seen from other members
         return metadata_files.format_peer_starts(self._peer_starts)
 
-    async def record_peer(self, member: int, peer_info: PeerInfo) -> None:
-        """Check and durably record the start numbers in a member's handshake. The member's messages may be
-        processed only after this returns. Raises `DiskRestored` or `StorageFailed`."""
+    @property
+    def recent(self) -> str:  # for `PeerInfo.starts`
+        return " ".join(f"{number:x}" for number in self._starts.numbers[-STARTS_SENT:])
+
+    def has_lost_starts(self, member: int, recent: str) -> bool:
+        """Whether another member's `recent` lacks a start that this member has recorded for it. That member
+        reaches the same verdict in `unknown_starts`. An older version sends no numbers."""
+        numbers = [int(number, 16) for number in _START_NUMBER.findall(recent)]
+        return bool(numbers and _lost_starts(numbers, self._peer_starts.get(member, ())))
+
+    async def record_peer(self, member: int, peer_info: PeerInfo, *, may_vote: bool = True) -> None:
+        """Check the start numbers in a member's handshake, and durably record its own if it `may_vote`. Its
+        messages may be processed only after this returns. Raises `DiskRestored` or `StorageFailed`."""
         self._check_for_restore(member, peer_info)
-        await self._record_start(member, peer_info)
+        if may_vote:
+            await self._record_start(member, peer_info)
 
     async def record_outsider(self, member: int, peer_info: PeerInfo) -> None:
         """Durably record the start number of a server of another deployment, which may be a copy. It is kept
@@ -170,12 +188,11 @@ class StartTracker:
     def unknown_starts(self, met: str, *, as_outsider: bool = False) -> list[int]:
         """Return this member's starts that another member's `met` lists, and that this disk has lost.
         `as_outsider` includes those that it recorded while this member was in another deployment."""
-        numbers = self._starts.numbers
         peer_starts = metadata_files.parse_peer_starts(met)
         reported = peer_starts.get(self._my_id, ())
         if as_outsider:
             reported += peer_starts.get(self._my_id + OUTSIDER_ID_OFFSET, ())
-        return [number for number in reported if number > numbers[0] and number not in numbers]
+        return _lost_starts(self._starts.numbers, reported)
 
     def _check_for_restore(self, member: int, peer_info: PeerInfo) -> None:
         unknown = self.unknown_starts(peer_info.met)
@@ -211,6 +228,11 @@ class StartTracker:
             _save_starts(
                 self._coord_dir, self._coord_log_dir, Starts((*self._starts.numbers, *unknown), restored=True)
             )
+
+
+def _lost_starts(numbers: Sequence[int], recorded: Iterable[int]) -> list[int]:
+    """Return the `recorded` starts that are missing from a disk's `numbers`, and later than their first."""
+    return [number for number in recorded if number > numbers[0] and number not in numbers]
 
 
 def _load_starts_if_valid(directory: Path) -> Starts | None:

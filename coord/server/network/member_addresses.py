@@ -13,7 +13,7 @@ from typing import Final
 
 from coord.config import Config, Member
 from coord.config.values import InvalidValue, parse_member
-from coord.replica.members.deployment import Deployment, MemberAddress, confirms_any, used_lines
+from coord.replica.members.deployment import Deployment, confirms_any, used_lines
 from coord.replica.members.peer_info import PeerInfo
 from coord.server.network.member_sockets import own_addresses_of
 from coord.zab.following import Following
@@ -49,14 +49,6 @@ class MemberAddresses:
         """Return the member's addresses in this server's lists or, failing that, in other members' lists."""
         own = _distinct(members.get(member) for members in self._own_lists())
         return own or _distinct(members.get(member) for members in self._lists_of_others())
-
-    def is_recorded(self, member: int, server_line: str) -> bool:
-        """Whether the log has the member at the address in this server line."""
-        recorded = self._deployment.recorded().members.get(member)
-        advertised = _parse_server_line(server_line)
-        if recorded is None or advertised is None:
-            return False
-        return MemberAddress.of(member, recorded) == MemberAddress.of(member, advertised)
 
     def hosts_of(self, member: int, claimed: str) -> set[str]:
         """Return the hosts whose certificates identify the member. An unlisted server or a client may claim

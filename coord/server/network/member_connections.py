@@ -226,10 +226,15 @@ class VoteConnection:
         self._latest: Vote | None = None
         self._due = False
         self._changed = trio.lowlevel.ParkingLot()
+        self._connection = trio.CancelScope()
 
     def post(self, vote: Vote) -> None:
         self._latest, self._due = vote, True
         self._changed.unpark_all()
+
+    def reconnect(self) -> None:
+        """Close the current connection, if there is one, so that `run` opens another."""
+        self._connection.cancel()
 
     async def run(self) -> None:
         """Keep the connection open, forever."""
@@ -246,6 +251,7 @@ class VoteConnection:
     async def _send_until_closed(self, stream: trio.abc.Stream) -> None:
         self._due = self._latest is not None and self._is_valid(self._latest)
         async with trio.open_nursery() as nursery:
+            self._connection = nursery.cancel_scope
             nursery.start_soon(self._send, stream, nursery.cancel_scope)
             try:
                 await stream.receive_some(1)  # the other end never sends anything

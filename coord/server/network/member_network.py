@@ -10,7 +10,7 @@ and end, and `update` carries that out in each loop iteration.
 - A follower without a link to its leader keeps trying to open one.
 - The peer is notified at once when a link closes, so a crashed process is detected without a timeout.
 - Host names are resolved for each attempt, and a member also listens on any new address of its own name.
-- A copy of this ensemble on other machines is rejected.
+- A copy of this ensemble on other machines is rejected, and so is a second server with an id in use.
 - A client that connects to the election port and knows the members' secret is served there.
 """
 
@@ -86,13 +86,13 @@ class MemberNetwork:
         *,
         deployment: Deployment | None = None,
         own_info: OwnPeerInfo = PeerInfo,
-        on_handshake: Callable[[int, PeerInfo], Awaitable[None]] | None = None,
+        on_handshake: Callable[[int, PeerInfo, bool], Awaitable[None]] | None = None,
         serve_client: Callable[[trio.abc.Stream, str], Awaitable[None]] | None = None,
     ) -> None:
         """`sockets` watches the links. `deployment` has the addresses in the log, and defaults to zoo.cfg's.
         `own_info` returns this member's `PeerInfo`. `on_handshake` is awaited after a member has
-        authenticated, before any of its messages is processed. `serve_client` serves a client's stream, given
-        its host; if it is None, clients are rejected."""
+        authenticated, before any of its messages is processed; its last argument is true for a link.
+        `serve_client` serves a client's stream, given its host; if it is None, clients are rejected."""
         self._io_layer = io_layer
         self._sockets = sockets
         self._environment = environment
@@ -295,8 +295,9 @@ class MemberNetwork:
             wrapped = await self._tls.connect(wrapped, member.host)
             peer_info = await initiate_handshake(wrapped, self._me, purpose, other, self._own_info)
             self._deployment.reject_copy(self._own_info(), other, peer_info)
+            self._reject_duplicate(other, peer_info)
             self.peer_infos[other] = peer_info
-            await self._on_handshake(other, peer_info)
+            await self._on_handshake(other, peer_info, purpose is Purpose.PEER)
         except BaseException as error:
             await trio.aclose_forcefully(wrapped)
             if isinstance(error, (PeerRejected, OSError)):
@@ -345,9 +346,8 @@ class MemberNetwork:
                 )
                 member, peer_info, purpose = await handshake
                 if member != UNKNOWN_ID:
-                    self.peer_infos[member] = peer_info  # recorded only after authentication
-                    self._addresses.source_hosts[member] = address
-                    self._last_incoming[member] = peer_info, address
+                    self._reject_duplicate(member, peer_info, address)
+                    self._record_incoming(member, peer_info, address)  # only after authentication
                 set_socket_options(stream)
         except (PeerRejected, OSError) as error:
             member = None
@@ -362,7 +362,7 @@ class MemberNetwork:
             elif purpose is Purpose.CLIENT and self._serve_client is not None:
                 await self._serve_client(secured, address)
             else:
-                await self._on_handshake(member, self.peer_infos[member])
+                await self._on_handshake(member, peer_info, purpose is Purpose.PEER)
                 await serve(secured, member)
         finally:
             await trio.aclose_forcefully(stream)
@@ -371,25 +371,42 @@ class MemberNetwork:
         self, stream: trio.abc.Stream, address: str, member: int, peer_info: PeerInfo
     ) -> None:
         """Raise `PeerRejected` if the server is a copy, if a different server with this id is already
-        connected, or if the certificate is not for the member's host. The server at the recorded address
-        displaces one at another address."""
+        connected, or if the certificate is not for the member's host."""
         if member != UNKNOWN_ID:
             self._deployment.reject_copy(self._own_info(), member, peer_info)
-        known, where = self._last_incoming.get(member, (PeerInfo(), ""))
-        has_another_disk = known.disk and peer_info.disk and known.disk != peer_info.disk
-        # A clone has the same disk id, but another `start` (a number unique to each run). A restarted server
-        # differs in that, too, but keeps its host and its `place` (the server line that it advertises).
-        is_clone = known.start != peer_info.start and (known.place, where) != (peer_info.place, address)
-        is_recorded = partial(self._addresses.is_recorded, member)
-        takes_precedence = is_recorded(peer_info.place) and not is_recorded(known.place)
-        if member in self._receiving and (has_another_disk or is_clone) and not takes_precedence:
-            raise PeerRejected(
-                f"two servers claim to be member {member}: stop one of them; the other one is at {where}"
-            )
+        # A stale server is rejected only after the handshake, from which it learns that it is stale.
+        if not self._deployment.is_stale(member, peer_info):
+            self._reject_duplicate(member, peer_info, address)
         claimed = advertised_host(peer_info.place)
         await self._tls.check_host(
             stream, address, self._addresses.hosts_of(member, claimed), claimed=claimed
         )
+
+    def _reject_duplicate(self, member: int, peer_info: PeerInfo, address: str | None = None) -> None:
+        """Raise `PeerRejected` if a different server with this id is connected. `address` is the host that
+        this server has connected from, or None if this member has opened the connection."""
+        known, where = self._last_incoming.get(member, (PeerInfo(), ""))
+        follows = self._peer.elected and any(link.member == member for link in self._links)
+        is_connected = follows or member in self._receiving
+        is_other = _are_different_servers(known, peer_info, has_other_host=address not in (None, where))
+        if is_connected and is_other and not self._displaces(member, peer_info, known):
+            raise PeerRejected(
+                f"two servers claim to be member {member}: stop one of them; the other one is at {where}"
+            )
+
+    def _displaces(self, member: int, newcomer: PeerInfo, connected: PeerInfo) -> bool:
+        """Whether the connected server is an outsider, and the newcomer is a voter of this deployment."""
+        is_outsider = partial(self._deployment.is_outsider, self._own_info(), member)
+        may_vote = not newcomer.recovering and not self._deployment.is_stale(member, newcomer)
+        return may_vote and is_outsider(connected) and not is_outsider(newcomer)
+
+    def _record_incoming(self, member: int, peer_info: PeerInfo, address: str) -> None:
+        known = self.peer_infos.get(member, peer_info)
+        self.peer_infos[member] = peer_info
+        self._addresses.source_hosts[member] = address
+        self._last_incoming[member] = peer_info, address
+        if member in self._vote_connections and _are_different_servers(known, peer_info):
+            self._vote_connections[member][0].reconnect()  # the votes may still go to the other server
 
     async def _receive_votes(self, stream: trio.abc.Stream, member: int) -> None:
         """Receive another member's votes until it closes the connection, or opens a new one."""
@@ -474,11 +491,22 @@ class MemberNetwork:
             self._peer.send(link, Pong(0))
 
 
+def _are_different_servers(one: PeerInfo, other: PeerInfo, *, has_other_host: bool = False) -> bool:
+    """Whether two handshakes with the same member id are from different servers.
+
+    A clone has the same disk id, but another `start` (a number unique to each run). A restarted server
+    differs in that, too, but keeps its host and its `place` (the server line that it advertises).
+    """
+    if one.disk and other.disk and one.disk != other.disk:
+        return True
+    return one.start != other.start and (one.place != other.place or has_other_host)
+
+
 def _members_authenticate(config: Config) -> bool:
     return config.member_secret is not None or members_need_certificates(config)
 
 
-async def _ignore_handshake(_member: int, _own_info: PeerInfo) -> None:
+async def _ignore_handshake(_member: int, _peer_info: PeerInfo, _is_link: bool) -> None:
     """The default for `on_handshake`, which does nothing."""
 
 

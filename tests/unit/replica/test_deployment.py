@@ -22,7 +22,6 @@ from coord.replica.members.deployment import (
 from coord.replica.members.membership import PROTOCOL_VERSION
 from coord.replica.members.peer_info import PeerInfo, PeerRejected
 from coord.server.disk.former_addresses import FORMER, load_former, save_former
-from coord.server.network.member_addresses import MemberAddresses
 from coord.zab.configuration import Majority
 from coord.zab.interfaces import Epochs
 from coord.zab.peer import Peer
@@ -136,15 +135,6 @@ def test_only_a_member_of_the_deployment_releases_former_addresses(theirs: PeerI
     deployment = deployment_of("new", ORIGINAL, former=ORIGINAL)
     deployment.learn_from(info(1, "new", former=ORIGINAL, join="zk:3888"), 2, theirs)
     assert deployment.former == addresses_in(lines(remaining))
-
-
-@pytest.mark.parametrize(
-    ("line", "is_recorded"),
-    [("p2:2888:3888", True), ("P2:2888:3888", True), ("s2:2888:3888", False), ("p2:2889:3889", False)],
-)
-def test_a_recorded_address_is_recognized_in_any_case(line: str, is_recorded: bool) -> None:
-    addresses = MemberAddresses(Config(), deployment_of(ORIGINAL, ORIGINAL))
-    assert addresses.is_recorded(2, line) == is_recorded
 
 
 def test_only_an_outsider_with_a_history_of_its_own_is_rejected() -> None:

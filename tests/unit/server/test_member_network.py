@@ -24,6 +24,7 @@ from hypothesis import strategies as st
 from coord.config import Config, Member
 from coord.internal.logs import TextFormatter
 from coord.limits import UNAUTHENTICATED_PEERS_MAX
+from coord.replica.members.deployment import addresses_in, format_addresses
 from coord.replica.members.peer_info import PeerInfo
 from coord.server.backoff import Backoff
 from coord.server.environment import Environment
@@ -343,13 +344,23 @@ async def test_a_clone_is_refused_while_the_original_is_connected() -> None:
                 await handshake("3", "127.0.0.5")
 
 
-async def test_the_server_at_the_recorded_address_displaces_a_clone() -> None:
+@pytest.mark.parametrize(
+    ("is_outsider", "is_recovering", "displaces"),
+    [(True, False, True), (True, True, False), (False, False, False)],
+    ids=["outsider", "newcomer_without_a_vote", "replacement"],
+)
+async def test_the_server_at_the_recorded_address_displaces_only_an_outsider(
+    is_outsider: bool, is_recovering: bool, displaces: bool
+) -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         ensemble.members[3].stop()
         lines, network = ensemble.members[1].config.members, ensemble.members[1].network
+        own_info = PeerInfo(members="\n".join(ensemble.members[1].config.membership.lines()), speaks=6)
+        network._own_info = lambda: own_info
         await ensemble.until(lambda: 3 not in network.connected())
-        clone = PeerInfo(disk="same", start="1", place="127.0.0.3:2888:3888")
-        original = PeerInfo(disk="same", start="2", place=str(lines[3]))
+        former = format_addresses(addresses_in(lines)) if is_outsider else ""
+        first = replace(own_info, disk="same", start="1", place="127.0.0.3:2888:3888", former=former)
+        second = replace(own_info, disk="same", start="2", place=str(lines[3]), recovering=is_recovering)
 
         async def handshake(info: PeerInfo) -> None:
             stream = await trio.open_tcp_stream(lines[1].host, lines[1].election_port)
@@ -358,10 +369,11 @@ async def test_the_server_at_the_recorded_address_displaces_a_clone() -> None:
             await ensemble.until(lambda: 3 in network.connected() and network.peer_infos[3] == info)
 
         async with AsyncExitStack() as streams:
-            await handshake(clone)
-            await handshake(original)
+            await handshake(first)
+            if displaces:
+                await handshake(second)
             with pytest.raises(PeerRejected, match="two servers claim to be member 3"):
-                await handshake(clone)
+                await handshake(first if displaces else second)
 
 
 async def is_cut_off(stream: trio.SocketStream) -> bool:

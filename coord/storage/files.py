@@ -15,8 +15,8 @@ import errno
 import fcntl
 import os
 import sys
-import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextvars import ContextVar
 from pathlib import Path
 
 from coord.errors import CoordError
@@ -127,11 +127,7 @@ def wrap_read_errors(file: Path) -> Iterator[None]:
         raise
 
 
-class _ThreadState(threading.local):
-    on_sync: Callable[[], None] | None = None
-
-
-_this_thread = _ThreadState()
+_on_sync: ContextVar[Callable[[], None] | None] = ContextVar("on_sync", default=None)
 
 
 class SyncObserver:
@@ -142,10 +138,10 @@ class SyncObserver:
         self._on_sync = on_sync
 
     def __enter__(self) -> None:
-        _this_thread.on_sync = self._on_sync
+        self._token = _on_sync.set(self._on_sync)
 
     def __exit__(self, *exception: object) -> None:
-        _this_thread.on_sync = None
+        _on_sync.reset(self._token)
 
 
 def sync_data(fd: int) -> None:
@@ -154,8 +150,8 @@ def sync_data(fd: int) -> None:
         _full_fsync(fd)
     else:
         os.fdatasync(fd)
-    if _this_thread.on_sync is not None:
-        _this_thread.on_sync()
+    if on_sync := _on_sync.get():
+        on_sync()
 
 
 def _full_fsync(fd: int) -> None:
@@ -178,8 +174,8 @@ def fsync_directory(directory: Path) -> None:
         _full_fsync(fd)
     finally:
         os.close(fd)
-    if _this_thread.on_sync is not None:
-        _this_thread.on_sync()
+    if on_sync := _on_sync.get():
+        on_sync()
 
 
 def make_directory(directory: Path) -> None:

@@ -6,6 +6,7 @@ write and when.
 - `log`, `segments`: the write-ahead log, and the format of its files
 - `damaged_log`: rescues the readable part of a damaged log
 - `snapshots`, `backup_file`: the complete state in one file
+- `unfinished`: makes the offline commands atomic
 - `files`, `permissions`: errors, atomic replacement, the directory lock, file owners and modes
 - `zookeeper`: Apache ZooKeeper's own files, for migration
 """

@@ -14,6 +14,7 @@ import contextlib
 import errno
 import fcntl
 import os
+import shutil
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextvars import ContextVar
@@ -30,6 +31,9 @@ from coord.storage.permissions import (
 )
 
 TEMPORARY_SUFFIX = ".temporary"
+
+UNFINISHED_DIR = "unfinished"
+"""The name of the snapshot directory until an offline command has completed the disk (see `unfinished`)."""
 
 SYNC_CHUNK_BYTES = 1024 * 1024
 """Large files are synced in chunks of this size, so that a sync of the log waits for at most one chunk."""
@@ -223,6 +227,22 @@ def replace_durably(path: Path, parts: Iterable[bytes]) -> None:
         fsync_directory(path.parent)
 
 
+def rename_durably(source: Path, target: Path) -> None:
+    """Move a file or a directory within one file system. Raises `StorageFailed`."""
+    with wrap_os_errors(source):
+        source.rename(target)
+        for directory in dict.fromkeys((target.parent, source.parent)):
+            fsync_directory(directory)
+
+
+def delete_directory(directory: Path) -> None:
+    """Durably delete a directory with its contents, unless it is already gone. Raises `StorageFailed`."""
+    with wrap_os_errors(directory):
+        if directory.exists():
+            shutil.rmtree(directory)
+            fsync_directory(directory.parent)
+
+
 def truncate_in_steps(path: Path) -> None:
     """Shrink the file to zero bytes in small durable steps, unless it has another hard link, as from an
     archive. Deleting a large file at once would stall other syncs on the disk. Raises `StorageFailed`."""
@@ -317,7 +337,8 @@ def _acquire_lock(fd: int, directory: Path) -> None:
 
 def has_data(directory: Path) -> bool:
     """Whether coord's subdirectory of dataDir or dataLogDir contains a snapshot or a non-empty log. The
-    pattern skips the metadata files, which every start writes directly in `directory`."""
+    pattern skips the metadata files, which every start writes directly in `directory`. The snapshot of an
+    unfinished command does not count."""
     with wrap_os_errors(directory):
         files = [path for path in directory.glob("*/**/*") if path.is_file()]
-        return total_size(files) > 0
+        return total_size(path for path in files if path.parent != directory / UNFINISHED_DIR) > 0

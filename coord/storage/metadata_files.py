@@ -6,6 +6,8 @@ Apache ZooKeeper that uses the same directories. The code calls these two paths 
 
     dataDir/coord/
         snapshots/          snapshots (see `snapshots`), and the marker `prepared` (see `mark_seeded`)
+        unfinished/         the snapshot of an offline command that has not completed (see `unfinished`)
+        salvaged-N/         the snapshots and the log that `coord salvage` has replaced
         lock                locked by the running server
         owner               the server that the disk belongs to
         epochs              the accepted epoch and the current epoch

@@ -10,6 +10,7 @@ Every command that continues from an older state calls `roll_back` (docs/design/
 from __future__ import annotations
 
 import shutil
+from collections.abc import Callable
 from dataclasses import replace
 from hashlib import blake2b
 from pathlib import Path
@@ -27,9 +28,9 @@ from coord.server.disk.former_addresses import FORMER
 from coord.server.disk.recovering_voter import RECOVERING
 from coord.state.machine import SECRET_BYTES, Machine
 from coord.state.tree import CONFIG
-from coord.storage import metadata_files, snapshots
-from coord.storage.files import delete_files, has_data, make_directory, wrap_os_errors
-from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR
+from coord.storage import metadata_files, snapshots, unfinished
+from coord.storage.files import UNFINISHED_DIR, delete_files, has_data, make_directory, wrap_os_errors
+from coord.storage.metadata_files import COORD_DIR, LOG_DIR
 from coord.wire.records import Op
 from coord.zab.history import epoch_of
 
@@ -75,6 +76,7 @@ def roll_back(
     members: Membership | None = None,
     accepted_before: int = 0,
     highest_token: int | None = None,
+    prepare: Callable[[], None] | None = None,
 ) -> RollbackEpoch:
     """Write an older state as that of a new ensemble, whose zxids exceed those of the lost history. Return
     the epoch from which they continue. Raises `StorageFailed`.
@@ -82,7 +84,7 @@ def roll_back(
     The new state depends only on the old one, the operator's `token` and the members' shared secret, so all
     members that share these form one ensemble. Its configuration is `members`, or else that in zoo.cfg.
     `accepted_before` is the epoch that the old disk had accepted, and `highest_token` is the highest fencing
-    token of the lost history, if they are known.
+    token of the lost history, if they are known. `prepare` is passed to `write_disk`.
 
     Sessions remain until they expire, because their clients may still rely on them. A client cannot resume
     its session, because it may have made writes that this state lacks.
@@ -91,7 +93,7 @@ def roll_back(
     machine.sessions.revoke_zookeeper_passwords()
     _begin_epoch(machine, epoch_of(machine.zxid) + 1, members)
     epoch = choose_epoch(machine, accepted_before, highest_token)
-    write_disk(config, machine, accepted=epoch.accepted)
+    write_disk(config, machine, accepted=epoch.accepted, prepare=prepare)
     epoch.wait_for_clock()
     return epoch
 
@@ -133,18 +135,35 @@ def _free_epoch(machine: Machine) -> int:
     return first
 
 
-def write_disk(config: Config, machine: Machine, *, accepted: int = 0) -> None:
-    """Write the state as that of a member that can vote, and whose first leader has a later epoch than
-    `accepted`. The directories must have no snapshot and no log. Raises `StorageFailed`."""
+def write_disk(
+    config: Config,
+    machine: Machine,
+    *,
+    accepted: int = 0,
+    votes: bool = True,
+    prepare: Callable[[], None] | None = None,
+) -> None:
+    """Write the state as that of a member whose first leader has a later epoch than `accepted`. An
+    interruption leaves the disk unchanged or unfinished (see `storage.unfinished`). Raises `StorageFailed`.
+
+    `prepare` makes the caller's own changes once the new snapshot is safe. After it, the directories must
+    have no other snapshot and no log.
+    """
     coord_dir, coord_log_dir = coord_directories_of(config)
     epoch = epoch_of(machine.zxid)
+    for directory in (coord_dir, coord_log_dir):
+        make_directory(directory)
+    owner = claim_disk(coord_dir, coord_log_dir, config.my_id if config.members else None)
+    snapshots.save(coord_dir / UNFINISHED_DIR, machine.zxid, machine.digest, machine.snapshot())
+    write_owner_files(coord_dir, coord_log_dir, owner._replace(ensemble=machine.ensemble))
+    if prepare is not None:
+        prepare()
     metadata_files.delete_lineage(coord_dir)  # It describes the previous history of this disk.
-    snapshots.save(coord_dir / SNAPSHOT_DIR, machine.zxid, machine.digest, machine.snapshot())
     make_directory(coord_log_dir / LOG_DIR)
     metadata_files.save_extent(coord_dir, machine.zxid, epoch)  # The data is durable up to this zxid.
-    metadata_files.save_epochs(coord_dir, metadata_files.SavedEpochs(max(accepted, epoch), epoch))
+    epochs = metadata_files.SavedEpochs(max(accepted, epoch), epoch, recovering=not votes)
+    metadata_files.save_epochs(coord_dir, epochs)
     metadata_files.save_version(coord_dir, installed_version())
     for directory in (coord_dir, coord_log_dir):
         delete_files([directory / name for name in _FILES_ABOUT_OLD_ENSEMBLE])
-    owner = claim_disk(coord_dir, coord_log_dir, config.my_id if config.members else None)
-    write_owner_files(coord_dir, coord_log_dir, owner._replace(ensemble=machine.ensemble))
+    unfinished.finish(coord_dir)

@@ -29,6 +29,7 @@ from coord.state.machine import Machine
 from coord.state.tree import CONTAINER
 from coord.storage import metadata_files
 from coord.storage.metadata_files import LOG_DIR
+from coord.storage.unfinished import require_finished
 from coord.storage.zookeeper.data_directories import DIRECTORY
 
 _EPILOG = """\
@@ -145,6 +146,7 @@ def _export_to_zookeeper(file: Path, directory: Path) -> int:
 def _read_coord_state(config: Config) -> Machine:
     """Read a stopped server's state. Raises `DataMissing`, `DirectoryInUse` and `StorageFailed`."""
     coord_dir, coord_log_dir = coord_directories_of(config)
+    require_finished(coord_dir)
     if not (coord_log_dir / LOG_DIR).exists():
         raise DataMissing(f"{coord_log_dir} contains no coord data")
     with lock_directories(coord_dir, coord_log_dir):

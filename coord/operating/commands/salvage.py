@@ -2,7 +2,8 @@
 
 It is the last resort for an ensemble that has permanently lost its quorum, and for a standalone server that
 refuses to start. It keeps the newest intact snapshot, and the log after it up to the first missing or damaged
-entry. The old files are moved to a subdirectory, but not changed.
+entry. The old files are moved to a subdirectory, but not changed. That happens only after the new snapshot is
+safe, and a run that was interrupted later continues from that snapshot.
 
 The new ensemble has a new key for session passwords, from which its id is derived. The old members and
 sessions are excluded from it, because they may have seen writes that were lost.
@@ -11,6 +12,7 @@ sessions are excluded from it, because they may have seen writes that were lost.
 from __future__ import annotations
 
 import argparse
+import re
 import secrets
 import sys
 from collections.abc import Sequence
@@ -21,20 +23,28 @@ from pathlib import Path
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import CoordError
+from coord.operating.backups.archive_reader import DataNotFound
 from coord.operating.backups.new_ensemble import coord_directories_of, roll_back
 from coord.operating.backups.rollback_epoch import add_raise_option
 from coord.operating.commands.restore import INIT_HINT, read_offline_config
 from coord.operating.joining.member_disk import FENCE_FILE, MEMBERS_FILE, drop_records, saved_membership_in
-from coord.replica.members.membership_changes import membership_in_file
-from coord.server.disk.disk_owner import claim_disk, lock_directories, write_owner_files
+from coord.server.disk.disk_owner import claim_disk, lock_directories, require_log_volume, write_owner_files
 from coord.server.disk.recovery import load_newest_snapshot
 from coord.server.disk.restored_backup import restore_evidence
 from coord.server.disk.saved_membership import SavedMembership
 from coord.state.machine import Machine
 from coord.storage import damaged_log, metadata_files, snapshots
-from coord.storage.files import StorageDamaged, delete_files, fsync_directory, make_directory, wrap_os_errors
+from coord.storage.files import (
+    UNFINISHED_DIR,
+    StorageDamaged,
+    StorageFailed,
+    delete_files,
+    make_directory,
+    rename_durably,
+    wrap_os_errors,
+)
 from coord.storage.metadata_files import LOG_DIR, SNAPSHOT_DIR, add_version_hint
-from coord.storage.permissions import make_owned_directory
+from coord.storage.unfinished import is_unfinished
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op
 from coord.zab.history import epoch_of
@@ -67,6 +77,8 @@ class SalvagedState:
 def read_disk(config: Config) -> SalvagedState:
     """Read the intact data, and list any damage in the result. Raises `StorageFailed`."""
     coord_dir, coord_log_dir = coord_directories_of(config)
+    if is_unfinished(coord_dir):
+        return _read_unfinished(coord_dir / UNFINISHED_DIR)
     salvaged = SalvagedState(load_newest_snapshot(coord_dir / SNAPSHOT_DIR), [])
     for path in snapshots.paths_after(coord_dir / SNAPSHOT_DIR, salvaged.machine.zxid):
         salvaged.lost.append(f"{path} is damaged")
@@ -84,6 +96,24 @@ def read_disk(config: Config) -> SalvagedState:
     if needed is not None and needed > salvaged.machine.zxid:
         salvaged.lost.append(f"the disk once held all writes up to at least zxid 0x{needed:x}")
     return salvaged
+
+
+def _read_unfinished(directory: Path) -> SalvagedState:
+    """Return what an interrupted run has kept. Raises `StorageDamaged` and `StorageFailed`."""
+    newest = snapshots.paths_after(directory, -1)[0]
+    return SalvagedState(Machine.restore(snapshots.load(newest)[2]), [])
+
+
+def _require_files(coord_dir: Path, coord_log_dir: Path) -> None:
+    """Raise `DataNotFound` if there is no snapshot and no log. The result would be an empty ensemble."""
+    with wrap_os_errors(coord_dir):
+        files = [*coord_dir.glob(f"{SNAPSHOT_DIR}/snapshot.*"), *coord_log_dir.glob(f"{LOG_DIR}/log.*")]
+    if files or is_unfinished(coord_dir):
+        return
+    remedy = "check dataDir and dataLogDir, or salvage another member"
+    if number := _last_salvage(coord_dir, coord_log_dir):
+        remedy = f"an earlier salvage has moved them to {coord_dir}/salvaged-{number}, so move them back"
+    raise DataNotFound(f"expected snapshots or a log in {coord_dir}, but there are none; {remedy}")
 
 
 def _is_joined(config: Config) -> bool:
@@ -128,9 +158,19 @@ def write(config: Config, salvaged: SalvagedState, highest_token: int | None = N
     drop_records(machine)  # Free the member ids that --join has assigned to the old disks.
     members = None
     if config.is_ensemble:
-        line = membership_in_file(config).members[config.my_id]
+        line = config.members[config.my_id]
         members = Membership({config.my_id: line._replace(role="participant")})
-    old_files = _move_old_files(coord_dir, coord_log_dir)
+    old_files = _directory_for_old_files(coord_dir, coord_log_dir)
+
+    def leave_old_ensemble() -> None:
+        _move_old_files(coord_dir, coord_log_dir, old_files.name)
+        if (coord_dir / FENCE_FILE).exists():
+            delete_files([coord_dir / FENCE_FILE])  # It blocks serving, but the operator chose this member.
+        if config.is_ensemble:
+            _replace_saved_membership(config, machine)
+        elif _is_joined(config):
+            _forget_membership(coord_dir, coord_log_dir)
+
     accepted = epochs.accepted if epochs else 0
     epoch = roll_back(
         config,
@@ -139,29 +179,48 @@ def write(config: Config, salvaged: SalvagedState, highest_token: int | None = N
         members=members,
         accepted_before=accepted,
         highest_token=highest_token,
+        prepare=leave_old_ensemble,
     )
     epoch.report("coord salvage")
-    if (coord_dir / FENCE_FILE).exists():
-        delete_files([coord_dir / FENCE_FILE])  # It blocks serving, but the operator chose this member.
-    if config.is_ensemble:
-        # If the old saved configuration had a higher version, the member would wait for its voters.
-        SavedMembership(config, is_new=False).save(machine.members)
-    elif _is_joined(config):
-        _forget_membership(coord_dir, coord_log_dir)
     return old_files
 
 
-def _move_old_files(coord_dir: Path, coord_log_dir: Path) -> Path:
-    old_files = next(path for number in count(1) if not (path := coord_dir / f"salvaged-{number}").exists())
+def _last_salvage(coord_dir: Path, coord_log_dir: Path) -> int:
+    """Return the highest N of the directories salvaged-N, or 0 if there is none."""
+    with wrap_os_errors(coord_dir):
+        names = [path.name for directory in (coord_dir, coord_log_dir) for path in directory.iterdir()]
+    matches = filter(None, map(re.compile(r"salvaged-(\d+)").fullmatch, names))
+    return max((int(match[1]) for match in matches), default=0)
+
+
+def _directory_for_old_files(coord_dir: Path, coord_log_dir: Path) -> Path:
+    """Create and return the directory salvaged-N. A run that follows a failed one uses the same."""
+    number = _last_salvage(coord_dir, coord_log_dir)
+    with wrap_os_errors(coord_dir):
+        is_used = any(any(directory.glob(f"salvaged-{number}/*")) for directory in (coord_dir, coord_log_dir))
+    if not number or (is_used and not is_unfinished(coord_dir)):
+        number += 1
+    old_files = coord_dir / f"salvaged-{number}"
     make_directory(old_files)
-    for directory in (coord_dir / SNAPSHOT_DIR, coord_log_dir / LOG_DIR):
-        if directory.exists():
-            with wrap_os_errors(directory):
-                target = old_files if directory.parent == coord_dir else coord_log_dir / old_files.name
-                make_owned_directory(target)
-                directory.rename(target / directory.name)
-                fsync_directory(directory.parent)
     return old_files
+
+
+def _move_old_files(coord_dir: Path, coord_log_dir: Path, name: str) -> None:
+    """Move the snapshots and the log to the directory `name`, each on its own volume."""
+    for directory in (coord_dir / SNAPSHOT_DIR, coord_log_dir / LOG_DIR):
+        with wrap_os_errors(directory):
+            has_files = directory.exists() and any(directory.iterdir())
+        if has_files:
+            make_directory(directory.parent / name)
+            rename_durably(directory, directory.parent / name / directory.name)
+
+
+def _replace_saved_membership(config: Config, machine: Machine) -> None:
+    """Raises `StorageFailed` if the old list remains, because the member would wait for its voters."""
+    SavedMembership(config, is_new=False).save(machine.members)
+    saved = SavedMembership(config, is_new=False).in_use
+    if config.members_file and saved is not None and saved.voters != {config.my_id}:
+        raise StorageFailed(config.members_file, "cannot replace the old member list; make it writable")
 
 
 def main(argv: Sequence[str]) -> int:
@@ -197,12 +256,18 @@ def main(argv: Sequence[str]) -> int:
         return _salvage(config, should_write=options.write, highest_token=options.highest_token)
     except CoordError as error:
         print(f"coord salvage: {error}", file=sys.stderr)
+        if options.write and isinstance(error, StorageFailed):
+            coord_dir = coord_directories_of(config)[0]
+            print(f"The data is still in {coord_dir}. Run the command again.", file=sys.stderr)
         return 1
 
 
 def _salvage(config: Config, *, should_write: bool, highest_token: int | None) -> int:
+    require_log_volume(config)
     with lock_directories(*coord_directories_of(config)):
         salvaged = read_disk(config)
+        if is_unfinished(coord_directories_of(config)[0]):
+            print("An earlier run was interrupted. This one continues from the data that it has kept.")
         machine = salvaged.machine
         print(f"kept: {len(machine.tree.nodes)} znodes, as they were at zxid 0x{machine.zxid:x}")
         for lost in salvaged.lost:
@@ -214,6 +279,7 @@ def _salvage(config: Config, *, should_write: bool, highest_token: int | None) -
         if not should_write:
             print("Nothing was changed. Run again with --write to apply this.")
             return 1 if salvaged.lost else 0
+        _require_files(*coord_directories_of(config))
         if is_joined:
             config = _with_own_line(config, machine)
         old_files = write(config, salvaged, highest_token)

@@ -67,7 +67,8 @@ The file has the format of ZooKeeper's zoo.cfg. A minimal example:
     dataDir=/var/lib/coord
     clientPort=2181
 
-coord stores its files in dataDir/coord (and dataLogDir/coord), and changes nothing else there.
+coord stores its files in dataDir/coord (and dataLogDir/coord), and changes nothing else there. After a
+migration from ZooKeeper, it adds the file coord-migrated next to them.
 SIGTERM, SIGINT and SIGHUP shut the server down cleanly. Exit status: 0 after a signal, 1 if the server failed
 (the last log line gives the reason), 2 for invalid arguments or configuration.
 

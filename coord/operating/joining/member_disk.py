@@ -31,6 +31,7 @@ from coord.server.disk.saved_membership import parse_members_file
 from coord.storage import metadata_files
 from coord.storage.files import StorageDamaged, delete_files, has_data, replace_durably, wrap_os_errors
 from coord.storage.metadata_files import COORD_DIR, Owner
+from coord.storage.unfinished import require_finished
 from coord.wire.records import ACL, Id, Perms
 
 if TYPE_CHECKING:
@@ -144,6 +145,7 @@ def open_member_disk(config: Config) -> Iterator[MemberDisk]:
     assert config.log_dir is not None
     coord_dir, coord_log_dir = config.data_dir / COORD_DIR, config.log_dir / COORD_DIR
     with lock_directories(coord_dir, coord_log_dir):
+        require_finished(coord_dir)
         owner = claim_disk(coord_dir, coord_log_dir, None)
         has_files = has_data(coord_dir) or has_data(coord_log_dir)
         lost_vote = has_files and bool(owner.ensemble) and _is_recovering(coord_dir)

@@ -15,7 +15,6 @@ from __future__ import annotations
 import logging
 import re
 import secrets
-import shutil
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -25,7 +24,6 @@ from typing import Final
 from coord.config import Config
 from coord.errors import CoordError
 from coord.internal.logs import fields
-from coord.limits import EPOCHS_SKIPPED
 from coord.operating.backups.new_ensemble import (
     DirectoryNotEmpty,
     clear_directories,
@@ -36,21 +34,31 @@ from coord.operating.backups.new_ensemble import (
 )
 from coord.operating.takeover.replay import ZooKeeperHistory
 from coord.server.disk.disk_owner import STAGING_DIRECTORY, lock_directories
-from coord.server.disk.migration_checks import configured_directories
+from coord.server.disk.migration_record import (
+    configured_directories,
+    earlier_migration,
+    has_migrated_data,
+    is_recorded,
+    record_migration,
+)
 from coord.server.disk.recovery import load_newest_snapshot
+from coord.server.disk.saved_membership import SavedMembership
 from coord.state.feature_levels import QUOTAS_ENFORCED, ZOOKEEPER_PASSWORDS
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
 from coord.storage.files import (
+    UNFINISHED_DIR,
     StorageDamaged,
-    StorageFailed,
-    fsync_directory,
+    delete_directory,
+    has_data,
     make_directory,
+    rename_durably,
     replace_durably,
     wrap_os_errors,
 )
 from coord.storage.log import Log
 from coord.storage.metadata_files import LOG_DIR, SNAPSHOT_DIR
+from coord.storage.unfinished import require_finished
 from coord.storage.zookeeper.data_directories import DIRECTORY, have_data, last_zxid
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op
@@ -60,6 +68,8 @@ log = logging.getLogger("coord.server")
 
 _GENERATED_TOKEN: Final = re.compile(r"[0-9a-f]{32}-[0-9a-f]{8}")
 _TRUNCATED_TOKEN: Final = re.compile(r"(?=.{30})[0-9a-f]+-[0-9a-f]*")
+_TOKEN_FILE: Final = "token"
+"""Keeps the staged token and zxid across a restart, since other members may be seeded with them."""
 
 
 class TokenMismatch(CoordError):
@@ -108,11 +118,13 @@ def is_seeded(config: Config) -> bool:
     return newest is not None and metadata_files.is_seeded(coord_dir / SNAPSHOT_DIR, newest.zxid)
 
 
-def write_directories(machine: Machine, token: str, config: Config, *, votes: bool = True) -> None:
+def write_directories(
+    machine: Machine, token: str, config: Config, *, votes: bool = True, seeds_others: bool = False
+) -> None:
     """Write the data directories of a member. All members with the same state and token form one ensemble.
 
-    If `votes` is False, the member is only seeded. Raises `DirectoryNotEmpty`, `DirectoryInUse` and
-    `StorageFailed`, and then leaves no new files behind.
+    If `votes` is False, the member is only seeded. `seeds_others` stores what the other members need to be
+    seeded. Raises `DirectoryNotEmpty`, `DirectoryInUse` and `StorageFailed`, and then leaves no new files.
     """
     zxid = machine.zxid
     # `QUOTAS_ENFORCED` and `ZOOKEEPER_PASSWORDS` are feature levels. `rules_max` is the highest one allowed.
@@ -122,6 +134,16 @@ def write_directories(machine: Machine, token: str, config: Config, *, votes: bo
         machine.sessions.allow_zookeeper_password(machine.sessions.timeouts)  # keyed by session id
     convert_migrated_state(machine, token, config)
     coord_dir, coord_log_dir = coord_directories_of(config)
+
+    def add_files() -> None:
+        if votes:
+            point = metadata_files.TakeoverPoint(zxid, epoch_of(machine.zxid))
+            metadata_files.save_takeover(coord_dir, point)
+        if seeds_others or not votes:  # `is_seeded` ignores the mark on a voting member.
+            metadata_files.mark_seeded(coord_dir / UNFINISHED_DIR, machine.zxid)
+        if seeds_others:
+            replace_durably(coord_dir / _TOKEN_FILE, [f"{token} {zxid:x}".encode()])
+
     with lock_directories(coord_dir, coord_log_dir):
         if votes:
             require_empty(config)
@@ -129,17 +151,7 @@ def write_directories(machine: Machine, token: str, config: Config, *, votes: bo
             require_seedable(config)
         clear_directories(config)
         try:
-            write_disk(config, machine)
-            if votes:
-                metadata_files.save_takeover(
-                    coord_dir, metadata_files.TakeoverPoint(zxid, epoch_of(machine.zxid))
-                )
-            else:
-                epoch = epoch_of(machine.zxid)
-                metadata_files.save_epochs(
-                    coord_dir, metadata_files.SavedEpochs(epoch, epoch, recovering=True)
-                )
-                metadata_files.mark_seeded(coord_dir / SNAPSHOT_DIR, machine.zxid)
+            write_disk(config, machine, votes=votes, prepare=add_files)
         except BaseException:
             clear_directories(config)
             raise
@@ -156,28 +168,31 @@ class CannotTakeOver(CoordError):
     """The takeover is refused, because it would fail or lose data, sessions or security settings."""
 
 
-def is_already_taken_over(config: Config) -> bool:
-    """Return whether to skip the takeover, because the server already has data or is seeded (and waits for
-    another member's takeover). Raises `CannotTakeOver` if that data is not from this ZooKeeper's last state,
-    or if zoo.cfg does not allow a takeover."""
+def is_already_taken_over(config: Config, *, is_remote: bool = False) -> bool:
+    """Return whether to skip the takeover, because the server has data, is seeded (and waits for another
+    member's takeover), or has lost its migrated data and can recover it from a leader. `is_remote` means that
+    ZooKeeper runs on other machines.
+
+    Raises `CannotTakeOver` if the data is not from this ZooKeeper's last state, if nobody can supply lost
+    data, or if zoo.cfg does not allow a takeover.
+    """
     assert config.data_dir is not None
-    coord_dir, _ = coord_directories_of(config)
+    coord_dir, coord_log_dir = coord_directories_of(config)
+    require_finished(coord_dir)
     if is_seeded(config):
         log.info(
             "this member is prepared and is waiting for the takeover to complete",
             extra=fields(data=coord_dir),
         )
         return True
-    try:
-        require_empty(config)
-    except DirectoryNotEmpty:
-        if not (coord_dir / "owner").exists():
-            # Every complete dataDir has the file `owner`, so `StagedDirectories.finish` crashed after it had
-            # renamed only the log directory.
-            raise
-        _require_zookeeper_unchanged(config)
+    _repair_interrupted_renames(config)
+    if has_data(coord_dir) or (has_data(coord_log_dir) and (coord_dir / "owner").exists()):
+        _check_existing_data(config, is_remote=is_remote)
         log.info("the data has already been taken over", extra=fields(data=config.data_dir))
         return True
+    if _has_lost_migrated_data(config):
+        return True
+    require_empty(config)
     if config.rules_max < ZOOKEEPER_PASSWORDS:
         raise CannotTakeOver(
             f"--take-over requires feature level {ZOOKEEPER_PASSWORDS}: remove maxFeatureLevel from zoo.cfg"
@@ -185,17 +200,73 @@ def is_already_taken_over(config: Config) -> bool:
     return False
 
 
-def _require_zookeeper_unchanged(config: Config) -> None:
+def _repair_interrupted_renames(config: Config) -> None:
+    """Clean up after a `StagedDirectories.finish` that has not returned. Raises `StorageFailed`."""
+    coord_dir, coord_log_dir = coord_directories_of(config)
+    staged_dir, staged_log_dir = coord_directories_of(_staging_config_of(config))
+    if staged_dir.exists() and not staged_log_dir.exists():
+        staged, renamed = metadata_files.load_owner(staged_dir), metadata_files.load_owner(coord_log_dir)
+        if staged is not None and staged == renamed:
+            make_directory(staged_log_dir.parent)
+            rename_durably(coord_log_dir, staged_log_dir)
+    if not staged_dir.exists() and has_data(coord_dir):
+        _remove_staging_leftovers(config)
+
+
+def _remove_staging_leftovers(config: Config) -> None:
+    token_file = coord_directories_of(config)[0] / _TOKEN_FILE
+    with wrap_os_errors(token_file):
+        token_file.unlink(missing_ok=True)
+    for directory in configured_directories(_staging_config_of(config)):
+        with wrap_os_errors(directory):
+            if directory.exists() and not any(directory.iterdir()):
+                directory.rmdir()
+
+
+def _has_lost_migrated_data(config: Config) -> bool:
+    """Return whether the empty disk is that of a member that was migrated earlier. Raises `CannotTakeOver` if
+    the server has no other voters."""
+    zxid = last_zxid(configured_directories(config))
+    evidence = " and ".join(map(str, earlier_migration(config, zxid)))
+    if not evidence:
+        return False
+    if not SavedMembership(config, is_new=False).config.has_other_voters:
+        raise CannotTakeOver(
+            f"{coord_directories_of(config)[0]} contains no data, but ZooKeeper's data is outdated, because "
+            f"it was migrated earlier; restore a backup, or delete {evidence} to take over again"
+        )
+    log.warning(
+        "skipping the takeover, because this member was migrated earlier: it recovers from its leader",
+        extra=fields(to_take_over_again=f"delete {evidence}"),
+    )
+    record_migration(config, zxid)
+    return True
+
+
+def _check_existing_data(config: Config, *, is_remote: bool) -> None:
     """Raise `CannotTakeOver` unless coord's data is from ZooKeeper, which has written nothing since."""
     coord_dir, _ = coord_directories_of(config)
+    directories = configured_directories(config)
+    if not is_remote and not have_data(directories):
+        return  # There is nothing to take over.
     epochs = metadata_files.load_epochs(coord_dir)
-    # A migration skips `EPOCHS_SKIPPED` epochs, so a lower epoch shows that the data was not migrated.
-    if have_data(configured_directories(config)) and epochs is not None and epochs.accepted < EPOCHS_SKIPPED:
+    if epochs is None or epochs.recovering:  # The epoch proves nothing, and the member has no vote.
+        _require_zookeeper_unchanged(config)
+        return
+    if not has_migrated_data(config, coord_dir):
         raise CannotTakeOver(
             f"{coord_dir} contains coord data that was not migrated from ZooKeeper; move it away to take "
             "over from ZooKeeper, or start without --take-over"
         )
-    taken_over_at = (coord_dir / "owner").stat().st_mtime
+    _require_zookeeper_unchanged(config)
+    if not is_recorded(config):
+        record_migration(config, last_zxid(directories))
+
+
+def _require_zookeeper_unchanged(config: Config) -> None:
+    coord_dir, _ = coord_directories_of(config)
+    owner = coord_dir / "owner"
+    taken_over_at = owner.stat().st_mtime if owner.exists() else 0
     for directory in (config.data_dir, config.log_dir):
         for path in sorted((directory / DIRECTORY).glob("*")) if directory else ():
             try:
@@ -215,6 +286,12 @@ def _zookeeper_has_more(config: Config) -> bool:
     return taken is None or last_zxid(configured_directories(config)) > taken.zxid
 
 
+def _staging_config_of(config: Config) -> Config:
+    assert config.data_dir is not None
+    log_dir = config.data_log_dir and config.data_log_dir / STAGING_DIRECTORY
+    return replace(config, data_dir=config.data_dir / STAGING_DIRECTORY, data_log_dir=log_dir)
+
+
 class StagedDirectories:
     """The data directories of the new server, written under a temporary name while ZooKeeper is still
     serving. They are renamed only when they are complete, so no server can start from outdated data after a
@@ -229,12 +306,8 @@ class StagedDirectories:
 
     def __init__(self, config: Config, history: ZooKeeperHistory, *, resume: bool = False) -> None:
         """With `resume`, keep the snapshot of a previous run, because other members may be seeded with it."""
-        assert config.data_dir is not None
         self._config = config
-        log_dir = config.data_log_dir and config.data_log_dir / STAGING_DIRECTORY
-        self._staging_config = replace(
-            config, data_dir=config.data_dir / STAGING_DIRECTORY, data_log_dir=log_dir
-        )
+        self._staging_config = _staging_config_of(config)
         self.history = history
         self._warnings: list[str] = []
         self.token, self.zxid = "", 0
@@ -251,31 +324,31 @@ class StagedDirectories:
         try:
             owner = metadata_files.load_owner(coord_dir)
             machine = load_newest_snapshot(coord_dir / SNAPSHOT_DIR) if owner and owner.ensemble else None
-        except (StorageDamaged, StorageFailed):
+        except StorageDamaged:
             return None
         if machine is None or owner is None or machine.ensemble != owner.ensemble:
             return None
-        shutil.rmtree(coord_log_dir / LOG_DIR, ignore_errors=True)  # The staged log may be outdated.
+        if machine.zxid <= self.history.zxid:  # It is from before a rollback, or from another ZooKeeper.
+            return None
+        delete_directory(coord_log_dir / LOG_DIR)  # The staged log may be outdated.
         make_directory(coord_log_dir / LOG_DIR)
-        with suppress(OSError, ValueError):
-            self.token, zxid = self._token_file.read_text().split()
+        metadata_files.save_owner(coord_log_dir, owner)
+        with wrap_os_errors(coord_dir / _TOKEN_FILE), suppress(FileNotFoundError, ValueError):
+            self.token, zxid = (coord_dir / _TOKEN_FILE).read_text().split()
             self.zxid = int(zxid, 16)
         return machine
 
     def write(self) -> None:
         """Write a new snapshot with everything that `history` contains so far."""
         for directory in coord_directories_of(self._staging_config):
-            shutil.rmtree(directory, ignore_errors=True)
+            delete_directory(directory)
         state = self.history.state()
         self._log_new_warnings(state.warnings)
         self.machine, self.zxid = state.machine, state.machine.zxid
         self.token = new_token(self.machine)
-        write_directories(self.machine, self.token, self._staging_config)
-        if self._config.is_ensemble:
-            # Mark the snapshot as a seed, for the members that copy this directory. `is_seeded` ignores the
-            # mark on a voting member like this one.
-            metadata_files.mark_seeded(self.snapshots, self.machine.zxid)
-            replace_durably(self._token_file, [f"{self.token} {self.zxid:x}".encode()])
+        write_directories(
+            self.machine, self.token, self._staging_config, seeds_others=self._config.is_ensemble
+        )
 
     def _log_new_warnings(self, warnings: list[str]) -> None:
         for warning in warnings:
@@ -284,11 +357,6 @@ class StagedDirectories:
                     "ZooKeeper's data may be incomplete or inconsistent", extra=fields(reason=warning)
                 )
         self._warnings = warnings
-
-    @property
-    def _token_file(self) -> Path:
-        """The file that keeps `token` and `zxid` across a restart, since other members may be seeded."""
-        return coord_directories_of(self._staging_config)[0] / "token"
 
     @property
     def snapshots(self) -> Path:
@@ -317,17 +385,14 @@ class StagedDirectories:
         metadata_files.save_takeover(
             coord_dir, metadata_files.TakeoverPoint(self.history.zxid, epoch_of(self.machine.zxid))
         )
-        self._token_file.unlink(missing_ok=True)
         require_empty(self._config)
         targets = dict(
             zip(coord_directories_of(self._staging_config), coord_directories_of(self._config), strict=True)
         )
         for staged, coord_dir in reversed(targets.items()):
-            with wrap_os_errors(coord_dir):
-                shutil.rmtree(coord_dir, ignore_errors=True)  # It contains no data.
-                staged.rename(coord_dir)
-                fsync_directory(coord_dir.parent)
-                staged.parent.rmdir()
+            delete_directory(coord_dir)  # It contains no data.
+            rename_durably(staged, coord_dir)
+        _remove_staging_leftovers(self._config)
         next_step = {}
         if self._config.is_ensemble:
             next_step["next_step"] = "on the other members, stop ZooKeeper and start `coord serve`"

@@ -145,7 +145,7 @@ def take_over_from(config: Config, addresses: Sequence[HostPort]) -> Machine | N
     Return the state of the new snapshot, or None if coord already had data. Raises `CannotTakeOver`,
     `ProtocolError`, and the errors of `write_directories`.
     """
-    if is_already_taken_over(config):
+    if is_already_taken_over(config, is_remote=True):
         return None
     require_free_ports(config)
     with tuned_collector() as loaded:

@@ -18,7 +18,15 @@ from coord.operating.backups.new_ensemble import skip_epochs
 from coord.operating.takeover.replay import Replay, ZooKeeperHistory, ZooKeeperState
 from coord.state.machine import Machine
 from coord.state.tree import CONTAINER
-from coord.storage.files import StorageDamaged, make_directory, replace_durably, total_size, wrap_os_errors
+from coord.storage.files import (
+    TEMPORARY_SUFFIX,
+    StorageDamaged,
+    make_directory,
+    remove_temporary_files,
+    replace_durably,
+    total_size,
+    wrap_os_errors,
+)
 from coord.storage.zookeeper import snapshot as snapshot_file
 from coord.storage.zookeeper import transaction_log as log_file
 from coord.storage.zookeeper.data_directories import DIRECTORY, files_matching, zxid_of
@@ -204,7 +212,7 @@ class ExportTargetNotEmpty(CoordError):
 def require_empty_export_target(directory: Path) -> None:
     """Raise `ExportTargetNotEmpty` if the directory contains ZooKeeper data."""
     with wrap_os_errors(directory):
-        if any((directory / DIRECTORY).glob("*")):
+        if any(path.suffix != TEMPORARY_SUFFIX for path in (directory / DIRECTORY).glob("*")):
             raise ExportTargetNotEmpty(
                 f"{directory / DIRECTORY} already contains data; move it away, or choose another directory"
             )
@@ -217,13 +225,15 @@ def export_state(machine: Machine, directory: Path) -> Path:
     skip_epochs(machine)
     version_dir = directory / DIRECTORY
     make_directory(version_dir)
-    for name in _EPOCHS:
-        replace_durably(version_dir / name, [str(epoch_of(machine.zxid)).encode()])
+    remove_temporary_files(version_dir)
     numbers: dict[tuple[ACL, ...], int] = {}
     znodes = list(_znodes(machine, numbers))
     acls = {number: entries for entries, number in numbers.items()}
     path = version_dir / f"snapshot.{machine.zxid:x}"
     snapshot_file.write(path, machine.zxid, machine.sessions.timeouts, acls, znodes)
+    # These come last: ZooKeeper derives them from a snapshot, but would start empty if it had only them.
+    for name in _EPOCHS:
+        replace_durably(version_dir / name, [str(epoch_of(machine.zxid)).encode()])
     return path
 
 

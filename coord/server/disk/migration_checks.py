@@ -6,6 +6,7 @@ serving stale or empty data if a step of the migration was skipped (docs/design/
 - If coord's data was migrated from ZooKeeper and ZooKeeper has written since, the server refuses to start.
 - A *seeded* member, which received a copy of ZooKeeper's data in advance, reads the last zxid of its own
   ZooKeeper. It votes only for a leader that has migrated at least that much.
+- A server that starts with migrated data records that outside its directories (see `migration_record`).
 """
 
 from __future__ import annotations
@@ -19,6 +20,12 @@ from coord.errors import CoordError
 from coord.internal.logs import fields
 from coord.limits import EPOCHS_SKIPPED
 from coord.replica.members.membership import MigrationZxids
+from coord.server.disk.migration_record import (
+    configured_directories,
+    has_migrated_data,
+    is_recorded,
+    record_migration,
+)
 from coord.storage import metadata_files
 from coord.storage.files import has_data
 from coord.storage.metadata_files import TakeoverPoint
@@ -72,9 +79,11 @@ def check_migration(
                 "running"
             ),
         )
+        in_local_files = _zookeeper_last_zxid(config)
+        record_migration(config, in_local_files)
         return MigrationState(
             saved._replace(seeded=True),
-            MigrationZxids(in_local_files=_zookeeper_last_zxid(config)),
+            MigrationZxids(in_local_files=in_local_files),
             awaits_migrated_leader=True,
         )
     if saved.recovering and not last_zxid and _has_zookeeper_data(config):
@@ -91,6 +100,10 @@ def check_migration(
         )
     takeover = metadata_files.load_takeover(coord_dir)
     _require_latest_data(config, coord_dir, takeover, last_zxid)
+    if takeover is not None and (epoch_of(last_zxid) == takeover.epoch or not is_recorded(config)):
+        record_migration(config, takeover.zxid)
+    elif not is_recorded(config) and _has_zookeeper_data(config) and has_migrated_data(config, coord_dir):
+        record_migration(config, _zookeeper_last_zxid(config))
     return MigrationState(saved, MigrationZxids(takeover.zxid if takeover else 0))
 
 
@@ -136,7 +149,3 @@ def _zookeeper_newest_log(config: Config) -> int:
     from coord.storage.zookeeper import data_directories
 
     return data_directories.newest_log_zxid(configured_directories(config))
-
-
-def configured_directories(config: Config) -> list[Path]:
-    return [directory for directory in (config.data_dir, config.log_dir) if directory is not None]

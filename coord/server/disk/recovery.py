@@ -54,6 +54,7 @@ from coord.storage import metadata_files, snapshots
 from coord.storage.files import FileGone, StorageDamaged, UnknownFormat, fsync_directory, wrap_os_errors
 from coord.storage.log import Log, MemoryLog
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR, add_version_hint
+from coord.storage.unfinished import require_finished
 from coord.wire.log_entry import Batch
 from coord.wire.peer_messages import Lineage
 from coord.zab.configuration import Majority
@@ -116,6 +117,7 @@ def recover(
     directory = coord_dir / SNAPSHOT_DIR
     require_log_volume(config)
     with lock_directories(coord_dir, coord_log_dir):
+        require_finished(coord_dir)
         require_migrated_data(config, coord_dir, coord_log_dir)
         owner = claim_disk(coord_dir, coord_log_dir, config.my_id if config.members else None)
         began = clock()

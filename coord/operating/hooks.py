@@ -15,6 +15,7 @@ import trio
 
 from coord.config import Config
 from coord.operating.backups.online_backup import Backups, ClientBackups
+from coord.operating.monitoring.disk_space import DiskSpace
 from coord.operating.monitoring.four_letter_words import respond_to
 from coord.operating.monitoring.server_view import ServerView, user_name
 from coord.replica.audit import Audit
@@ -84,11 +85,15 @@ class OperatorHooks(ServerHooks):
         assert self.view is not None
         self.view.disk_monitor = disk.monitor
         config = self._replica.config
+        if config.admin_enable_server or config.metrics is not None:
+            self.view.disk_space = DiskSpace(config)
+            self._nursery.start_soon(self.view.disk_space.run)
         if config.archive_dir is None:
             return None
         from coord.operating.backups.archiver import Archiver  # few servers need it
 
         archive = Archiver(config.archive_dir, config, self._replica, disk, snapshots)
+        self.view.is_archive_failing = lambda: archive.is_failing
         self._nursery.start_soon(archive.run)
         return archive.purgeable_zxid
 

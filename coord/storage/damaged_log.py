@@ -7,7 +7,7 @@ the only copy of some writes. The other functions only read.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 from coord.storage.files import (
@@ -26,22 +26,22 @@ def read_valid_records(directory: Path, after_zxid: int) -> Iterator[tuple[int, 
 
     Raises `StorageFailed`, or `StorageDamaged` at a gap that is followed by more records.
     """
-    yield from read_segments(segment_paths(directory) if directory.exists() else (), after_zxid)
-
-
-def read_segments(paths: Iterable[Path], after_zxid: int) -> Iterator[tuple[int, int, bytes]]:
-    """Like `read_valid_records`, for the given files. They may overlap, as those of several members do."""
     position = after_zxid
-    for path in paths:
-        before = read_header(path)
-        if before > position:
-            raise StorageDamaged(
-                path, 0, f"it follows zxid {before:#x}, but the preceding data ends at {position:#x}"
-            )
+    for path in segment_paths(directory) if directory.exists() else ():
+        require_no_gap(path, position)
         for first_zxid, last_zxid, payload in read_valid_prefix(path):
             if last_zxid > position:
                 yield first_zxid, last_zxid, payload
                 position = last_zxid
+
+
+def require_no_gap(segment: Path, position: int) -> None:
+    """Raise `StorageDamaged` if entries are missing between the zxid `position` and the segment."""
+    before = read_header(segment)
+    if before > position:
+        raise StorageDamaged(
+            segment, 0, f"it follows zxid {before:#x}, but the preceding data ends at {position:#x}"
+        )
 
 
 def repair(directory: Path, after_zxid: int, *, replace_damaged: bool) -> tuple[Path, int]:

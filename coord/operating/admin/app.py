@@ -43,7 +43,7 @@ from coord.operating.monitoring.metric_formats import (
     histogram_text,
     prometheus_text,
 )
-from coord.operating.monitoring.metrics import metrics_of, process_metrics_of
+from coord.operating.monitoring.metrics import metrics_of, process_metrics_of, storage_metrics_of
 from coord.operating.monitoring.server_view import ServerView
 from coord.server.server import Server
 
@@ -185,7 +185,7 @@ async def _metrics(view: GetView, request: Request) -> Response:
     server = view()
     if server is None:
         return PlainTextResponse(f"{why_not_ready(None)}\n", 503)
-    metrics = [*metrics_of(server), *process_metrics_of(server)]
+    metrics = [*metrics_of(server), *storage_metrics_of(server), *process_metrics_of(server)]
     if wanted := set(request.query_params.getlist("name[]")):
         metrics = [
             metric

@@ -1,10 +1,12 @@
 """The child process that copies closed log segments, and occasionally a snapshot, to the archive directory.
 
 It is a separate process so that a slow or unresponsive archive cannot block the server. The request is
-``{"archive": directory, "snapshots": directory, "segments": [path, …], "reached": zxid}``. `segments` are all
-closed segments whose entries are committed, and `reached` is the last archived zxid, or 0 if that is unknown.
-The reply is ``{"snapshot": zxid}``, with 0 if no snapshot was copied. Meanwhile the server may purge segments
-that are already archived, and also others if its disk is getting full.
+``{"archive": directory, "snapshots": directory, "segments": [path, …], "reached": zxid, "history": text}``.
+`segments` are all closed segments whose entries are committed, `reached` is the last archived zxid, or 0 if
+that is unknown, and `history` is the server's `History`. The reply is ``{"snapshot": zxid, "directory":
+path, "others": [path, …]}``: the copied snapshot or 0, the directory that was used, and the member's
+directories that belong to other histories. Meanwhile the server may purge segments that are already archived,
+and also others if its disk is getting full.
 
 On the same file system, files are hard-linked, which takes no space until the server deletes its own link. A
 snapshot is copied if the archive has none, if its log has a gap, or if the log since its last snapshot has
@@ -14,18 +16,23 @@ has to replay only a limited amount of log.
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from itertools import chain, count
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
+from coord.operating.backups.archive_history import MEMBER_DIRECTORY, History, load_history, save_history
 from coord.server.disk import background_process
 from coord.storage import snapshots
 from coord.storage.files import (
     SYNC_CHUNK_BYTES,
     FileGone,
+    StorageDamaged,
     StorageFailed,
     fsync_directory,
     make_directory,
@@ -34,22 +41,73 @@ from coord.storage.files import (
     total_size,
     wrap_os_errors,
 )
-from coord.storage.segments import first_zxid_of, read_header, segment_paths
+from coord.storage.permissions import open_private
+from coord.storage.segments import first_zxid_of, read_header, read_valid_prefix, segment_paths
+
+_NO_FILE_LOCKS: Final = (errno.ENOLCK, errno.ENOSYS, errno.ENOTSUP)
 
 
-def archive(directory: Path, snapshot_dir: Path, segments: Sequence[Path], reached: int) -> int:
-    """Update the archive in `directory`. Return the zxid of the snapshot that was copied, or 0. Raises
-    `StorageFailed` and `StorageDamaged`."""
-    if reached and not directory.exists():
-        raise StorageFailed(
-            directory, "the archive directory is missing; if it was moved on purpose, create it again"
-        )
+def claim_directory(first: Path, history: History, segments: Sequence[Path]) -> Path:
+    """Return a directory of the member that belongs to no other history, and record `history` there. `first`
+    is the one without a suffix. Raises `StorageFailed` and `UnknownFormat`."""
+    further = (first.with_suffix(f".{number}") for number in count(2))
+    candidates = chain(_existing_directories(first), [first], further)
+    return next(directory for directory in candidates if _try_to_claim(directory, history, segments))
+
+
+def _existing_directories(first: Path) -> list[Path]:
+    with wrap_os_errors(first.parent):
+        named = sorted(first.parent.glob(f"{first.name}*"))
+    return [path for path in named if path.stem == first.name and MEMBER_DIRECTORY.fullmatch(path.name)]
+
+
+def _try_to_claim(directory: Path, history: History, segments: Sequence[Path]) -> bool:
+    make_directory(directory)
+    with _locked(directory):
+        recorded = load_history(directory)
+        if recorded is not None and recorded.conflicts_with(history):
+            return False
+        if any(_begin_differently(path, directory / path.name) for path in segments):
+            return False
+        if recorded is None or not history.lacks_commit_of(recorded):  # A recovering member may be behind.
+            save_history(directory, history)
+    return True
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    """Exclude other servers during the block, if the file system has locks."""
+    path = directory / "lock"
+    with wrap_os_errors(path), open(path, "ab", opener=open_private) as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX)
+        except OSError as error:
+            if error.errno not in _NO_FILE_LOCKS:
+                raise
+        yield
+
+
+def _begin_differently(segment: Path, archived: Path) -> bool:
+    """Whether both files have a first record, and these differ. Every start of a server begins a segment, so
+    two histories never part within one."""
+    try:
+        ours, theirs = (next(read_valid_prefix(path), None) for path in (segment, archived))
+    except (FileGone, StorageDamaged):
+        return False
+    return ours is not None and theirs is not None and ours != theirs
+
+
+def archive(
+    directory: Path, snapshot_dir: Path, segments: Sequence[Path], reached: int, upto: int = 1 << 63
+) -> int:
+    """Update the archive in `directory`, with no snapshot after the zxid `upto`. Return the zxid of the
+    snapshot that was copied, or 0. Raises `StorageFailed` and `StorageDamaged`."""
     make_directory(directory)
     remove_temporary_files(directory)
     is_contiguous = _is_contiguous(segments[0], directory, reached)
     for path in segments:
         is_contiguous = _archive_segment(path, directory) and is_contiguous
-    return _archive_snapshot(snapshot_dir, directory, is_needed=not is_contiguous)
+    return _archive_snapshot(snapshot_dir, directory, upto, is_needed=not is_contiguous)
 
 
 def _is_contiguous(first: Path, directory: Path, reached: int) -> bool:
@@ -69,7 +127,7 @@ def _archive_segment(path: Path, directory: Path) -> bool:
     return True
 
 
-def _archive_snapshot(snapshot_dir: Path, directory: Path, *, is_needed: bool) -> int:
+def _archive_snapshot(snapshot_dir: Path, directory: Path, upto: int, *, is_needed: bool) -> int:
     """Archive the newest snapshot if `is_needed`, or if it is smaller than the log since the last one."""
     last = max((int(path.name[-16:], 16) for path in snapshots.paths_after(directory, 0)), default=0)
     available = snapshots.paths_after(snapshot_dir, last)
@@ -82,6 +140,8 @@ def _archive_snapshot(snapshot_dir: Path, directory: Path, *, is_needed: bool) -
             return 0
     with snapshots.prevent_purge(snapshot_dir):
         newest = snapshots.newest_valid(snapshot_dir)
+        if newest is not None and newest.zxid > upto:  # It was written after the request.
+            newest = next((older for older in snapshots.all_valid(snapshot_dir) if older.zxid <= upto), None)
         if newest is None:
             return 0
         pin = snapshots.pin(newest.path)
@@ -113,11 +173,19 @@ def _chunks(path: Path) -> Iterator[bytes]:
         os.stat(path)  # Fail if the file was purged, because it may have been truncated.
 
 
-def work(request: dict[str, Any]) -> dict[str, int]:
+def work(request: dict[str, Any]) -> dict[str, object]:
     os.umask(0o077)  # The archive contains data that ACLs protect.
     segments = [Path(path) for path in request["segments"]]
-    directory, snapshot_dir = Path(request["archive"]), Path(request["snapshots"])
-    return {"snapshot": archive(directory, snapshot_dir, segments, request["reached"])}
+    first, snapshot_dir = Path(request["archive"]), Path(request["snapshots"])
+    history, reached = History.parse(request["history"]), request["reached"]
+    if reached and not _existing_directories(first):  # Its volume may not be mounted.
+        raise StorageFailed(
+            first, "the archive directory is missing; if it was moved on purpose, create it again"
+        )
+    directory = claim_directory(first, history, segments)
+    snapshot = archive(directory, snapshot_dir, segments, reached, history.lineage.committed)
+    others = [str(other) for other in _existing_directories(first) if other != directory]
+    return {"snapshot": snapshot, "directory": str(directory), "others": others}
 
 
 if __name__ == "__main__":

@@ -1,25 +1,29 @@
 """Finds the snapshots and log segments in an archive or a data directory, and replays them.
 
 An archive has one subdirectory per ensemble, and below it one per member. The archives of several members are
-read as one history: they contain the same entries, although their segments start at different zxids. This
-module only reads, and a server may write to the directory at the same time.
+read as one history: they contain the same entries, although their segments start at different zxids. Files of
+two histories are never read together (see `archive_history`). This module only reads, and a server may write
+to the directory at the same time.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from itertools import combinations
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from coord.errors import CoordError
 from coord.internal.formatting import local_time
+from coord.operating.backups.archive_history import MEMBER_DIRECTORY, History, load_history
 from coord.state.machine import Machine
 from coord.storage import snapshots
-from coord.storage.damaged_log import read_segments
+from coord.storage.damaged_log import require_no_gap
 from coord.storage.files import FileGone, StorageDamaged, UnknownFormat, wrap_os_errors
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR
 from coord.storage.segments import first_zxid_of, read_header, read_valid_prefix, scan_segment, segment_paths
+from coord.storage.unfinished import require_finished
 from coord.wire.log_entry import Batch
 
 _ENSEMBLE: Final = re.compile(r"[0-9a-f]{16}")
@@ -59,6 +63,7 @@ def coord_directory_in(path: Path) -> Path:
 
 def _directories(path: Path) -> list[Path]:
     coord_dir = coord_directory_in(path)
+    require_finished(coord_dir)
     server_directories = [
         directory for directory in (coord_dir / SNAPSHOT_DIR, coord_dir / LOG_DIR) if directory.is_dir()
     ]
@@ -71,14 +76,33 @@ def _directories(path: Path) -> list[Path]:
             f"{path} contains the archives of {len(ensembles)} ensembles; specify one of {listed}"
         )
     top = ensembles[0] if ensembles else path
-    return [
-        top,
-        *(
-            directory
-            for directory in sorted(top.iterdir())
-            if directory.name.isdigit() and directory.is_dir()
-        ),
+    members = [
+        directory
+        for directory in sorted(top.iterdir())
+        if MEMBER_DIRECTORY.fullmatch(directory.name) and directory.is_dir()
     ]
+    _require_one_history(top, members)
+    return [top, *members]
+
+
+def _require_one_history(archive: Path, members: list[Path]) -> None:
+    """Raise `DataNotFound` if a member has two subdirectories, or if the histories of any two conflict."""
+    histories = {directory: load_history(directory) for directory in members}
+    known = [history for history in histories.values() if history is not None]
+    has_second_directory = len({directory.stem for directory in members}) < len(members)
+    if has_second_directory or any(one.conflicts_with(other) for one, other in combinations(known, 2)):
+        listed = "".join(f"\n  {path}: {_describe_writer(history)}" for path, history in histories.items())
+        raise DataNotFound(
+            f"{archive} contains the archives of several ensembles that were copied from one; specify one of "
+            f"these directories, or move those of the other ensembles away:{listed}"
+        )
+
+
+def _describe_writer(history: History | None) -> str:
+    if history is None:
+        return "written by an older version of coord"
+    addresses = f" of the ensemble at {', '.join(sorted(history.addresses))}" if history.addresses else ""
+    return f"written by the host {history.host}{addresses}"
 
 
 def zxid_of(path: Path) -> int:
@@ -178,9 +202,33 @@ def read_batches(segments: list[Path], after_zxid: int) -> Iterator[Batch]:
         following[path.parent] = first_zxid_of(path)
     if len(following) > 1:  # Another member may have the entries of a damaged file.
         needed = [path for path in needed if _has_header(path)]
-    for _, _, payload in read_segments(reversed(needed), after_zxid):
-        yield Batch.decode(payload)
+    yield from map(Batch.decode, _read_one_history(reversed(needed), after_zxid))
     _require_one_intact({path.parent: path for path in segments}.values())
+
+
+def _read_one_history(segments: Iterable[Path], after_zxid: int) -> Iterator[bytes]:
+    """Yield each record after `after_zxid` once. Raises `StorageDamaged` at a gap, and at a segment that
+    contradicts the last record so far."""
+    position, last_record = after_zxid, b""
+    for path in segments:
+        require_no_gap(path, position)
+        if last_record and read_header(path) < position < first_zxid_of(path):
+            raise _other_history(path, position)
+        for _, last_zxid, record in read_valid_prefix(path):
+            if last_zxid > position:
+                yield record
+                position, last_record = last_zxid, record
+            elif last_zxid == position and last_record not in (b"", record):
+                raise _other_history(path, position)
+
+
+def _other_history(path: Path, zxid: int) -> StorageDamaged:
+    return StorageDamaged(
+        path,
+        0,
+        f"it contradicts the other files at zxid 0x{zxid:x}, so two ensembles have written to this archive; "
+        "move the files of one of them away",
+    )
 
 
 def _has_header(path: Path) -> bool:

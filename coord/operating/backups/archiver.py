@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import shutil
+import socket
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -17,6 +18,7 @@ import trio
 
 from coord.config import Config
 from coord.internal.logs import fields
+from coord.operating.backups.archive_history import History, deployment_addresses
 from coord.replica.replica import Replica
 from coord.server.disk import background_process
 from coord.server.disk.writer import Disk
@@ -41,6 +43,8 @@ class Archiver:
         """`directory` is the archive, and `snapshots` is the server's own snapshot directory."""
         self._directory = directory
         self._member = str(config.my_id)
+        self._addresses = deployment_addresses(config)
+        self._other_histories: list[str] = []  # Their subdirectories, as last reported.
         self._log_dir = config.log_dir
         self._replica = replica
         self._disk = disk
@@ -48,6 +52,11 @@ class Archiver:
         self._archived_zxid = 0
         self._has_logged_failure = False
         self._has_gap = False  # Whether the purge of an unarchived segment has been reported.
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether the archive has failed, and has not caught up since."""
+        return self._has_logged_failure
 
     async def run(self) -> None:
         while True:
@@ -62,9 +71,11 @@ class Archiver:
         ]
         if not machine.ensemble or not committed or committed[-1].last_zxid <= self._archived_zxid:
             return
+        history = History(self._addresses, self._replica.peer.status().lineage, socket.gethostname())
         request = {
             # `machine.ensemble` is the ensemble's id.
             "archive": str(self._directory / machine.ensemble / self._member),
+            "history": str(history),
             "snapshots": str(self._snapshots),
             "segments": [str(segment.path) for segment in committed],
             "reached": self._archived_zxid,
@@ -83,11 +94,24 @@ class Archiver:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._report_slowness)
             try:
-                await background_process.run_module("coord.operating.backups.archive_files", request)
+                reply = await background_process.run_module("coord.operating.backups.archive_files", request)
+                self._report_other_histories(reply["directory"], reply["others"])
             except background_process.ProcessFailed as failure:
                 reason = str(failure)
             nursery.cancel_scope.cancel(reason="the child process has exited")
         return reason
+
+    def _report_other_histories(self, own: str, others: list[str]) -> None:
+        if others and others != self._other_histories:
+            log.warning(
+                "the archive also has another history of this member",
+                extra=fields(
+                    own=own,
+                    others=",".join(others),
+                    next_step="give each copy of the ensemble its own archiveDir, and move the others away",
+                ),
+            )
+        self._other_histories = others
 
     async def _report_slowness(self) -> None:
         await trio.sleep(SLOW_SECONDS)

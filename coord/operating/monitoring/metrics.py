@@ -154,6 +154,16 @@ def _quota_metrics(quotas: Mapping[str, Quota]) -> Iterator[Metric]:
             yield Metric(name, MetricKind.GAUGE, description, sums)
 
 
+def storage_metrics_of(view: ServerView) -> Iterator[Metric]:
+    """Yield the metrics of the volumes and the archive, if the server has them."""
+    if view.disk_space is not None and view.disk_space.free_ratio is not None:
+        description = "free fraction of the volume of dataDir or dataLogDir, whichever is fuller"
+        yield gauge("disk_free_ratio", description, view.disk_space.free_ratio)
+    if view.is_archive_failing is not None:
+        description = "1 if the log cannot be archived, and otherwise 0"
+        yield gauge("archive_failing", description, int(view.is_archive_failing()))
+
+
 def process_metrics_of(view: ServerView) -> Iterator[Metric]:
     """Yield the standard process metrics of Prometheus' client libraries, and the memory limit. Values that
     the operating system does not report are omitted."""

@@ -48,8 +48,11 @@ def role_metrics_of(replica: Replica, now_ms: int, *, disk_hangs: bool = False) 
     additional ones. `now_ms` is on the replica's monotonic clock. `disk_hangs` is about its own disk."""
     peer, change = replica.peer, replica.leader_change
     leaderless_ms = change.times.leaderless_ms(now_ms)
+    membership = replica.members.current
+    observer_count = len(membership.members.keys() - membership.voters)
     metrics = [
         gauge("quorum_size", "voting members", len(peer.quorum.voters)),
+        gauge("listed_observers", "members that the configuration lists as observers", observer_count),
         gauge("time_without_leader", "time without a leader so far, in ms; 0 if there is one", leaderless_ms),
         gauge(
             "missing_guards",

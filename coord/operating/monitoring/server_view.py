@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from coord.config import Config
 from coord.config.membership import Membership
+from coord.operating.monitoring.disk_space import DiskSpace
 from coord.operating.monitoring.metric_formats import Metric
 from coord.operating.monitoring.role_status import observers_of, peer_state_of, role_metrics_of, why_waiting
 from coord.replica.clients.connection import Connection
@@ -45,6 +46,10 @@ class ServerView:
     """None if no port uses TLS."""
     disk_monitor: DiskMonitor | None = None
     """None if the server has no data directory."""
+    disk_space: DiskSpace | None = None
+    """None if the server has no data directory, or no port for Prometheus."""
+    is_archive_failing: Callable[[], bool] | None = None
+    """None if the server has no archive."""
     unreachable: Callable[[], Mapping[int, str]] = dict
     """Returns, by member id, why this member cannot connect to another one."""
 

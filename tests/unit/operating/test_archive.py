@@ -11,16 +11,20 @@ import pytest
 import coord
 from coord.config import Config
 from coord.operating.backups import archiver
-from coord.operating.backups.archive_files import archive
+from coord.operating.backups.archive_files import archive, work
+from coord.operating.backups.archive_history import History
 from coord.operating.backups.archive_reader import DataNotFound, find_files, replay
+from coord.operating.hooks import view_of
+from coord.operating.monitoring.metrics import storage_metrics_of
 from coord.replica.log_rolling import LogRolling
 from coord.server.disk.writer import ThreadedDisk
 from coord.state.machine import Machine
 from coord.storage import snapshots
 from coord.storage.files import StorageDamaged, StorageFailed, delete_large_files
 from coord.storage.log import Log
-from coord.testing import embedded_server
+from coord.testing import EmbeddedServer, embedded_server
 from coord.wire.log_entry import Batch
+from coord.wire.peer_messages import Lineage
 from coord.wire.records import CreateSessionRequest, Op
 from tests.support.waiting import time_limit, until
 from tests.unit.replica.member import Member
@@ -37,7 +41,8 @@ def a_batch(zxid: int, time_ms: int = 0) -> Batch:
 class Disk:
     """A server's files: three entries a segment, and a snapshot at the end of each."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, time_ms: int = 0) -> None:
+        self.time_ms = time_ms
         self.log = Log.open(directory / "log")
         self.snapshots = directory / "snapshots"
         self.machine = Machine()
@@ -46,13 +51,32 @@ class Disk:
         """Return all segments that are closed now."""
         for _ in range(segments):
             for _ in range(3):
-                batch = a_batch(self.machine.zxid + 1)
+                batch = a_batch(self.machine.zxid + 1, self.time_ms)
                 self.log.append(batch.first_zxid, batch.last_zxid, batch.encode())
                 for zxid, session_id, _, op, identities, body in batch.entries():
                     self.machine.apply(zxid, batch.time_ms, session_id, op, identities, body)
             self.log.roll()
             snapshots.save(self.snapshots, self.machine.zxid, self.machine.digest, self.machine.snapshot())
         return [segment.path for segment in self.log.closed_segments()]
+
+
+def update(
+    directory: Path, disk: Disk, closed: list[Path], *, reached: int = 0, tag: int = 7, address: str = ""
+) -> str:
+    """Archive as a server does whose only epoch has this tag. Return the name of the directory it used."""
+    lineage = Lineage((disk.machine.zxid,), (tag,), disk.machine.zxid)
+    request = {
+        "archive": str(directory),
+        "snapshots": str(disk.snapshots),
+        "segments": list(map(str, closed)),
+        "reached": reached,
+        "history": str(History(frozenset(address.split()), lineage, f"host-{tag}")),
+    }
+    umask = os.umask(0o022)
+    try:
+        return Path(str(work(request)["directory"])).name
+    finally:
+        os.umask(umask)
 
 
 def sessions_at(directory: Path, zxid: int) -> int:
@@ -151,8 +175,8 @@ def test_another_file_system_gets_copies(tmp_path: Path, monkeypatch: pytest.Mon
 def test_a_directory_that_is_gone_is_not_made_again(tmp_path: Path) -> None:
     """Else the files would go to the disk below a mount point."""
     disk = Disk(tmp_path)
-    with pytest.raises(StorageFailed, match="gone"):
-        archive(tmp_path / "archive", disk.snapshots, disk.write(1), 3)
+    with pytest.raises(StorageFailed, match="the archive directory is missing"):
+        update(tmp_path / "archive" / "1", disk, disk.write(1), reached=3)
 
 
 def test_damage_at_the_end_of_the_log_is_reported(tmp_path: Path) -> None:
@@ -198,6 +222,12 @@ async def test_a_file_that_is_deleted_while_the_free_space_is_measured(tmp_path:
     assert await waiting.purgeable_zxid(3) == 0
 
 
+def is_failing(embedded: EmbeddedServer) -> bool:
+    (metric,) = storage_metrics_of(view_of(embedded.server))
+    assert metric.name == "archive_failing"
+    return bool(metric.values[""])
+
+
 @pytest.mark.slow
 async def test_a_server_keeps_running_without_its_archive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -219,10 +249,12 @@ async def test_a_server_keeps_running_without_its_archive(
             for number in range(10):
                 await zk.create(f"/{number}")
             await logs("cannot write the archive; the server keeps running")
+            assert is_failing(server)
             await logs("snapshot written")  # the server itself does not need the log before it any more
             await zk.create("/after")
             directory.unlink()
             await logs("the archive has caught up")
+            assert not is_failing(server)
         shutil.rmtree(tmp_path / "data")
         assert "/5" in replay(find_files(directory))[0].tree.nodes
         assert replay(find_files(directory), until_zxid=0x100000004)[0].zxid == 0x100000004

@@ -62,6 +62,7 @@ def test_a_leader_counts_its_followers() -> None:
     metrics = numbers(member, now_ms=member.replica.leader_change.joined_ms + 1234)
     assert peer_state_of(member.replica.peer) == "leading - broadcast"
     assert {key: metrics[key] for key in metrics if not key.endswith(("_size", "_count"))} == {
+        "listed_observers": 0,
         "leader_id": 1,
         "learners": 3,
         "synced_followers": 1,
@@ -178,6 +179,7 @@ def test_a_member_without_a_leader_reports_none() -> None:
     now_ms = member.replica.now_ms + 5000
     assert numbers(member, now_ms) == {
         "quorum_size": 3,
+        "listed_observers": 0,
         "time_without_leader": 5000,
         "missing_guards": 0,
     }

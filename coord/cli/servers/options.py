@@ -232,9 +232,9 @@ ERROR_MESSAGES: Final[dict[type[CoordError], str]] = {
     NewConfigNoQuorum: "a majority of the new voters is not following the leader yet: start the new servers "
     "first, each with a zoo.cfg that lists the current members and itself, and try again when they have "
     "caught up",
-    BadArguments: "the servers rejected this configuration: each new member needs a client address "
-    "(server.4=host:2888:3888;2181, quoted because of the semicolon), no two may share an address, and "
-    "two voters must remain (one with standaloneEnabled=false)",
+    BadArguments: "the servers rejected this configuration: each new member needs a client address if any "
+    "member has one (server.4=host:2888:3888;2181, quoted because of the semicolon), no two may share an "
+    "address, and two voters must remain (one with standaloneEnabled=false)",
     ConnectionLost: "the connection was lost before the reply arrived; run `config` to see whether the "
     "members have changed",
 }
@@ -266,6 +266,13 @@ async def reconfig(
         raise type(error)(message, operation="reconfig") from None
     out(DataResult(CONFIG_PATH, data, stat if with_stat else None))
     out(Note("write these server lines into the zoo.cfg of each member"))
+    if unlisted := _without_client_port(data.decode(errors="replace")):
+        out(
+            Note(
+                f"warning: {', '.join(unlisted)}: no client port, so clients such as Curator use only the "
+                "other members; add these lines again with a client port, or the others without one"
+            )
+        )
     if named := _CLIENT_ADDRESS.findall(joining or all_members or ""):
         out(
             Note(
@@ -273,6 +280,13 @@ async def reconfig(
                 "above into that file and restart the server"
             )
         )
+
+
+def _without_client_port(configuration: str) -> list[str]:
+    """Return the keys of the server lines that have no client port, unless no line has one."""
+    lines = [line for line in configuration.splitlines() if line.startswith("server.")]
+    keys = [line.partition("=")[0] for line in lines if ";" not in line]
+    return keys if len(keys) < len(lines) else []
 
 
 async def _member_lines(content: Content) -> str:

@@ -146,13 +146,17 @@ def validate_reconfig(
 
 def _exceeds_coord_limits(wanted: Membership, current: Membership, config: Config) -> bool:
     """Whether coord, unlike ZooKeeper, rejects the list: an id is out of range, or a new member has no client
-    address."""
+    address although others have one. Curator would then use only those others."""
     # Read replicas (`readers`), the observer processes that a member starts, use the higher ids.
     ids = range(1, READ_REPLICA_ID_STEP) if config.readers else range(MEMBER_ID_MAX + 1)
     added = wanted.members.keys() - current.members.keys()
-    return any(member_id not in ids for member_id in wanted.members) or any(
-        wanted.members[member_id].client_address is None for member_id in added
-    )
+    lacks_address = any(wanted.members[member_id].client_address is None for member_id in added)
+    is_out_of_range = any(member_id not in ids for member_id in wanted.members)
+    return is_out_of_range or (lacks_address and _has_client_addresses(wanted))
+
+
+def _has_client_addresses(membership: Membership) -> bool:
+    return any(member.client_address is not None for member in membership.members.values())
 
 
 def _parse_full_list(text: str) -> Membership:
@@ -170,7 +174,7 @@ def _apply_incremental(current: Membership, request: ReconfigRequest) -> Members
 
 
 def membership_in_file(config: Config) -> Membership:
-    """Return the members in zoo.cfg, with this member's client address added, since new members need one."""
+    """Return the members in zoo.cfg, with this member's client address added, which a new member may need."""
     own, clients = config.members[config.my_id], (config.client_port_address, config.client_port)
     if config.client_port < 0:
         clients = config.secure_client_port_address, config.secure_client_port
@@ -181,6 +185,8 @@ def membership_in_file(config: Config) -> Membership:
 def own_line_to_add(file: Membership, current: Membership, my_id: int) -> str:
     """Return this member's line from its file for `coord reconfig --add`, or "" if `current` has it."""
     own = with_reachable_address(file.members[my_id], current.members.get(my_id))
+    if not _has_client_addresses(current):  # Curator would otherwise use only this member.
+        own = own._replace(client_address=None)
     return (
         ""
         if _role_and_address(own) == _role_and_address(current.members.get(my_id))

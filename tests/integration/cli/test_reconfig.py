@@ -70,6 +70,16 @@ def ids(printed: str) -> list[int]:
     return [int(server_id) for server_id in re.findall(r"^server\.(\d+)=", printed, re.MULTILINE)]
 
 
+def test_a_list_with_only_some_client_ports_gets_a_warning(run: Callable[[str], Ran]) -> None:
+    with member(2):
+        when_in_step(run, f"reconfig --add 'server.2={MEMBERS[2]}'")
+        assert "no client port" not in run(f"{SUPER} reconfig --add 'server.2={MEMBERS[2]}'").err
+        without_port = MEMBERS[2]._replace(client_address=None)
+        assert (
+            "warning: server.2: no client port" in run(f"{SUPER} reconfig --add server.2={without_port}").err
+        )
+
+
 def test_a_server_joins_and_leaves(run: Callable[[str], Ran], ok: Coord) -> None:
     assert ids(ok("config")) == [1]
     with member(2):

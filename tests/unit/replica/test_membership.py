@@ -196,6 +196,17 @@ def test_the_line_of_a_new_member_has_its_client_address() -> None:
     assert membership_in_file(CONFIG) == CONFIG.membership
 
 
+def test_a_new_member_needs_no_client_address_if_no_member_has_one() -> None:
+    """Curator would otherwise use only the new member."""
+    current = Membership.from_text("server.1=a:2888:3888\nserver.2=b:2888:3888")
+    config = Config(members={**current.members, 4: Member("d", 2888, 3888)}, my_id=4, reconfig_enabled=True)
+    line = own_line_to_add(membership_in_file(config), current, 4)
+    assert line == "server.4=d:2888:3888:participant"
+    request = ReconfigRequest(line, None, None, -1).encode()
+    wanted = validate_reconfig(request, (), Machine(), replace(config, skip_acl=True), current, {1, 2})
+    assert wanted.voters == {1, 2, 4}
+
+
 def test_a_new_member_may_have_a_port_with_tls_only() -> None:
     members = {4: Member("d", 2888, 3888)}
     tls = TlsSettings(client_auth=ClientAuth.NONE)

@@ -11,6 +11,8 @@ from math import isfinite
 from typing import Final
 
 TEXT_CHARACTERS_MAX: Final = 100
+STOPPED_FIELD: Final = "Stopped serving"
+"""The line of `srvr` in which a joined member says why it has stopped."""
 REASON_CHARACTERS_MAX: Final = 400
 UNREACHABLE = "silent"
 WAITING = "waiting"
@@ -68,8 +70,10 @@ def parse_status(srvr: str, mntr: str = "", error: str = "") -> ServerStatus:
     hung_seconds = _number(fields.get("Disk unresponsive seconds"))
     disk_problem = f"its disk has not responded for {hung_seconds} s" if hung_seconds else None
     if mode is None:
+        stopped = _text(fields.get(STOPPED_FIELD), REASON_CHARACTERS_MAX)
         reason = (
             disk_problem
+            or (stopped and f"it has stopped serving: {stopped}")
             or _text(metrics.get("zk_waiting_reason"), REASON_CHARACTERS_MAX)
             or "it has no leader, or is still synchronizing with it"
         )

@@ -74,7 +74,10 @@ def _ask_joined_server(config: Config, failure: OSError) -> int:
 
 def _responds_to_srvr(sock: socket.socket) -> bool:
     sock.sendall(b"srvr")
-    return bool(sock.recv(1))
+    response = sock.recv(4096)
+    if b"\nStopped serving: " in response:  # The control socket also has the remedy.
+        raise ConnectionError("this member has stopped serving")
+    return bool(response)
 
 
 def _responds_to_tls(sock: socket.socket) -> bool:

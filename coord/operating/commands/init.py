@@ -8,16 +8,20 @@ from __future__ import annotations
 import argparse
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from math import ceil
 from pathlib import Path
+from threading import Event, Thread
 from typing import Final
 
 from coord.config.membership import MEMBER_ID_MAX
 from coord.operating.joining.control_socket import (
     ALREADY_BOOTSTRAPPED,
     INIT_SECONDS,
+    OBSTACLE,
+    CommandRefused,
     UnknownRequest,
     add_config_argument,
     call_server,
@@ -29,6 +33,8 @@ _TIMEOUT_MAX: Final = 86_400
 _POLL_SECONDS: Final = 0.05
 _QUIET_SECONDS: Final = 5.0
 """After this time without a server, the command prints the directory, in case it is the wrong one."""
+_OBSTACLE_SECONDS: Final = 3.0
+"""The interval at which the command asks the server what it is waiting for."""
 _GRACE_SECONDS: Final = 10.0
 """The server enforces the timeout, because it knows the cause. This margin is for a server that hangs."""
 
@@ -63,14 +69,35 @@ def _send_when_started(options: argparse.Namespace, directory: Path) -> str:
 
 def _send_init(options: argparse.Namespace, directory: Path, seconds: int) -> str:
     try:
-        return send_command(
-            directory, f"init {options.expect} {seconds} {options.force:d}", seconds + _GRACE_SECONDS
-        )
+        with _reporting_obstacles(directory):
+            request = f"init {options.expect} {seconds} {options.force:d}"
+            return send_command(directory, request, seconds + _GRACE_SECONDS)
     except UnknownRequest:
         if options.expect > 1:
             raise
     print("coord init: the running server is an older version, which makes fewer checks", file=sys.stderr)
     return send_command(directory, "init", seconds + _GRACE_SECONDS)
+
+
+@contextmanager
+def _reporting_obstacles(directory: Path) -> Iterator[None]:
+    """During the block, print what the server is waiting for, whenever that changes."""
+    ended = Event()
+
+    def report() -> None:
+        reported = ""
+        with suppress(CommandRefused, OSError):  # An older server does not know the request.
+            while not ended.wait(_OBSTACLE_SECONDS):
+                obstacle = send_command(directory, OBSTACLE, _GRACE_SECONDS)
+                if obstacle and obstacle != reported and not ended.is_set():
+                    print(f"coord init: waiting: {obstacle}", file=sys.stderr)
+                reported = obstacle
+
+    Thread(target=report, daemon=True).start()
+    try:
+        yield
+    finally:
+        ended.set()
 
 
 def _parser() -> argparse.ArgumentParser:

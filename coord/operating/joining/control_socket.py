@@ -30,6 +30,7 @@ REQUEST_BYTES_MAX: Final = 20
 """Older servers read only this many bytes, so their refusal of a longer request would be lost."""
 INIT_SECONDS: Final = 60
 STATUS: Final = "status"
+OBSTACLE: Final = "obstacle"
 ALREADY_BOOTSTRAPPED: Final = "the ensemble exists already, and has committed a write"
 """The reply to `init` if there was nothing to bootstrap."""
 _DONE, _REFUSED = b"done\n", b"refused\n"
@@ -52,7 +53,7 @@ async def serve_commands(directory: Path, commands: Commands) -> None:
         request = ""
         with suppress(trio.BrokenResourceError):
             request = bytes(await stream.receive_some(REQUEST_BYTES_MAX)).decode("ascii", "replace").strip()
-        if request != STATUS:
+        if request not in (STATUS, OBSTACLE):
             log.info("received a command", extra=fields(command=request))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(cancel_on_disconnect, stream, nursery.cancel_scope)

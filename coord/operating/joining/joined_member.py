@@ -22,13 +22,14 @@ import trio
 from coord.config import Config, Member
 from coord.config.loading import read_secret
 from coord.config.membership import Membership
+from coord.config.properties import parse
 from coord.config.security_features import members_need_certificates
 from coord.errors import ConfigError, CoordError, NewConfigNoQuorum
 from coord.internal.logs import fields
 from coord.operating.hooks import OperatorHooks
 from coord.operating.joining.advertised_address import AdvertisedAddress, parse_advertised_address
 from coord.operating.joining.bootstrap import REMINDER_SECONDS, CannotBootstrap, answering_probes
-from coord.operating.joining.control_socket import INIT_SECONDS, STATUS, Commands, serve_commands
+from coord.operating.joining.control_socket import INIT_SECONDS, OBSTACLE, STATUS, Commands, serve_commands
 from coord.operating.joining.discovery import (
     DEFAULT_TIMINGS,
     RETRYABLE_ERRORS,
@@ -42,6 +43,7 @@ from coord.operating.joining.probe import Conflict, ConflictProbe
 from coord.operating.joining.reconcile import Reconciler
 from coord.operating.joining.startup import MemberStartup, read_membership
 from coord.operating.joining.stateful_set import surplus_members
+from coord.operating.joining.stopped_port import report_stop
 from coord.server.disk.disk_owner import LogVolumeWaiter
 from coord.server.environment import Environment
 from coord.server.server import ServerHooks
@@ -142,7 +144,8 @@ class JoinedMember:
         self._fenced = f"this member has stopped serving: {reason}; {remedy}"
         own_info = non_member_info(disk.owner.disk, self.probe.ensemble or disk.owner.ensemble)
         own_info = replace(own_info, join=str(self._discovery))
-        async with answering_probes(self.config, port, lambda: own_info):
+        async with answering_probes(self.config, port, lambda: own_info), trio.open_nursery() as nursery:
+            nursery.start_soon(report_stop, self.config, reason)
             while True:
                 log.error("this member has stopped serving", extra=fields(reason=reason, remedy=remedy))
                 await trio.sleep(REMINDER_SECONDS)
@@ -174,6 +177,7 @@ class JoinedMember:
             "remove": self.remove,
             "scale": self.scale_down,
             STATUS: self.status,
+            OBSTACLE: self.obstacle,
         }
         await serve_commands(self.config.data_dir / COORD_DIR, commands)
 
@@ -225,6 +229,10 @@ class JoinedMember:
         if self._fenced:
             raise Conflict(self._fenced)
         return self.why_no_server()
+
+    async def obstacle(self) -> str:
+        """For `coord init`: return why no ensemble has been bootstrapped yet, or "" if that is not known."""
+        return self._startup.obstacle if self._startup is not None else ""
 
     async def leave(self) -> str:
         """`coord leave`: remove this member. Return the new configuration. Raises `CoordError`."""
@@ -357,4 +365,11 @@ def create_joined_member(
             address.client_address if address and address.client_address else ("", config.client_port)
         )
         config = replace(config, client_port_address=host or config.client_port_address, client_port=port)
+    elif address and address.client_address and not _names_client_port(config):
+        config = replace(config, client_port=address.client_address[1])
     return JoinedMember(config, Discovery(config, parse_join_name(name)), address, environment, OperatorHooks)
+
+
+def _names_client_port(config: Config) -> bool:
+    """Return whether zoo.cfg chooses the port for clients."""
+    return config.secure_client_port >= 0 or any(line.key == "clientPort" for line in parse(config.text))

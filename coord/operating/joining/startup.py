@@ -174,6 +174,13 @@ class MemberStartup:
         current = str(self._discovery)
         if moved and stored and not share_join_host(stored, current):
             self._discovery.is_for_a_copy = True
+            log.warning(
+                "this member has both a new address and a new --join value, so it counts as a copy and does "
+                "not rejoin its ensemble",
+                extra=fields(
+                    if_it_has_only_moved=f"start it with --join {stored},{current} until it has rejoined"
+                ),
+            )
         else:
             self._disk.set_join_name(current)
 

@@ -7,6 +7,7 @@ the file is a pipe or a terminal, such as /dev/stdout, a blocked reader does not
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import sys
@@ -41,7 +42,8 @@ def audit_file(path: Path, waiting_max: int = WAITING_MAX) -> Iterator[Callable[
     """Open the audit log, and yield the function ``write(line, failed)``. Raises `OSError`."""
     queue: Queue[logging.LogRecord | None] = Queue()
     try:
-        handler = _File(path, maxBytes=FILE_BYTES_MAX, backupCount=FILES_KEPT, encoding="utf-8")
+        handler = _File(path, maxBytes=FILE_BYTES_MAX, backupCount=FILES_KEPT, encoding="utf-8", delay=True)
+        handler.open_without_waiting()
     except OSError as error:
         raise OSError(error.errno, f"cannot write the audit log {path}: {error.strerror}") from None
     handler.setFormatter(_Formatter())
@@ -127,8 +129,21 @@ class _File(RotatingFileHandler):
     def _open(self) -> TextIOWrapper:
         return open(self.baseFilename, "a", encoding=self.encoding, opener=_open_for_owner)
 
+    def open_without_waiting(self) -> None:
+        """Open the file. For a FIFO without a reader, leave that to the first write. Raises `OSError`."""
+        try:
+            self.stream = open(self.baseFilename, "a", encoding=self.encoding, opener=_open_at_once)  # noqa: SIM115
+        except OSError as error:
+            if error.errno != errno.ENXIO or not Path(self.baseFilename).is_fifo():
+                raise
+            log.warning(
+                "the audit log %s is a FIFO without a reader, so its lines are queued", self.baseFilename
+            )
+
     def shouldRollover(self, record: logging.LogRecord) -> bool:  # noqa: N802  # overrides a method of `logging`
-        if self.stream is not None and not self.stream.seekable():
+        if self.stream is None:
+            self.stream = self._open()
+        if not self.stream.seekable():
             return False  # Some versions of Python fail to ask a pipe for its position.
         return bool(super().shouldRollover(record))
 
@@ -156,6 +171,12 @@ def _open_for_owner(path: str, flags: int) -> int:
     except FileExistsError:
         return os.open(path, flags, 0o600)
     inherit_owner(fd, Path(path))
+    return fd
+
+
+def _open_at_once(path: str, flags: int) -> int:
+    fd = _open_for_owner(path, flags | os.O_NONBLOCK)
+    os.set_blocking(fd, True)
     return fd
 
 

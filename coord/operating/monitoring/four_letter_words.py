@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from coord.operating.monitoring.server_view import ServerView
     from coord.replica.clients.connection import Connection
 
-_NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests\n"
+NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests\n"
 _CONTROL_CHARACTERS: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
@@ -34,7 +34,7 @@ def respond_to(word: str, view: ServerView) -> str:
     if not view.config.allows_four_letter(word):
         return f"{word} is not executed because it is not in the whitelist.\n"
     if not view.is_serving and word not in _ALWAYS_AVAILABLE:
-        return _NOT_SERVING + (_WHILE_WAITING[word](view) if word in _WHILE_WAITING else "")
+        return NOT_SERVING + (_WHILE_WAITING[word](view) if word in _WHILE_WAITING else "")
     if trace_mask:
         view.trace_mask = int(trace_mask)
     return _ANSWERS[word](view)

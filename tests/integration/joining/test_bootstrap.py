@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from coord.config import Config
+from coord.config.loading import load_config
 from coord.config.settings import AdminSettings
 from coord.errors import CoordError
 from coord.internal.local_directory import COMMANDS, listen_in
@@ -27,6 +28,7 @@ from coord.operating.joining.control_socket import (
     serve_commands,
 )
 from coord.operating.joining.discovery import Discovery, non_member_info, parse_join_name
+from coord.operating.joining.joined_member import create_joined_member
 from coord.operating.joining.member_disk import DiskRecords
 from coord.storage import metadata_files
 from tests.integration.joining.test_joining import SECRET, Machine, World
@@ -343,3 +345,40 @@ async def test_ready_says_that_the_server_waits_for_init(tmp_path: Path) -> None
         assert answer.startswith(b"HTTP/1.1 503")
         assert b"waiting for an ensemble" in answer
         assert b"run `coord init`" in answer
+
+
+@pytest.mark.slow
+async def test_init_says_what_it_is_waiting_for(tmp_path: Path, capsys) -> None:
+    async with running(tmp_path, 1) as world:
+        (machine,) = world.machines
+        resolver = behind_dns(machine)
+        world.start(0)
+        accept_commands(world, 0)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run_command, init, machine, "--timeout", f"{WAIT_SECONDS:.0f}")
+            await until(lambda: "the name does not resolve" in capsys.readouterr().err)
+            resolver.is_down = False
+
+
+@pytest.mark.slow
+async def test_a_member_with_a_new_address_and_name_says_how_to_rejoin(tmp_path: Path, caplog) -> None:
+    async with running(tmp_path, 3) as world:
+        await world.form(0, 1, 2)
+        moved = world.machines[2]
+        await moved.stop()
+        moved.place = moved.place._replace(peer_port=free_port(), election_port=free_port())
+        behind_dns(moved).is_down = False
+        world.start(2)
+        warning = await until(lambda: next((r for r in caplog.records if "counts as a copy" in r.msg), None))
+        await moved.stop()
+        moved.name = warning.fields["if_it_has_only_moved"].split()[4]
+        world.start(2)
+        await world.until_voting(0, 1, 2)
+
+
+@pytest.mark.parametrize(("line", "port"), [("", 12181), ("clientPort=2181", 2181)])
+def test_a_member_opens_the_advertised_client_port(line: str, port: int, tmp_path: Path) -> None:
+    file = tmp_path / "zoo.cfg"
+    file.write_text(f"dataDir={tmp_path}\n{line}\n")
+    config = replace(load_config(file), member_secret=SECRET)
+    assert create_joined_member(config, file, "zk", "zk1:2888:3888;12181").config.client_port == port

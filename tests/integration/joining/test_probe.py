@@ -15,6 +15,7 @@ import coord
 from coord.operating.joining.bootstrap import CannotBootstrap
 from coord.operating.joining.probe import why_preferred
 from coord.replica.members.peer_info import PeerInfo
+from coord.tools.server_queries import query_servers
 from tests.integration.joining.test_bootstrap import (
     accept_commands,
     behind_dns,
@@ -32,6 +33,11 @@ async def until_stopped(machine: Machine) -> str:
     await until(lambda: "has stopped serving" in machine.member.why_no_server())
     assert machine.member.server is None
     return machine.member.why_no_server()
+
+
+async def is_reported_as_stopped(machine: Machine) -> bool:
+    (server,) = await query_servers(f"{HOST}:{machine.place.client_address[1]}", in_detail=True)
+    return (server.status.reason or "").startswith("it has stopped serving: ")
 
 
 async def run_remedy(reason: str, program: str) -> None:
@@ -55,6 +61,7 @@ async def test_the_younger_of_two_ensembles_stops_until_an_operator_acts(tmp_pat
         world.start(1)
         accept_commands(world, 1)
         reason = await until_stopped(accidental)
+        await until(lambda: is_reported_as_stopped(accidental), "coord members shows the reason")
         assert await check_health(accidental) == 1
         with pytest.raises(CannotBootstrap, match="has stopped serving"):
             await world.bootstrap(1)

@@ -158,6 +158,16 @@ async def test_long_lines_do_not_fill_the_memory_while_the_disk_hangs(tmp_path: 
     assert len(lines) - 1 + lost_in(lines) == 100
 
 
+def test_a_fifo_may_get_its_reader_after_the_start(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    pipe = tmp_path / "audit.log"
+    os.mkfifo(pipe)
+    with audit_file(pipe) as write:
+        assert "is a FIFO without a reader" in caplog.text
+        write("early", False)
+        with pipe.open() as reader:
+            assert reader.readline().endswith(": early\n")
+
+
 def lost_in(lines: list[str]) -> int:
     return sum(int(line.partition("lost=")[2] or 0) for line in lines)
 

@@ -25,6 +25,8 @@ jobs:
       - run: pip install dist/*.whl && test "$(coord --version)" = "coord ${GITHUB_REF_NAME#v}"
       - run: docker build -f contrib/container/Containerfile -t coord dist
       - run: docker compose -f contrib/compose/compose.yaml up --wait --wait-timeout 120
+        env:
+          COORD_MEMBER_SECRET: only-for-this-check
       - run: gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --notes "CHANGELOG.md lists the changes."
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,4 +1,5 @@
 # Three members, each on a machine of its own. Set the name of your image (contrib/container), then:
+#   kubectl create secret generic coord-members --from-literal=secret="$(head -c 24 /dev/urandom | base64)"
 #   kubectl apply -f contrib/kubernetes/coord.yaml
 #   kubectl rollout status statefulset/coord
 # Programs in the cluster connect to coord:2181.
@@ -12,9 +13,14 @@ data:
     tickTime=2000
     dataDir=/data
     clientPort=2181
+    memberSecretFile=/members/secret
     4lw.commands.whitelist=srvr,mntr,ruok,isro,ydld
     admin.serverPort=8080
     admin.serverAddress=0.0.0.0
+    # Recovery needs `coord reconfig`. Only the superuser may use it, and there is none until you set its digest:
+    #   printf super:PASSWORD | openssl sha1 -binary | base64
+    reconfigEnabled=true
+    #DigestAuthenticationProvider.superDigest=super:DIGEST
     quorumListenOnAllIPs=true
     # The lines have no client port. Clients such as Curator would switch to these names, which only this namespace resolves.
     server.1=coord-0.coord-members:2888:3888
@@ -119,9 +125,12 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: configuration, mountPath: /conf }
+            - { name: members, mountPath: /members }
       volumes:
         - name: configuration
           configMap: { name: coord }
+        - name: members
+          secret: { secretName: coord-members, defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata:
         name: data

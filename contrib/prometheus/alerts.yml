@@ -1,13 +1,13 @@
 # Alerts for Prometheus. The first group is coord's own. The second one has the examples in ZooKeeper's manual (Apache
-# License 2.0). Only its last rule differs: it is about the memory of the process, not of Java. Adjust the numbers to
-# your ensemble.
+# License 2.0). Its rules for connections, open files and memory compare with the limits of the process. Adjust the
+# numbers to your ensemble. Every rule selects the job "coord" of prometheus.yml; give each ensemble a job of its own.
 #
 #     promtool check rules alerts.yml
 groups:
 - name: coord
   rules:
   - alert: the ensemble has no leader
-    expr: min by (job) (time_without_leader) > 0
+    expr: min by (job) (time_without_leader{job="coord"}) > 0
     for: 1m
     labels:
       severity: critical
@@ -16,7 +16,7 @@ groups:
       description: "The servers of {{ $labels.job }} serve no clients: too few of them reach each other. Their logs name the reasons."
 
   - alert: a member has no leader
-    expr: time_without_leader > 0
+    expr: time_without_leader{job="coord"} > 0
     for: 5m
     labels:
       severity: warning
@@ -25,7 +25,7 @@ groups:
       description: "{{ $labels.instance }} of job {{ $labels.job }} serves no clients, since it has not joined a leader for {{ $value }} ms. Its log names the reason."
 
   - alert: no further voter may fail
-    expr: spare_voters == 0 and quorum_size > 2
+    expr: spare_voters{job="coord"} == 0 and quorum_size{job="coord"} > 2
     for: 15m
     labels:
       severity: warning
@@ -33,8 +33,17 @@ groups:
       summary: "One more failure stops the ensemble of {{ $labels.instance }}"
       description: "{{ $labels.instance }} leads with the least possible majority: if one more voter fails, no client is served."
 
+  - alert: there are fewer voters than servers
+    expr: count by (job) (up{job="coord"}) - max by (job) (quorum_size{job="coord"} + listed_observers{job="coord"}) > 0
+    for: 15m
+    labels:
+      severity: critical
+    annotations:
+      summary: "Some servers of {{ $labels.job }} have no vote"
+      description: "{{ $value }} servers of {{ $labels.job }} are not in the ensemble's configuration, so it tolerates fewer failures than it should. Their logs show how to add them."
+
   - alert: a disk hangs
-    expr: disk_unresponsive_time > 0
+    expr: disk_unresponsive_time{job="coord"} > 0
     for: 1m
     labels:
       severity: critical
@@ -42,8 +51,35 @@ groups:
       summary: "The disk of {{ $labels.instance }} is not responding"
       description: "The disk of {{ $labels.instance }} has not responded for {{ $value }} ms, so this server cannot store writes. Do not restart another member until the disk is repaired."
 
+  - alert: a disk is almost full
+    expr: 1 - disk_free_ratio{job="coord"} > 0.85
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: "A disk of {{ $labels.instance }} is almost full"
+      description: "The volume of dataDir or dataLogDir of {{ $labels.instance }} is {{ $value | humanizePercentage }} full. On a full disk, the server stops serving."
+
+  - alert: the archive is failing
+    expr: archive_failing{job="coord"} > 0
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: "Instance {{ $labels.instance }} cannot archive its log"
+      description: "{{ $labels.instance }} cannot write to archiveDir, so a restore from the archive would lack the latest writes. Its log names the reason."
+
+  - alert: log lines are dropped
+    expr: increase(log_lines_dropped_count{job="coord"}[5m]) > 0
+    for: 1m
+    labels:
+      severity: warning
+    annotations:
+      summary: "Instance {{ $labels.instance }} drops log lines"
+      description: "The program that reads the log of {{ $labels.instance }} is blocked or too slow."
+
   - alert: a member is protected less than others
-    expr: missing_guards > 0
+    expr: missing_guards{job="coord"} > 0
     for: 1h
     labels:
       severity: warning
@@ -52,7 +88,7 @@ groups:
       description: "The zoo.cfg of {{ $labels.instance }} lacks {{ $value }} of the protections that other members have. Its log names them."
 
   - alert: a certificate expires soon
-    expr: certificate_expiration_timestamp_seconds - time() < 30 * 86400
+    expr: certificate_expiration_timestamp_seconds{job="coord"} - time() < 30 * 86400
     for: 1m
     labels:
       severity: warning
@@ -63,7 +99,7 @@ groups:
 - name: zk-alert-example
   rules:
   - alert: ZooKeeper server is down
-    expr:  up == 0
+    expr: up{job="coord"} == 0
     for: 1m
     labels:
       severity: critical
@@ -72,7 +108,7 @@ groups:
       description: "{{ $labels.instance }} of job {{$labels.job}} ZooKeeper server is down: [{{ $value }}]."
 
   - alert: create too many znodes
-    expr: znode_count > 1000000
+    expr: znode_count{job="coord"} > 1000000
     for: 1m
     labels:
       severity: warning
@@ -81,16 +117,16 @@ groups:
       description: "{{ $labels.instance }} of job {{$labels.job}} create too many znodes: [{{ $value }}]."
 
   - alert: create too many connections
-    expr: num_alive_connections > 50 # suppose we use the default maxClientCnxns: 60
+    expr: num_alive_connections{job="coord"} / max_file_descriptor_count{job="coord"} > 0.7
     for: 1m
     labels:
       severity: warning
     annotations:
       summary: "Instance {{ $labels.instance }} create too many connections"
-      description: "{{ $labels.instance }} of job {{$labels.job}} create too many connections: [{{ $value }}]."
+      description: "{{ $labels.instance }} of job {{$labels.job}} has connections for {{ $value | humanizePercentage }} of its limit of open files."
 
   - alert: znode total occupied memory is too big
-    expr: approximate_data_size /1024 /1024 > 1 * 1024 # more than 1024 MB(1 GB)
+    expr: approximate_data_size{job="coord"} /1024 /1024 > 1 * 1024 # more than 1024 MB(1 GB)
     for: 1m
     labels:
       severity: warning
@@ -99,7 +135,7 @@ groups:
       description: "{{ $labels.instance }} of job {{$labels.job}} znode total occupied memory is too big: [{{ $value }}] MB."
 
   - alert: set too many watch
-    expr: watch_count > 10000
+    expr: watch_count{job="coord"} > 10000
     for: 1m
     labels:
       severity: warning
@@ -108,7 +144,7 @@ groups:
       description: "{{ $labels.instance }} of job {{$labels.job}} set too many watch: [{{ $value }}]."
 
   - alert: a leader election happens
-    expr: increase(election_time_count[5m]) > 0
+    expr: increase(election_time_count{job="coord"}[5m]) > 0
     for: 1m
     labels:
       severity: warning
@@ -117,16 +153,16 @@ groups:
       description: "{{ $labels.instance }} of job {{$labels.job}} a leader election happens: [{{ $value }}]."
 
   - alert: open too many files
-    expr: open_file_descriptor_count > 300
+    expr: open_file_descriptor_count{job="coord"} / max_file_descriptor_count{job="coord"} > 0.8
     for: 1m
     labels:
       severity: warning
     annotations:
       summary: "Instance {{ $labels.instance }} open too many files"
-      description: "{{ $labels.instance }} of job {{$labels.job}} open too many files: [{{ $value }}]."
+      description: "{{ $labels.instance }} of job {{$labels.job}} uses {{ $value | humanizePercentage }} of its limit of open files."
 
   - alert: fsync time is too long
-    expr: rate(fsynctime_sum[1m]) > 100
+    expr: rate(fsynctime_sum{job="coord"}[1m]) > 100
     for: 1m
     labels:
       severity: warning
@@ -135,7 +171,7 @@ groups:
       description: "{{ $labels.instance }} of job {{$labels.job}} fsync time is too long: [{{ $value }}]."
 
   - alert: take snapshot time is too long
-    expr: rate(snapshottime_sum[5m]) > 100
+    expr: rate(snapshottime_sum{job="coord"}[5m]) > 100
     for: 1m
     labels:
       severity: warning
@@ -144,7 +180,7 @@ groups:
       description: "{{ $labels.instance }} of job {{$labels.job}} take snapshot time is too long: [{{ $value }}]."
 
   - alert: avg latency is too high
-    expr: avg_latency > 100
+    expr: avg_latency{job="coord"} > 100
     for: 1m
     labels:
       severity: warning
@@ -153,7 +189,7 @@ groups:
       description: "{{ $labels.instance }} of job {{$labels.job}} avg latency is too high: [{{ $value }}]."
 
   - alert: MemoryFillingUp
-    expr: process_resident_memory_bytes / process_memory_limit_bytes > 0.8
+    expr: process_resident_memory_bytes{job="coord"} / process_memory_limit_bytes{job="coord"} > 0.8
     for: 5m
     labels:
       severity: warning

@@ -205,7 +205,12 @@ def test_the_compose_file_is_one_ensemble(tmp_path: Path) -> None:
     for number, (name, service) in enumerate(COMPOSE.items(), start=1):
         directories = {"ZOO_CONF_DIR": str(tmp_path / name), "ZOO_DATA_DIR": str(tmp_path / name)}
         environment = {name: str(value) for name, value in service["environment"].items()}
+        (secret,) = service["secrets"]
+        (tmp_path / secret["target"]).write_text("the secret of the members")
+        environment["ZOO_CFG_EXTRA"] = environment["ZOO_CFG_EXTRA"].replace("/run/secrets", str(tmp_path))
         config = load_config(write_configuration({**environment, **directories}, "3f2a9c"))
+        assert config.member_secret == b"the secret of the members"
+        assert config.reconfig_enabled
         assert config.my_id == number
         assert [member.host for member in config.members.values()] == list(COMPOSE)
         assert config.client_port == 2181

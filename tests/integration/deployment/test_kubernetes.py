@@ -51,6 +51,7 @@ def test_the_pods_are_the_members(tmp_path: Path) -> None:
         home = tmp_path / name
         home.mkdir()
         text = manifest("ConfigMap")["data"]["zoo.cfg"].replace("dataDir=/data", f"dataDir={home}")
+        text = with_secret(text, tmp_path)
         (home / "zoo.cfg").write_text(text)
         config = load_config(write_configuration({"ZOO_CONF_DIR": str(home)}, name))
         assert config.my_id == number
@@ -62,7 +63,14 @@ def test_the_pods_are_the_members(tmp_path: Path) -> None:
     assert {line[1:3] for line in config.members.values()} == {(ports["follower"], ports["election"])}
     assert config.client_port == ports["client"] == manifest("Service")["spec"]["ports"][0]["port"]
     mounted = {mount["mountPath"] for mount in container()["volumeMounts"]}
-    assert mounted == {"/data", "/conf"}
+    assert mounted == {"/data", "/conf", "/members"}
+
+
+def with_secret(text: str, directory: Path) -> str:
+    """Return the zoo.cfg with a file in place of the mounted secret."""
+    assert "memberSecretFile=/members/secret" in text
+    (directory / "secret").write_text("the secret of the members")
+    return text.replace("/members/secret", str(directory / "secret"))
 
 
 def scalable() -> Any:
@@ -97,7 +105,7 @@ class Pod(ServerProcess):
 @pytest.mark.slow
 def test_a_pod_becomes_ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pod, admin = Pod(tmp_path, flavour=Flavour.COORD), free_port()
-    text = manifest("ConfigMap")["data"]["zoo.cfg"]
+    text = with_secret(manifest("ConfigMap")["data"]["zoo.cfg"], tmp_path)
     for old, other in {"/data": tmp_path, "=2181": f"={pod.port}", "=8080": f"={admin}"}.items():
         text = text.replace(old, str(other))
     alone = [line for line in text.splitlines() if not line.startswith("server.")]

@@ -24,6 +24,7 @@ import coord
 from coord.config import Config, Member
 from coord.config.settings import AdminSettings
 from coord.operating.admin.ports import run_admin_ports
+from coord.operating.hooks import server_with_hooks, view_of
 from coord.security.tls_settings import ClientAuth, TlsSettings
 from coord.server.server import Server
 from tests.support.certificates import Authority, pem
@@ -121,6 +122,7 @@ class Ensemble:
                 client_port=0,
                 client_port_address=HOST,
                 data_dir=directory / str(member_id),
+                archive_dir=directory / "archive",
                 members=members,
                 my_id=member_id,
                 admin_enable_server=True,
@@ -134,8 +136,8 @@ class Ensemble:
     async def run(self, one: int, task_status: trio.TaskStatus[None]) -> None:
         with trio.CancelScope() as self._scopes[one]:
             async with trio.open_nursery() as nursery:
-                server = self.servers[one] = Server(self._configs[one])
-                nursery.start_soon(run_admin_ports, self._configs[one], lambda: server.view)
+                server = self.servers[one] = server_with_hooks(self._configs[one])
+                nursery.start_soon(run_admin_ports, self._configs[one], lambda: view_of(server))
                 await nursery.start(server.run)
                 task_status.started()
 
@@ -201,7 +203,15 @@ async def test_dashboard_and_alerts_before_and_after_a_failover(tmp_path: Path) 
         for query in queries():
             await prometheus.until(query)
         await prometheus.alerts(*(rule["alert"] for rule in rules["groups"][-1]["rules"]))
-        for name in ("ZooKeeper server is down", "the ensemble has no leader", "a member has no leader"):
+        await prometheus.until("archive_failing == 0")
+        for name in (
+            "ZooKeeper server is down",
+            "the ensemble has no leader",
+            "a member has no leader",
+            "there are fewer voters than servers",
+            "create too many connections",
+            "open too many files",
+        ):
             await prometheus.until(f'absent(ALERTS{{alertname="{name}"}})')
         await prometheus.alerts("a certificate expires soon")
 
@@ -219,3 +229,33 @@ async def test_dashboard_and_alerts_before_and_after_a_failover(tmp_path: Path) 
 @needs_prometheus
 def test_the_rules_are_valid() -> None:
     subprocess.run(["promtool", "check", "config", CONTRIB / "prometheus" / "prometheus.yml"], check=True)
+
+
+def test_every_rule_selects_coords_job() -> None:
+    for group in yaml.safe_load(ALERTS.read_text())["groups"]:
+        for rule in group["rules"]:
+            without_selectors = re.sub(r'\w+\{job="coord"\}|\[\w+\]', "", rule["expr"])
+            words = set(re.findall("[a-z_]+", without_selectors))
+            assert words <= {"and", "by", "count", "increase", "job", "max", "min", "rate", "time"}, rule[
+                "alert"
+            ]
+
+
+@pytest.mark.nightly
+@needs_prometheus
+@pytest.mark.parametrize(("voters", "observers", "fires"), [(1, 0, True), (3, 0, False), (2, 1, False)])
+def test_the_alert_for_missing_voters(voters: int, observers: int, fires: bool, tmp_path: Path) -> None:
+    """Three servers run, and a server of another job is down."""
+    values = {"up": 1, "quorum_size": voters, "listed_observers": observers}
+    series = [
+        {"series": f'{name}{{job="coord",instance="{instance}"}}', "values": f"{value}+0x30"}
+        for name, value in values.items()
+        for instance in range(3)
+    ]
+    series.append({"series": 'up{job="other"}', "values": "0+0x30"})
+    alert = "there are fewer voters than servers"
+    labels = f'ALERTS{{alertname="{alert}",alertstate="firing",job="coord",severity="critical"}}'
+    check = {"expr": "ALERTS", "eval_time": "20m", "exp_samples": [{"labels": labels, "value": 1}] * fires}
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
+    (tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "tests": [test]}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "test.yml"], check=True)

@@ -56,6 +56,7 @@ def test_the_configuration_serves_and_systemd_is_told(
     assert f"membersFile=/var/lib/{members}/" in text
     port = free_port()
     text = text.replace(home, str(tmp_path)).replace("clientPort=2181", f"clientPort={port}")
+    text = text.replace("admin.serverPort=8080", f"admin.serverPort={free_port()}")
     server = ServerProcess(tmp_path, flavour=Flavour.COORD, text=text)
     server.port = port
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:

@@ -11,16 +11,25 @@ import re
 import signal
 import subprocess
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Final, Self
 
+import yaml
+
 from tests.repository.docs.documents import ROOT
 from tests.support.servers import free_port, free_ports
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 PASSWORD: Final = "secret"
-_SUPER_DIGEST: Final = "super:lK75jTNcA+U9vtVEw5vB51mj/w4="
+SUPERUSER: Final = "DigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4="
+DEPLOYMENTS: Final = {
+    "systemd/zoo.cfg": "static",
+    "kubernetes/coord.yaml": "static",
+    "kubernetes/scalable.yaml": "joined",
+}
+"""The files in contrib/ that have a zoo.cfg, and the kind of their members."""
 _MACHINE_PATHS: Final = re.compile(r"/(?:etc/coord|var/lib/coord|mnt/copy)")
 _ENVIRONMENT: Final = {
     **os.environ,
@@ -29,10 +38,18 @@ _ENVIRONMENT: Final = {
 }
 
 
+def shipped_settings(deployment: str) -> dict[str, str]:
+    """Return the settings of a file in contrib/, with the lines for an ensemble enabled."""
+    text = (ROOT / "contrib" / deployment).read_text()
+    if deployment.endswith(".yaml"):
+        text = next(yaml.safe_load_all(text))["data"]["zoo.cfg"]
+    return dict(re.findall(r"^(?:#(?=server\.|memberSecretFile))?([\w.]+)=(.*)", text, re.MULTILINE))
+
+
 class Machine:
     def __init__(self, directory: Path) -> None:
         self.name, self.directory = directory.name, directory
-        client, peer, election = free_ports(3)
+        client, peer, election, self.admin_port = free_ports(4)
         self.client_port = client
         self.client_address = f"127.0.0.1:{client}"
         self.election_address = f"127.0.0.1:{election}"
@@ -48,27 +65,31 @@ class Machine:
     def address(self) -> str:
         return f"{self.member_address};{self.client_address}"
 
-    def install(self, members: list[Machine], secret: str, *, joined: bool) -> None:
-        """Do what the systemd guide says, except for `myid`."""
+    def install(self, members: list[Machine], secret: str, deployment: str) -> None:
+        """Install the zoo.cfg of one of the `DEPLOYMENTS` as its guide says, except for `myid`."""
         for directory in (self.zoo_cfg.parent, self.data_dir, self.members_file.parent):
             directory.mkdir(parents=True)
         secret_file = self.zoo_cfg.with_name("secret")
         secret_file.touch(0o600)
         secret_file.write_text(secret)
-        lines = [
-            f"dataDir={self.data_dir}",
-            f"memberSecretFile={secret_file}",
-            f"DigestAuthenticationProvider.superDigest={_SUPER_DIGEST}",
-            "4lw.commands.whitelist=srvr,mntr",
-            f"clientPort={self.client_port}",
-            "clientPortAddress=127.0.0.1",
-        ]
-        if joined:
+        values = {
+            "dataDir": self.data_dir,
+            "memberSecretFile": secret_file,
+            "clientPort": self.client_port,
+            "admin.serverPort": self.admin_port,
+            "admin.serverAddress": "127.0.0.1",
+            "quorumListenOnAllIPs": "false",
+            **{f"server.{number}": member.member_address for number, member in enumerate(members, 1)},
+        }
+        lines = [f"membersFile={self.members_file}", "clientPortAddress=127.0.0.1"]
+        for key, value in shipped_settings(deployment).items():
+            _, separator, client_port = value.partition(";")
+            assert not separator, f"the runbook's lines lack the client port {client_port} of {key}"
+            if key != "membersFile":
+                lines.append(f"{key}={values.get(key, value)}")
+        if DEPLOYMENTS[deployment] == "joined":
             names = ",".join(member.election_address for member in members)
             self.options = ["--join", names, "--advertise", self.address]
-        else:
-            lines += ["reconfigEnabled=true", "standaloneEnabled=false", f"membersFile={self.members_file}"]
-            lines += [f"server.{number}={member.address}" for number, member in enumerate(members, 1)]
         self.zoo_cfg.write_text("\n".join(lines) + "\n")
 
     def replace_setting(self, line: str) -> None:
@@ -81,6 +102,12 @@ class Machine:
         with self.log.open("wb") as log:
             command = ["coord", "serve", str(self.zoo_cfg), *self.options]
             self.process = subprocess.Popen(command, env=_ENVIRONMENT, stderr=log)
+
+    def is_ready(self) -> bool:
+        with suppress(OSError), closing(HTTPConnection("127.0.0.1", self.admin_port, WAIT_SECONDS)) as admin:
+            admin.request("GET", "/ready")
+            return admin.getresponse().status == 200
+        return False
 
     def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
         if self.process is not None:
@@ -117,6 +144,10 @@ class Site:
             machine.stop()
         elif command == "systemctl start --no-block coord":
             machine.start()
+        elif command == "systemctl restart coord":
+            machine.stop()
+            machine.start()
+            wait_until(machine.is_ready, f"{machine.name} is ready")
         elif command == "kill $!":
             self._end_background()
         elif command.endswith(" &"):
@@ -151,7 +182,7 @@ class Site:
 
     def to_actual(self, machine: Machine, text: str) -> str:
         text = re.sub(r"\b2185\b", self._spare_port, text)
-        text = re.sub(r"\b(\w+):2888:3888;2181", lambda match: self.machines[match[1]].address, text)
+        text = re.sub(r"\b(\w+):2888:3888", lambda match: self.machines[match[1]].member_address, text)
         text = re.sub(r"\b(?:zk|staging)\d\b", lambda match: self.machines[match[0]].client_address, text)
         text = text.replace("PASSWORD", PASSWORD).replace("TOKEN", self._token)
         text = text.replace("HIGHEST", str(self._highest_token))

@@ -1,4 +1,4 @@
-"""Runs every procedure of the runbook as written, each on a new static and a new joined ensemble.
+"""Runs every procedure of the runbook as written, on each configuration in contrib/, with a Curator client.
 
 The page has only the operator's steps. The set-up, the failures and the final checks are here. As for a
 reader, a step's text says where it applies: it may begin with **Static.** or **Joined.**, and "on `zk1` and
@@ -16,15 +16,17 @@ from pathlib import Path
 
 import pytest
 
+from tests.interop.curator.bystander import bystander
+from tests.interop.curator.driver import missing_curator
 from tests.repository.docs.documents import ROOT, Block, Command, blocks, commands, pattern_of
-from tests.repository.docs.runbook_machines import Machine, Site
+from tests.repository.docs.runbook_machines import DEPLOYMENTS, SUPERUSER, Machine, Site
 from tests.support.waiting import wait_until
 
 TEXT = (ROOT / "docs" / "howto" / "recovery.md").read_text(encoding="utf-8")
-KINDS = ("static", "joined")
 PRODUCTION = ("zk1", "zk2", "zk3")
 STAGING = ("staging1", "staging2", "staging3")
 RESTORE = "Restore from a backup"
+SUPERUSER_SECTION = "Define the superuser"
 RECONFIG = "coord --server zk1 --auth digest:super:PASSWORD reconfig"
 AHEAD_OF_THE_CLOCK = 1 << 62
 """A token that a restore grants in 2043."""
@@ -60,9 +62,10 @@ def steps_of(section: str) -> Iterator[Step]:
 class Drill:
     """A healthy ensemble, on which a test causes a failure and then follows the page."""
 
-    def __init__(self, site: Site, kind: str) -> None:
-        self.site, self.kind = site, kind
-        self.is_joined = kind == "joined"
+    def __init__(self, site: Site, deployment: str, *, has_superuser: bool = True) -> None:
+        self.site, self.deployment, self.kind = site, deployment, DEPLOYMENTS[deployment]
+        self.is_joined = self.kind == "joined"
+        self._has_superuser = has_superuser
         self.zk1, self.zk2, self.zk3 = self.production = self.install(PRODUCTION, "production's secret")
         self.zk1.start()
         self.zk2.start()
@@ -76,7 +79,9 @@ class Drill:
     def install(self, names: tuple[str, ...], secret: str) -> list[Machine]:
         machines = [self.site.machines[name] for name in names]
         for number, machine in enumerate(machines, 1):
-            machine.install(machines, secret, joined=self.is_joined)
+            machine.install(machines, secret, self.deployment)
+            if self._has_superuser:
+                machine.replace_setting(SUPERUSER)
             if not self.is_joined:
                 (machine.data_dir / "myid").write_text(f"{number}\n")
         return machines
@@ -130,9 +135,24 @@ class Drill:
         return int(re.search(r"mZxid = (\w+)", self.type("coord --server zk1 stat /"))[1], 16)
 
 
+def define_superuser(drill: Drill) -> None:
+    """Without the password, a client can neither reconfigure nor give itself the permission."""
+    drill.follow(SUPERUSER_SECTION)
+    for attempt in (
+        "reconfig --remove 3",
+        "--auth digest:super:wrong reconfig --remove 3",
+        "setacl /zookeeper/config world:anyone:cdrwa",
+        "delete /zookeeper/config",
+    ):
+        status, printed = drill.site.run(drill.zk1, f"coord --server zk1 {attempt}")
+        assert status != 0, printed
+    drill.check_healthy(PRODUCTION, "17")
+    drill.type(f"coord --server zk1 --auth digest:super:PASSWORD raise-tokens --above {1000 << 32}")
+
+
 def lost_member(drill: Drill) -> None:
     drill.zk2.stop(signal.SIGKILL)
-    drill.site.machines["zk4"].install(drill.production, "production's secret", joined=drill.is_joined)
+    drill.site.machines["zk4"].install(drill.production, "production's secret", drill.deployment)
     drill.follow("A lost member")
     drill.check_healthy(("zk1", "zk3", "zk4"), "17")
 
@@ -175,6 +195,9 @@ def split_brain(drill: Drill) -> None:
             drill.type("coord leave /etc/coord/zoo.cfg", on=machine)
             machine.stop()
     else:
+        for machine in drill.production:
+            machine.replace_setting("standaloneEnabled=false")  # It allows a single voter.
+            drill.type("systemctl restart coord", on=machine)
         drill.type(f"{RECONFIG} --remove 2 --remove 3")
     zk1.stop()
     shutil.copytree(zk1.directory / "var", zk1.directory / "old")
@@ -183,7 +206,7 @@ def split_brain(drill: Drill) -> None:
         for machine in others:
             machine.start()
     else:
-        drill.type(f'{RECONFIG} --add "server.2=zk2:2888:3888;2181" --add "server.3=zk3:2888:3888;2181"')
+        drill.type(f'{RECONFIG} --add "server.2=zk2:2888:3888" --add "server.3=zk3:2888:3888"')
     drill.check_healthy(PRODUCTION, "17")
     drill.type("coord --server zk1 set /orders 18")
     for machine in drill.production:
@@ -237,6 +260,7 @@ def copy_for_staging(drill: Drill) -> None:
 
 
 DRILLS: dict[str, Callable[[Drill], None]] = {
+    SUPERUSER_SECTION: define_superuser,
     "A lost member": lost_member,
     "A lost disk": lost_disk,
     "A network partition": network_partition,
@@ -261,8 +285,14 @@ def test_the_page_has_commands_and_no_scripts() -> None:
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.needs(missing_curator())
+@pytest.mark.parametrize("deployment", DEPLOYMENTS)
 @pytest.mark.parametrize("section", DRILLS)
-def test_a_procedure_works_as_written(section: str, kind: str, tmp_path: Path) -> None:
+def test_a_procedure_works_as_written(section: str, deployment: str, tmp_path: Path) -> None:
     with Site(tmp_path) as site:
-        DRILLS[section](Drill(site, kind))
+        servers = ",".join(site.machines[name].client_address for name in PRODUCTION)
+        with bystander(servers) as curators_servers:
+            drill = Drill(site, deployment, has_superuser=section != SUPERUSER_SECTION)
+            wait_until(curators_servers, "Curator is connected")
+            DRILLS[section](drill)
+            wait_until(lambda: len(curators_servers()) == 3, "Curator reads, and still knows three servers")

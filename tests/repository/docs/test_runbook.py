@@ -63,7 +63,8 @@ class Drill:
     """A healthy ensemble, on which a test causes a failure and then follows the page."""
 
     def __init__(self, site: Site, deployment: str, *, has_superuser: bool = True) -> None:
-        self.site, self.deployment, self.kind = site, deployment, DEPLOYMENTS[deployment]
+        self.site, self.deployment = site, deployment
+        self.kind = DEPLOYMENTS[deployment]
         self.is_joined = self.kind == "joined"
         self._has_superuser = has_superuser
         self.zk1, self.zk2, self.zk3 = self.production = self.install(PRODUCTION, "production's secret")

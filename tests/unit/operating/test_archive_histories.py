@@ -75,7 +75,8 @@ def test_members_with_different_ids_and_histories_are_not_read_together(
 
 def test_a_replaced_member_continues_the_directory_of_an_older_version(tmp_path: Path) -> None:
     """The replacement has another address, and is behind at first."""
-    lost, new, top = Disk(tmp_path / "lost"), Disk(tmp_path / "new"), tmp_path / "archive"
+    lost, new = Disk(tmp_path / "lost"), Disk(tmp_path / "new")
+    top = tmp_path / "archive"
     archive(top / "2", lost.snapshots, lost.write(1), 0)
     assert update(top / "2", lost, lost.write(1), address="zk1 zk2 zk3") == "2"
     assert update(top / "2", new, new.write(1), address="zk1 zk4 zk3") == "2"

@@ -132,7 +132,7 @@ class _File(RotatingFileHandler):
     def open_without_waiting(self) -> None:
         """Open the file. For a FIFO without a reader, leave that to the first write. Raises `OSError`."""
         try:
-            self.stream = open(self.baseFilename, "a", encoding=self.encoding, opener=_open_at_once)  # noqa: SIM115
+            self.stream = open(self.baseFilename, "a", encoding=self.encoding, opener=_open_at_once)  # noqa: SIM115  # `close` closes it
         except OSError as error:
             if error.errno != errno.ENXIO or not Path(self.baseFilename).is_fifo():
                 raise

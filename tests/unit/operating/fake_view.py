@@ -34,6 +34,8 @@ class FakeView:
     is_read_only: bool = False
     is_draining: bool = False
     disk_hung_seconds: int = 0
+    disk_space: None = None
+    is_archive_failing: None = None
     diverged_leader: int | None = None
     mode: str = "standalone"
     leader: int | None = None

@@ -16,6 +16,7 @@ Step = Callable[[], Awaitable[None]]
 
 MOVE_DATA_AWAY = r"ERROR .*(has diverged|has stopped serving|start with an empty directory)"
 STOP_DUPLICATE = r"two servers claim to be member \d+: stop one of them"
+DIVERGED = r"ERROR .*(has diverged|has stopped serving)"
 RAISE_TOKENS = r"coord raise-tokens --above"
 SALVAGE = r"(WARNING|ERROR) .*coord salvage"
 RECONFIG = r"coord reconfig --add '?([^' ]+)"
@@ -62,7 +63,8 @@ class Operator:
 
     async def _discard(self, machine: Machine, kept: Machine) -> None:
         await machine.kill()
-        if self._logged(machine, RAISE_TOKENS):
+        if self._logged(machine, DIVERGED):
+            assert self._logged(machine, RAISE_TOKENS), "the log discards a history without raising tokens"
             await kept.raise_tokens(await machine.highest_token())
         await self._move_data_away(machine)
 

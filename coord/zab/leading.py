@@ -107,6 +107,8 @@ class Leading:
         """The number of the latest ping."""
         self.transferring = False
         """Whether a leadership transfer is in progress. The leader accepts no proposals in the meantime."""
+        self.skips_epochs = False
+        """Whether this leader has stepped down because of `Peer.skip_epochs`."""
         self._transfer_ticks = 0
         self._next_transfer_tick = 0
         self._successor: int | None = None  # the member that was told to lead next

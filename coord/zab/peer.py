@@ -258,9 +258,10 @@ class Peer:
         self._core.start_election()
 
     def skip_epochs(self, epoch: int) -> None:
-        """Accept `epoch` and start an election. Any leader that this member meets then chooses a later epoch.
+        """Accept `epoch` and step down as the leader. Any leader that this member meets chooses a later one.
         This is always safe, because it only promises to reject the leaders of earlier epochs."""
         core = self._core
+        self.as_leader().skips_epochs = True
         core.set_epochs(core.epochs._replace(accepted=max(epoch, core.epochs.accepted)))
         core.start_election()
 

@@ -210,6 +210,8 @@ def why_leader_lost(role: Following, disconnect_reasons: Mapping[int, str]) -> s
 def why_stepped_down(role: Leading, peer: Peer) -> str:
     if (epoch := peer.status().highest_epoch_seen) > role.epoch:
         return f"a member has accepted epoch {epoch}"
+    if role.skips_epochs:
+        return "the fencing tokens are being raised"
     if role.transferring:
         return "leadership transfer"
     if not role.established:

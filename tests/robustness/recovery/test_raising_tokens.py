@@ -32,6 +32,7 @@ def test_a_local_session_on_an_observer_raises_the_tokens_of_a_sole_voter(tmp_pa
         await observer.raise_tokens(HIGH)
         await cluster.write_until(cluster.all_serve, "both servers serve again")
         assert min(write.token for write in cluster.writes[-2:]) > HIGH
+        assert any('reason="the fencing tokens are being raised"' in line for line in voter.host.log)
         (audit_file,) = observer.directory.rglob("*audit*.log")
         assert "operation=raiseTokens\tresult=success" in audit_file.read_text()
 

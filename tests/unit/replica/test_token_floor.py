@@ -50,6 +50,25 @@ async def test_tokens_rise_and_sessions_stay(member: int) -> None:
             assert await next_token(zk) > HIGH
 
 
+async def test_a_waiter_keeps_its_low_token_until_it_acquires_again() -> None:
+    tokens = []
+
+    async def acquire_twice(zk: coord.Client) -> None:
+        tokens.extend([await next_token(zk), await next_token(zk)])
+
+    async with (
+        embedded_server(**SETTINGS) as server,
+        coord.connect(server.connect_string, auth=SUPER) as zk,
+        coord.connect(server.connect_string) as waiter,
+        trio.open_nursery() as nursery,
+        Lock(zk, "/probe"),
+    ):
+        nursery.start_soon(acquire_twice, waiter)
+        await trio.sleep(1)
+        await raise_tokens(zk, HIGH)
+    assert tokens[0] < HIGH < tokens[1]
+
+
 async def test_concurrent_writes_are_applied_once() -> None:
     async with (
         embedded_ensemble(**SETTINGS) as ensemble,

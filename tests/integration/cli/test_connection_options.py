@@ -89,7 +89,7 @@ EXAMPLES = {
     "config": Example("config", "a standalone server has none", 1),
     "reconfig": Example("reconfig --remove 2", "reconfig", 1),
     "backup": Example("backup {directory}/backup"),
-    "raise-tokens": Example("raise-tokens --above 1", "only the super user", 1),
+    "raise-tokens": Example("raise-tokens --above 1", "only the super user", 4),
     "version": Example("version", f"{HOST}:"),
     "bench": Example("bench --op set --requests 2 --clients 2 --warm-up 0", "set: 2 replies"),
 }

@@ -17,7 +17,7 @@ QUERIES = {
 }
 COMMANDS = {
     *("update_policy", "as_leader", "follow", "step_down", "transfer_leadership", "request_direct_link"),
-    *("send", "take_writes"),
+    *("skip_epochs", "send", "take_writes"),
 }
 EVENTS = {
     *("tick", "report_disk_health", "receive_vote", "link_opened", "link_closed", "link_active", "receive"),

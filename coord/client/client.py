@@ -16,6 +16,7 @@ runs the two background tasks: the *connector*, which does all I/O, and the *jan
 
 from __future__ import annotations
 
+import logging
 import ssl
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -24,7 +25,7 @@ from functools import partial
 from math import inf
 from random import Random
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Any, Final, Literal, Self
 
 import trio
 
@@ -73,6 +74,8 @@ from coord.wire.records import (
     StatReply,
     WhoAmIReply,
 )
+
+logger = logging.getLogger("coord.client")
 
 LOCAL_START_SECONDS: Final = 5.0
 """How long entering waits for a ``local:`` server before it starts the connector, which logs a warning."""
@@ -251,6 +254,8 @@ class Client(Operations, AsyncWithOnly):
         await trio.lowlevel.checkpoint_if_cancelled()
         call = Call(Op.AUTH, b"", operation="add_auth")
         await self._connector.wait(self._connector.submit_auth(scheme, bytes_of(credentials), call))
+        if self._connector.cleanup is not None:
+            self._connector.cleanup.add_auth(scheme, bytes_of(credentials))
 
     async def who_am_i(self) -> list[Id]:
         """Return the identities that this client is authenticated as."""
@@ -389,12 +394,38 @@ def client_with_opener(open_stream: OpenStream, hosts: list[Host], start_timeout
     return Client(connector, core, Chroot(""), calls, start_timeout, ",".join(map(str, hosts)))
 
 
+async def resume_and_close(
+    session: SessionHandle,
+    addresses: HostProvider,
+    opener: OpenStream,
+    connect_timeout: float,
+    auth: Iterable[tuple[str, bytes]],
+    sasl: tuple[str, str] | None,
+) -> bool:
+    """Close another client's session. Return False if the connection broke, so that it may still exist."""
+    core, calls = _create_session(auth, sasl, session.timeout, handle=session)
+    connector = Connector(core, addresses, connect_timeout=connect_timeout, open_stream=opener)
+    async with Client(connector, core, Chroot(""), calls):
+        return await connector.close_session()
+
+
 def _choose_start_timeout(start_timeout: float | None, patience: float | None) -> float:
     if start_timeout is None:
         return inf if patience is None else patience
     if patience is not None:
         raise TypeError("got both start_timeout and its former name, patience: pass only start_timeout")
     return start_timeout
+
+
+def _needs_cleanup_process(end_with_process: bool | str) -> bool:
+    """Return whether `end_with_process` is "always". Any other text counts as True, with a warning."""
+    if end_with_process == "always":
+        return True
+    if end_with_process and isinstance(end_with_process, str):
+        logger.warning(
+            'end_with_process must be True, False or "always", got %r: using True', end_with_process
+        )
+    return False
 
 
 def connect(
@@ -410,13 +441,14 @@ def connect(
     session: SessionHandle | None = None,
     tls: bool | TlsSettings | ssl.SSLContext | None = None,
     observer: Observer | None = None,
-    end_with_process: bool = True,
+    end_with_process: bool | Literal["always"] = True,
     patience: Duration | None = None,  # the former name of `start_timeout`
 ) -> Client:
     """Return a client for `hosts`: ``"host:port,host:port/chroot"``, or a list. The default port is 2181.
     ``"local:"``, ``"local:./directory"`` and a `Path` name local servers that start and stop automatically.
     On Linux, a ``local:`` session ends as soon as this process exits, unless its handle has been read. Pass
-    `end_with_process=False` to keep the timeout, if subprocesses work under this client's locks.
+    `end_with_process=False` to keep the timeout, if subprocesses work under this client's locks. With
+    ``"always"``, that holds on any server: a cleanup process closes the session, even after a crash.
 
     `timeout` is the session timeout in seconds; the server may grant another one (`zk.session.timeout`).
     `connect_timeout` limits each connection attempt; the default is `timeout` / 6, and at least one second.
@@ -440,10 +472,14 @@ def connect(
     start_timeout = _choose_start_timeout(seconds_of(start_timeout), seconds_of(patience))
     hosts, timeout = connect_string(hosts), seconds_of(timeout)
     addresses, chroot = parse_connect_string(hosts)
+    auth = tuple(auth)  # it may be an iterator
+    default_acl = checked_default_acl(default_acl)
     core, calls = _create_session(auth, sasl, timeout, read_only=read_only, handle=session)
     seconds = seconds_of(connect_timeout) or max(1.0, timeout / 6)
     connector = _create_connector(core, addresses, seconds, _stream_opener(tls), observer)
-    connector.process_file.enabled = end_with_process
-    return Client(
-        connector, core, Chroot(chroot), calls, start_timeout, hosts, checked_default_acl(default_acl)
-    )
+    connector.process_file.enabled = bool(end_with_process)
+    if _needs_cleanup_process(end_with_process):
+        from coord.client.cleanup.registration import Registration  # imported lazily: most clients lack it
+
+        connector.cleanup = Registration(core.password, addresses, seconds, auth, sasl, tls)
+    return Client(connector, core, Chroot(chroot), calls, start_timeout, hosts, default_acl)

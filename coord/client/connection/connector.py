@@ -22,7 +22,7 @@ import os
 import socket
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, NoReturn
+from typing import TYPE_CHECKING, Final, NoReturn
 
 import trio
 
@@ -41,6 +41,7 @@ from coord.client.protocol.calls import (
     ConnectionOpened,
     Outcome,
     SessionEnded,
+    SessionHandle,
     SessionState,
     WatchesDropped,
     WatchFired,
@@ -66,6 +67,9 @@ from coord.internal.urgent_warning import warn
 from coord.wire.client_names import name_of_process
 from coord.wire.records import WRITES, Op, in_hex
 
+if TYPE_CHECKING:
+    from coord.client.cleanup.registration import Registration
+
 logger = logging.getLogger("coord.client")
 
 FEW_CALLERS: Final = 2
@@ -86,7 +90,8 @@ class Connector:
         open_stream: OpenStream,
     ) -> None:
         self.process_file = ProcessFile(core.password)
-        self.session = LiveSession(core, lambda: self._wake.set(), self.process_file.opt_out)
+        self.cleanup: Registration | None = None  # for end_with_process="always"
+        self.session = LiveSession(core, lambda: self._wake.set(), self._keep_after_exit)
         self.announces_name = False  # whether to tell the servers this process's host and id
         self._core = core
         self._addresses = addresses
@@ -121,6 +126,19 @@ class Connector:
         self._call_soon = current_scheduler()
         if self._handoff.begin(self._core.id, self._core.password):
             logger.info("session %s was taken over by another client", in_hex(self._core.id))
+
+    def _keep_after_exit(self, password: bytes) -> None:
+        """Let the session outlive this process, because the program is about to get its password."""
+        self.process_file.opt_out(password)
+        if self.cleanup is not None:
+            self.cleanup.opt_out(password)
+
+    def _end_after_exit(self, host: Host) -> None:
+        """Have the session, which has just connected to `host`, ended when this process has exited."""
+        core = self._core
+        self.process_file.opt_in(core.id, core.password, host.name if host.port == LOCAL_PORT else None)
+        if self.cleanup is not None and core.state is SessionState.CONNECTED:
+            self.cleanup.connected(SessionHandle(core.id, core.password, core.lease.timeout), host)
 
     def _reject_call(self, call: Call) -> NoReturn:
         if self.closed:
@@ -319,6 +337,8 @@ class Connector:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self.session.report_losses)
+                    if self.cleanup is not None:
+                        await self.cleanup.start()
                     while self._should_run and self._core.state is not SessionState.AUTH_FAILED:
                         if self._handoff.is_taken_over:
                             await self._handoff.until_returned()
@@ -349,6 +369,8 @@ class Connector:
         self._close()
         self._transport = None
         self._scope.cancel(reason="the client is closed")
+        if self.cleanup is not None:
+            self.cleanup.client_stopped()
         self._fail_all()
         self._core.close()
         self._fail_all()  # the calls that other threads have sent meanwhile
@@ -383,20 +405,24 @@ class Connector:
                 for watcher in outcome.watchers:
                     watcher.session_ended()
 
-    async def close_session(self) -> None:
-        """Close the session at the server, which deletes its ephemeral znodes. Return when this is done."""
+    async def close_session(self) -> bool:
+        """Close the session, which deletes its ephemeral znodes. Return whether the server confirmed it."""
         forked = self._owner_process is not this_process()  # after a fork, the session belongs to the parent
         if forked or not (self._core.connected or self._core.failing_over):
-            return
+            return False
         # Cancel code that holds locks first, because the request passes those locks to other clients.
         self.session.end("the client was closed")
         call = self.submit(Call(Op.CLOSE_SESSION, b"", operation="closeSession"))
         self._close()
         try:
             await self.wait(call)
-            self.process_file.session_closed(self._core.password)
         except CoordError as error:
             logger.debug("could not close the session: %s", error)
+            return False
+        self.process_file.session_closed(self._core.password)
+        if self.cleanup is not None:
+            self.cleanup.session_closed()
+        return True
 
     def detach(self) -> None:
         if not self.closed:
@@ -405,6 +431,8 @@ class Connector:
     def set_hosts(self, hosts: list[Host]) -> None:
         """Replace the list of servers. The connection is closed if its server is not in the new list."""
         self._addresses.replace(hosts)
+        if self.cleanup is not None:
+            self.cleanup.set_hosts(hosts)
         self._hosts_changed = True
         self._wake.set()
 
@@ -438,8 +466,7 @@ class Connector:
             with trio.fail_after(self._connect_timeout):
                 transport = transport_of(await self._open_stream(address))
                 await self._handshake(transport)
-            directory = address.host.name if address.host.port == LOCAL_PORT else None
-            self.process_file.opt_in(core.id, core.password, directory)
+            self._end_after_exit(address.host)
             self._addresses.succeeded(core.lease.timeout)
             self._outage.reset()
             self.session.outage = ""

@@ -339,8 +339,8 @@ class LiveSession:
     @property
     def handle(self) -> SessionHandle:
         """The session's id and password, for ``connect(session=…)``. Another client can resume the session
-        with it, unless the session is read-only. Once this was read, a ``local:`` session no longer ends
-        with its process; `OSError` is raised if the data directory does not allow that change."""
+        with it, unless the session is read-only. Once this was read, the session no longer ends with its
+        process; `OSError` is raised if a ``local:`` data directory does not allow that change."""
         initial = self._core.lease.initial_timeout
         return SessionHandle(self._core.id, self.password, initial if initial < inf else 0)
 

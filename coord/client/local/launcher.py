@@ -16,14 +16,13 @@ import pwd
 import selectors
 import signal
 import stat
-import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
-from coord.internal.child_python import child_environment, module_command
+from coord.internal.child_python import BASIC_VARIABLES, child_environment, module_command, posix_spawn
 from coord.internal.local_directory import (
     AUTOSTART_MARKER,
     BUSY,
@@ -49,12 +48,6 @@ RETRY_SECONDS: Final = 0.02
 _SERVER_FILES: Final = ("owner", "epochs", "extent", "log")
 """Any of these shows that a server has run in the directory."""
 _SHARED_STICKY: Final = stat.S_ISVTX | stat.S_IWOTH  # the mode of a shared directory such as /tmp
-
-_INHERITED_VARIABLES: Final = (
-    *("HOME", "LANG", "LC_ALL", "LC_CTYPE", "PATH", "TMPDIR", "TZ", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH"),
-    *("PYTHONHOME", "PYTHONPLATLIBDIR", "PYTHONUSERBASE"),
-)
-"""The server inherits only these. Others might configure it, or let it notify the program's systemd unit."""
 
 _starting: Final = set[tuple[int, str]]()
 """The (pid, directory) of each start in progress. A `lockf` lock does not exclude threads of one process."""
@@ -267,12 +260,11 @@ def _spawn(data_dir: str, output: int) -> int:
     # The descriptor must not be 0, 1 or 2, or the redirections below would close it.
     output = fcntl.fcntl(output, fcntl.F_DUPFD_CLOEXEC, 3)
     try:
-        return _posix_spawn()(
+        return posix_spawn()(
             command[0],
             command,
-            child_environment(
-                {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
-            ),
+            # Other variables might configure the server, or let it notify the program's systemd unit.
+            child_environment({name: os.environ[name] for name in BASIC_VARIABLES if name in os.environ}),
             file_actions=[
                 (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
                 (os.POSIX_SPAWN_DUP2, output, 1),
@@ -286,10 +278,3 @@ def _spawn(data_dir: str, output: int) -> int:
         )
     finally:
         os.close(output)
-
-
-def _posix_spawn() -> Callable[..., int]:
-    """Return the unpatched `os.posix_spawn`. gevent's versions of it and of `subprocess` work only in the
-    main thread."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey.get_original("os", "posix_spawn") if monkey else os.posix_spawn

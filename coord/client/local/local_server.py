@@ -61,7 +61,7 @@ def _home() -> str:
     return home
 
 
-async def open_stream(directory: str) -> trio.SocketStream:
+async def open_stream(directory: str, *, may_start: bool = True) -> trio.SocketStream:
     """Connect to the server of `directory`. Raises `OSError`, or `CannotServe` if a retry cannot help."""
     from coord.client.local.launcher import check_owner, start  # cannot be imported on Windows
 
@@ -73,6 +73,8 @@ async def open_stream(directory: str) -> trio.SocketStream:
         except BlockingIOError:  # the listen backlog is full
             await trio.sleep(POLL_SECONDS)
         except (FileNotFoundError, ConnectionRefusedError):
+            if not may_start:
+                raise
             if not await trio.to_thread.run_sync(start, data_dir, abandon_on_cancel=True):
                 await trio.sleep(POLL_SECONDS)
         else:

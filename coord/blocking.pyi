@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import AbstractContextManager
 from datetime import date, datetime, time, timedelta, tzinfo
 from types import TracebackType
-from typing import Any, Final, Generic, NoReturn, Self, overload
+from typing import Any, Final, Generic, Literal, NoReturn, Self, overload
 
 from trio import ClosedResourceError as ClosedResourceError
 from trio import EndOfChannel as EndOfChannel

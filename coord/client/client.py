@@ -409,23 +409,23 @@ async def resume_and_close(
         return await connector.close_session()
 
 
+def _set_end_with_process(connector: Connector, value: bool | str, *settings: Any) -> None:
+    """Apply the option `end_with_process`. `settings` are the arguments of `Registration`."""
+    connector.process_file.enabled = bool(value)
+    if value == "always":
+        from coord.client.cleanup.registration import Registration  # imported lazily: few clients need it
+
+        connector.cleanup = Registration(*settings)
+    elif value and isinstance(value, str):
+        logger.warning('end_with_process must be True, False or "always", got %r: using True', value)
+
+
 def _choose_start_timeout(start_timeout: float | None, patience: float | None) -> float:
     if start_timeout is None:
         return inf if patience is None else patience
     if patience is not None:
         raise TypeError("got both start_timeout and its former name, patience: pass only start_timeout")
     return start_timeout
-
-
-def _needs_cleanup_process(end_with_process: bool | str) -> bool:
-    """Return whether `end_with_process` is "always". Any other text counts as True, with a warning."""
-    if end_with_process == "always":
-        return True
-    if end_with_process and isinstance(end_with_process, str):
-        logger.warning(
-            'end_with_process must be True, False or "always", got %r: using True', end_with_process
-        )
-    return False
 
 
 def connect(
@@ -446,9 +446,8 @@ def connect(
 ) -> Client:
     """Return a client for `hosts`: ``"host:port,host:port/chroot"``, or a list. The default port is 2181.
     ``"local:"``, ``"local:./directory"`` and a `Path` name local servers that start and stop automatically.
-    On Linux, a ``local:`` session ends as soon as this process exits, unless its handle has been read. Pass
-    `end_with_process=False` to keep the timeout, if subprocesses work under this client's locks. With
-    ``"always"``, that holds on any server: a cleanup process closes the session, even after a crash.
+    On Linux, a ``local:`` session ends with this process unless its handle was read, and so does any session
+    with ``end_with_process="always"``. Pass False to keep the timeout, if subprocesses work under your locks.
 
     `timeout` is the session timeout in seconds; the server may grant another one (`zk.session.timeout`).
     `connect_timeout` limits each connection attempt; the default is `timeout` / 6, and at least one second.
@@ -471,15 +470,11 @@ def connect(
     detect_fork()
     start_timeout = _choose_start_timeout(seconds_of(start_timeout), seconds_of(patience))
     hosts, timeout = connect_string(hosts), seconds_of(timeout)
-    addresses, chroot = parse_connect_string(hosts)
     auth = tuple(auth)  # it may be an iterator
-    default_acl = checked_default_acl(default_acl)
+    addresses, chroot = parse_connect_string(hosts)
     core, calls = _create_session(auth, sasl, timeout, read_only=read_only, handle=session)
     seconds = seconds_of(connect_timeout) or max(1.0, timeout / 6)
     connector = _create_connector(core, addresses, seconds, _stream_opener(tls), observer)
-    connector.process_file.enabled = bool(end_with_process)
-    if _needs_cleanup_process(end_with_process):
-        from coord.client.cleanup.registration import Registration  # imported lazily: most clients lack it
-
-        connector.cleanup = Registration(core.password, addresses, seconds, auth, sasl, tls)
+    _set_end_with_process(connector, end_with_process, core.password, addresses, seconds, auth, sasl, tls)
+    default_acl = checked_default_acl(default_acl)
     return Client(connector, core, Chroot(chroot), calls, start_timeout, hosts, default_acl)

@@ -147,14 +147,14 @@ failover: $(VENV)/.ready  ## kill the leader 20 times under load, and measure ho
 
 SOAK_SECONDS ?= 300
 ENSEMBLE ?= coord
-recipes-soak: $(VENV)/.ready  ## 31 processes of three libraries share locks, queues, barriers, shards and a broker registry, and are killed (5 minutes; ENSEMBLE=zookeeper)
-	$(BIN)/python -m tests.robustness.recipe_soak --seconds $(SOAK_SECONDS) --ensemble $(ENSEMBLE) --history histories/locks.edn
+recipes-soak: $(VENV)/.ready  ## 31 processes of three libraries share locks, queues, barriers, shards and a broker registry, and are killed (5 minutes; ENSEMBLE=zookeeper, END_WITH_PROCESS=always)
+	$(BIN)/python -m tests.robustness.recipe_soak --seconds $(SOAK_SECONDS) --ensemble $(ENSEMBLE) --history histories/locks.edn $(addprefix --end-with-process ,$(END_WITH_PROCESS))
 
 schedulers-soak: $(VENV)/.ready  ## Celery beats, uvicorn workers, Django pods, crontabs and timetables, with a process killed or restarted every ten seconds (10 minutes)
 	$(BIN)/python -m tests.robustness.scheduler_soak --seconds 600
 
-web-trial: $(VENV)/.ready  ## the manual's FastAPI, Flask and Django programs with Postgres, under bursts, reloads, kills and outages (10 minutes; SECONDS=N, ONLY=django)
-	$(BIN)/python -m tests.robustness.web_trial --seconds $(SECONDS) $(addprefix --only ,$(ONLY))
+web-trial: $(VENV)/.ready  ## the manual's FastAPI, Flask and Django programs with Postgres, under bursts, reloads, kills and outages (10 minutes; SECONDS=N, ONLY=django, END_WITH_PROCESS=always)
+	$(BIN)/python -m tests.robustness.web_trial --seconds $(SECONDS) $(addprefix --only ,$(ONLY)) $(addprefix --end-with-process ,$(END_WITH_PROCESS))
 
 systems: $(VENV)/.ready  ## Kafka, Solr, Flink, HDFS, ClickHouse and others on three members, whose leader is killed (20 minutes; SYSTEM=kafka for one)
 	$(BIN)/python -m tests.interop.systems $(SYSTEM)

@@ -6,6 +6,7 @@ Synopsis::
 
     python -m tests.robustness.recipe_soak --seconds 300 --contenders 20 --seed 7
     python -m tests.robustness.recipe_soak --ensemble zookeeper  # Apache ZooKeeper, from Debian's package
+    python -m tests.robustness.recipe_soak --end-with-process always
 
 The same seed gives the same choice of faults, but not the same history.
 """
@@ -50,6 +51,9 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--ensemble", choices=[choice.value for choice in Flavour], default="coord")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1_000_000))
     parser.add_argument("--history", type=Path, help="a file for all increments, as Jepsen writes it")
+    parser.add_argument(
+        "--end-with-process", choices=["always"], default=True, help="pass this option to coord's clients"
+    )
     options = parser.parse_args(argv)
     flavour = Flavour(options.ensemble)
     if flavour is Flavour.ZOOKEEPER and (reason := missing_zookeeper()):
@@ -64,7 +68,15 @@ def main(argv: Sequence[str]) -> int:
     roles = assign_roles(options.contenders, curator=not reason)
     emit(f"{len(roles)} contenders, --seed {options.seed}")
     directory = Path(tempfile.mkdtemp(prefix="coord-soak-"))
-    soak = Soak(directory, roles, flavour=flavour, seed=options.seed, timeout=options.timeout, emit=emit)
+    soak = Soak(
+        directory,
+        roles,
+        flavour=flavour,
+        seed=options.seed,
+        timeout=options.timeout,
+        end_with_process=options.end_with_process,
+        emit=emit,
+    )
     trio.run(soak.run, options.seconds)
     print(soak.report(), flush=True)
     if options.history:

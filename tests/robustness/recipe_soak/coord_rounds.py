@@ -80,7 +80,7 @@ async def hold_on(visit: Any, server: str, token: int, path: str, use: dict[str,
 async def locks(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event) -> None:
     """Alternate between the lock and an election at the same path."""
     layout = c.CURATOR if spec.path == CURATOR_PATH else c.KAZOO
-    async with c.connect(spec.hosts, timeout=spec.timeout) as zk:
+    async with c.connect(spec.hosts, **spec.options) as zk:
         lock = c.Lock(zk, spec.path, spec.who.encode(), layout=layout, strict=True)
         election = c.Election(zk, spec.path, spec.who.encode(), layout=layout, strict=True)
         while True:
@@ -98,7 +98,7 @@ async def locks(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event) 
 
 
 async def permits(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event) -> None:
-    async with c.connect(spec.hosts, timeout=spec.timeout) as zk:
+    async with c.connect(spec.hosts, **spec.options) as zk:
         while True:
             try:
                 semaphore = c.Semaphore(zk, spec.path, PERMITS, spec.who.encode())
@@ -113,7 +113,7 @@ async def permits(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event
 
 async def items(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event) -> None:
     """Each item has a unique text. The transaction that consumes it also records it."""
-    async with c.connect(spec.hosts, timeout=spec.timeout) as zk:
+    async with c.connect(spec.hosts, **spec.options) as zk:
         queue = c.Queue(zk, spec.path)
         for number in count(1):
             await put(c, queue, f"{spec.who}:{os.getpid()}:{number}")
@@ -144,7 +144,7 @@ async def put(c: Any, queue: Any, text: str) -> None:
 
 
 async def close_barrier(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event) -> None:
-    async with c.connect(spec.hosts, timeout=spec.timeout) as zk, visit(spec.store, NO_GRANT) as idle:
+    async with c.connect(spec.hosts, **spec.options) as zk, visit(spec.store, NO_GRANT) as idle:
         barrier = c.Barrier(zk, spec.path)
         while True:
             await barrier.close()
@@ -157,7 +157,7 @@ async def close_barrier(c: Any, visit: Any, spec: ContenderSpec, hold_requested:
 
 
 async def pass_barrier(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event) -> None:
-    async with c.connect(spec.hosts, timeout=spec.timeout) as zk, visit(spec.store, NO_GRANT) as idle:
+    async with c.connect(spec.hosts, **spec.options) as zk, visit(spec.store, NO_GRANT) as idle:
         while True:
             emit_timed("waits")
             await c.Barrier(zk, spec.path).wait()
@@ -168,7 +168,7 @@ async def pass_barrier(c: Any, visit: Any, spec: ContenderSpec, hold_requested: 
 
 async def double_barrier(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event) -> None:
     """The pauses differ widely, so that a member that starts or leaves too early finds the others absent."""
-    async with c.connect(spec.hosts, timeout=spec.timeout) as zk, visit(spec.store, NO_GRANT) as idle:
+    async with c.connect(spec.hosts, **spec.options) as zk, visit(spec.store, NO_GRANT) as idle:
         barrier = c.DoubleBarrier(zk, spec.path, GROUP_SIZE, name=spec.who)
         while True:
             await idle.sleep(random.uniform(0.05, 0.5))
@@ -202,7 +202,7 @@ async def shards(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event)
                     emit("refused")
                 await store.sleep(0.2)
 
-    async with c.connect(spec.hosts, timeout=spec.timeout) as zk:
+    async with c.connect(spec.hosts, **spec.options) as zk:
         while True:
             try:
                 await c.Partitioner(zk, spec.path, SHARDS, name=spec.who, settle=0.5).run(work)
@@ -223,7 +223,7 @@ async def broker(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event)
             async with store.move_on_after(random.uniform(0.2, 0.6)):
                 await c.Controller(zk, spec.path, assume_in_sync=True).run(term)
 
-    async with c.connect(spec.hosts, timeout=spec.timeout) as zk, visit(spec.store, NO_GRANT) as idle:
+    async with c.connect(spec.hosts, **spec.options) as zk, visit(spec.store, NO_GRANT) as idle:
         registry = c.BrokerRegistry(zk, spec.path)
         while True:
             try:

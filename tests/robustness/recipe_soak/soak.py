@@ -61,6 +61,7 @@ class Soak:
         flavour: Flavour = Flavour.COORD,
         seed: int = 0,
         timeout: float = 2.0,
+        end_with_process: bool | str = True,
         emit: Callable[[str], None] = print,
     ) -> None:
         """`timeout` is the contenders' session timeout, in seconds."""
@@ -75,6 +76,7 @@ class Soak:
         self._directory = directory
         self._roles = roles
         self._timeout = timeout
+        self._end_with_process = end_with_process
         self._emit = emit
         self._began = 0.0
 
@@ -124,7 +126,9 @@ class Soak:
                 )
                 await machine.plug_in(nursery)
                 hosts = machine.hosts
-            spec = ContenderSpec(who, *role, hosts, self._timeout, self.store.port, str(contender_dir))
+            spec = ContenderSpec(
+                who, *role, hosts, self._timeout, self.store.port, str(contender_dir), self._end_with_process
+            )
             self.contenders[who] = Contender(spec, machine=machine)
 
     @property

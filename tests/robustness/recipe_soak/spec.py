@@ -15,7 +15,7 @@ import sys
 import time
 from dataclasses import asdict, dataclass
 from enum import StrEnum
-from typing import Final, Self
+from typing import Any, Final, Self
 
 
 class Workload(StrEnum):
@@ -68,6 +68,12 @@ class ContenderSpec:
     timeout: float
     store: int
     directory: str
+    end_with_process: bool | str = True
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """The options of coord's `connect`."""
+        return {"timeout": self.timeout, "end_with_process": self.end_with_process}
 
     @property
     def number(self) -> int:

@@ -41,7 +41,7 @@ def work(spec: ContenderSpec, grant: Grant) -> None:
 
 def client(spec: ContenderSpec, **options: Any) -> Client:
     # Never closed, so the exit handler must close it.
-    return connect(spec.hosts, timeout=spec.timeout, **options).start()
+    return connect(spec.hosts, **spec.options, **options).start()
 
 
 def lock(spec: ContenderSpec, zk: Client) -> Lock:

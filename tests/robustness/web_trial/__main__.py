@@ -4,6 +4,7 @@ Synopsis::
 
     python -m tests.robustness.web_trial --seconds 600
     python -m tests.robustness.web_trial --only django
+    python -m tests.robustness.web_trial --end-with-process always
     python -m tests.robustness.web_trial --bug commit-after-release  # must fail
 
 Each application runs twice. The first run has double clicks, bursts, aborted downloads and SIGHUP. Every
@@ -40,6 +41,9 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--seconds", type=float, default=0, help="in total (default: each round once)")
     parser.add_argument("--seed", type=int, default=1, help="determines the order of the rounds")
+    parser.add_argument(
+        "--end-with-process", choices=["always"], default="", help="pass this option to coord's clients"
+    )
     selection = parser.add_mutually_exclusive_group()
     selection.add_argument("--only", choices=APPLICATIONS, action="append", help="run only this application")
     selection.add_argument("--bug", choices=BUGS, help="put this mistake into its application")
@@ -66,7 +70,13 @@ def main() -> int:
             rounds = repeated(FAULTS + WITHOUT_FAULTS if with_faults else WITHOUT_FAULTS, seconds, chance)
             try:
                 summary = run_trial(
-                    application, rounds, postgres, directory, with_faults=with_faults, edits=edits
+                    application,
+                    rounds,
+                    postgres,
+                    directory,
+                    with_faults=with_faults,
+                    edits=edits,
+                    end_with_process=options.end_with_process,
                 )
             except AssertionError as error:
                 print(f"{name}: FAILED: {error}\nThe web server's log is {directory / 'log'}")

@@ -121,6 +121,15 @@ def schema() -> str:
     return files_of("explanation/fencing.md")["schema.sql"]
 
 
+def with_option(page: str, option: str) -> dict[str, str]:
+    """Return the replacements that pass `option` to the clients of the page's web applications."""
+    text = "".join(files_of(page).values())
+    calls = [f'{name}("127.0.0.1:2181"' for name in ("lifespan", "LazyClient")]
+    if not any(call in text for call in calls):
+        raise ValueError(f"expected one of {calls} in {page}")
+    return {call: f"{call}, {option}" for call in calls}
+
+
 def write_programs(
     page: str, directory: Path, edits: Iterable[Edit], replacements: dict[str, str] | None = None
 ) -> None:

@@ -17,7 +17,15 @@ import psycopg
 
 from coord import blocking
 from tests.robustness.web_trial.database import Database, create_database
-from tests.robustness.web_trial.programs import DJANGO, SITES, Application, Edit, schema, write_programs
+from tests.robustness.web_trial.programs import (
+    DJANGO,
+    SITES,
+    Application,
+    Edit,
+    schema,
+    with_option,
+    write_programs,
+)
 from tests.robustness.web_trial.rounds import ELECTION, Rounds
 from tests.robustness.web_trial.visitors import Visitors
 from tests.robustness.web_trial.web_server import serve
@@ -55,6 +63,7 @@ def run_trial(
     with_faults: bool,
     edits: Sequence[Edit] = (),
     long_timeout: int = LONG_TIMEOUT_SECONDS,
+    end_with_process: str = "",
 ) -> str:
     """Return a summary. Raises AssertionError if a check fails. Only a trial `with_faults` may kill workers
     or interrupt coord, and only that one keeps the programs' fencing and timeouts."""
@@ -62,7 +71,9 @@ def run_trial(
         edits = (*edits, *application.without_fencing)
     timeout = TIMEOUT_SECONDS if with_faults else long_timeout
     count = 0
-    with _deployment(application, postgres, directory, with_faults, edits, timeout) as trial:
+    with _deployment(
+        application, postgres, directory, with_faults, edits, timeout, end_with_process
+    ) as trial:
         trial.settle()
         for each in rounds:
             try:
@@ -82,6 +93,7 @@ def _deployment(
     with_faults: bool,
     edits: Sequence[Edit],
     timeout: int,
+    end_with_process: str,
 ) -> Iterator[Rounds]:
     with ExitStack() as stack:
         settings = SHORT_SESSIONS if with_faults else {}
@@ -89,6 +101,11 @@ def _deployment(
         zk = stack.enter_context(blocking.connect(coord.hosts))
         address = create_database(postgres)
         replacements = {
+            **(
+                with_option(application.page, f"end_with_process={end_with_process!r}")
+                if end_with_process
+                else {}
+            ),
             "127.0.0.1:2181": coord.hosts,
             "dbname=shop": address,
             f"timeout={TIMEOUT_SECONDS})": f"timeout={timeout})",

@@ -20,11 +20,12 @@ pytestmark = pytest.mark.slow
 FLAVORS = [Flavour.COORD, pytest.param(Flavour.ZOOKEEPER, marks=pytest.mark.java)]
 
 
-def kill_and_check(holder, hosts, **options):
+def kill_and_check(programs, holder, hosts, **options):
     with blocking.connect(hosts, **options) as zk:
         assert zk.exists("/a")
         holder.kill()
-        wait_until(lambda: not zk.exists("/a"))
+        programs.wait_for_cleanup()
+        assert not zk.exists("/a")
 
 
 @pytest.mark.parametrize("flavor", FLAVORS)
@@ -55,7 +56,7 @@ def test_a_session_that_its_client_could_not_close_ends_with_the_process(program
         holder.run("zk.close()")
         server.start()
         holder.run("hold('/b')")
-        kill_and_check(holder, server.hosts)
+        kill_and_check(programs, holder, server.hosts)
 
 
 def test_the_session_that_replaces_an_expired_one_is_closed(programs, tmp_path):
@@ -71,7 +72,7 @@ def test_the_session_that_replaces_an_expired_one_is_closed(programs, tmp_path):
         wait_until(lambda: holder.evaluate("zk.session.id not in (0, first)"))
         assert holder.evaluate("zk.session.timeout") == TIMEOUT
         holder.run("zk.create('/a', ephemeral=True)")
-        kill_and_check(holder, server.hosts)
+        kill_and_check(programs, holder, server.hosts)
 
 
 def test_it_follows_new_hosts(programs, tmp_path):
@@ -85,8 +86,9 @@ def test_it_follows_new_hosts(programs, tmp_path):
         holder.run(f"zk.set_hosts({server.hosts!r})")
         holder.kill()
         server.start()
+        programs.wait_for_cleanup()
         with blocking.connect(server.hosts) as zk:
-            wait_until(lambda: not zk.exists("/a"))
+            assert not zk.exists("/a")
 
 
 def test_mutual_tls_with_relative_paths(programs, tmp_path):
@@ -102,7 +104,10 @@ def test_mutual_tls_with_relative_paths(programs, tmp_path):
         tls = f"coord.TlsSettings.from_files(ca={authority.file.name!r}, cert={certificate.name!r})"
         holder = programs.start(f"{HOST}:{port}", f"hold('/a', tls={tls})")
         kill_and_check(
-            holder, f"{HOST}:{port}", tls=TlsSettings.from_files(ca=authority.file, cert=certificate)
+            programs,
+            holder,
+            f"{HOST}:{port}",
+            tls=TlsSettings.from_files(ca=authority.file, cert=certificate),
         )
 
 
@@ -115,7 +120,7 @@ def test_a_server_that_requires_sasl(flavor, programs, tmp_path):
     config |= LONG_SESSIONS | {"sessionRequireClientSASLAuth": "true"}
     with ServerProcess(tmp_path / "server", config, flavour=flavor, properties=properties) as server:
         holder = programs.start(server.hosts, "hold('/a', sasl=('ann', 'pw'))")
-        kill_and_check(holder, server.hosts, sasl=("ann", "pw"))
+        kill_and_check(programs, holder, server.hosts, sasl=("ann", "pw"))
 
 
 def test_it_follows_added_credentials(programs, tmp_path):
@@ -126,7 +131,9 @@ def test_it_follows_added_credentials(programs, tmp_path):
             zk.add_auth("digest", "ann:secret")
             zk.create("/a", ephemeral=True)
         """
-        kill_and_check(programs.start(server.hosts, code), server.hosts, auth=[("digest", "ann:secret")])
+        kill_and_check(
+            programs, programs.start(server.hosts, code), server.hosts, auth=[("digest", "ann:secret")]
+        )
 
 
 def test_it_does_not_start_a_local_server(programs, tmp_path):

@@ -1,7 +1,7 @@
 """Lists the scenarios of the recipes benchmark, with their sizes and the figures computed from each.
 
 `with_coord` and `with_kazoo` implement them. Both libraries get the same server, the same number of sessions
-and the same work. `on_one_machine` implements the comparisons with filelock.
+and the same work. `on_one_machine` implements the comparisons with filelock, and `killed_holder` the crash.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 import trio
 
 from benchmarks.harness.sample import Sample
-from benchmarks.recipes import on_one_machine, with_coord, with_kazoo
+from benchmarks.recipes import killed_holder, on_one_machine, with_coord, with_kazoo
 from coord import Loss
 
 SESSIONS: Final = 20
@@ -35,6 +35,9 @@ class Figure:
     name: str
     unit: str
     of: Callable[[Sample], float]
+
+
+UNTIL_FREE: Final = Figure("", "ms until free", lambda sample: 1000 / sample.rate)
 
 
 @dataclass(frozen=True)
@@ -111,6 +114,7 @@ def scenarios(sizes: Sizes) -> list[Scenario]:
         _front_of_queue(sizes),
         _waiting_sessions(sizes, Loss.DEADLINE, ""),
         _waiting_sessions(sizes, Loss.EXPIRED, ", no check"),
+        _holder_killed(),
         *(_local_locks(sizes) if sizes.local else ()),
         _elect(sizes),
         _permits(sizes),
@@ -195,6 +199,17 @@ def _front_of_queue(sizes: Sizes) -> Scenario:
     )
 
 
+def _holder_killed() -> Scenario:
+    return Scenario(
+        "lock, holder killed",
+        2,
+        (UNTIL_FREE,),
+        lambda pool: trio.to_thread.run_sync(killed_holder.with_coord_holder, pool.hosts),
+        killed_holder.with_kazoo_holder,
+        warm_up=False,  # each sample has a new process
+    )
+
+
 def _local_locks(sizes: Sizes) -> list[Scenario]:
     def beside_filelock(
         name: str, sessions: int, figures: tuple[Figure, ...], run: Callable[[str], Sample]
@@ -210,10 +225,9 @@ def _local_locks(sizes: Sizes) -> list[Scenario]:
         )
 
     uncontended = partial(on_one_machine.uncontended, count=sizes.operations)
-    until_free = Figure("", "ms until free", lambda sample: 1000 / sample.rate)
     return [
         beside_filelock("uncontended, threads", 1, _rate("acquire + release /s"), uncontended),
-        beside_filelock("holder killed", 2, (until_free,), on_one_machine.holder_killed),
+        beside_filelock("holder killed", 2, (UNTIL_FREE,), on_one_machine.holder_killed),
     ]
 
 

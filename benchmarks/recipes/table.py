@@ -77,6 +77,7 @@ EXPLANATION: Final = """\
 CPU each: the client's CPU time per operation, which other processes hardly affect.
 requests each: requests per operation; events each: watch events per operation.
 no check: with Loss.EXPIRED, so that a grant on Apache ZooKeeper does not wait for a liveness check.
+holder killed: from kill -9, with a session timeout of 10 s; coord's holder uses end_with_process="always".
 sessions: connections of each library, shared evenly by the contenders (tasks in coord, threads in kazoo).
 first N of M queued: N waiters are timed; the rest of the queue consists of znodes without a task or thread.
 not run: kazoo would need minutes for this queue, or filelock is not installed.

@@ -35,7 +35,7 @@ from benchmarks.harness.output import environment
 from benchmarks.harness.sample import Sample, median_or_none
 from benchmarks.harness.servers import add_server_options, chosen_server
 from benchmarks.recipes import with_coord, with_kazoo
-from benchmarks.recipes.scenarios import FULL, QUICK, SESSIONS, Scenario, Sizes, scenarios
+from benchmarks.recipes.scenarios import FULL, QUICK, SESSIONS, UNTIL_FREE, Scenario, Sizes, scenarios
 from benchmarks.recipes.table import Measured, Row, show
 
 TIMEOUT_SECONDS: Final = 60.0
@@ -141,7 +141,8 @@ async def _rows(
         order.reverse()
     rows = []
     for number, figure in enumerate(scenario.figures):
-        counted = not number and scenario.peer == "kazoo"  # the others run in child processes
+        in_children = scenario.peer != "kazoo" or figure is UNTIL_FREE
+        counted = not number and not in_children
         coord, peer = (measured(results, figure.of, counted=counted) for results in samples.values())
         rows.append(
             Row(scenario.name, figure.name, figure.unit, scenario.sessions, coord, peer, scenario.peer)

@@ -148,7 +148,9 @@ class CleanupProcess:
                 setsigmask=signal.valid_signals(),
             )
             on_failure.pop_all()
-        self._socket, self._socket_inode, self._table = ours, os.fstat(ours).st_ino, table
+        self._socket = ours
+        self._socket_inode = os.fstat(ours).st_ino
+        self._table = table
         return child
 
     async def _watch(self, child: int, detached: trio.Event) -> None:

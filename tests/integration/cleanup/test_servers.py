@@ -136,6 +136,7 @@ def test_it_follows_added_credentials(programs, tmp_path):
         )
 
 
+@pytest.mark.nightly
 def test_it_does_not_start_a_local_server(programs, tmp_path):
     directory = tmp_path / "data"
     holder = programs.start(
@@ -149,6 +150,7 @@ def test_it_does_not_start_a_local_server(programs, tmp_path):
     assert not directory.exists()
 
 
+@pytest.mark.nightly
 async def test_a_lagging_member_closes_the_session_of_a_dead_member(programs, tmp_path):
     async with EnsembleProcesses(tmp_path / "ensemble", config=LONG_SESSIONS, proxied=True) as ensemble:
         leader = await ensemble.leader()

@@ -7,7 +7,8 @@ the caller, and a direct read saves these two thread switches. `ReadOwnership` t
 - Each thread waits on its own epoll object, and the socket is registered only in the owner's. The trio thread
   therefore sleeps while a caller owns the socket.
 - A transfer of ownership runs in a single call into C, so a signal handler cannot interrupt it. Other threads
-  see no owner until it is complete.
+  see no owner until it is complete. It allocates no object that the garbage collector tracks, because
+  Python 3.11 might then collect, and run a signal handler inside a finalizer.
 - The trio thread may reclaim the socket at any moment. `finish_read` then returns False, and the caller must
   discard the bytes from `peek`.
 
@@ -59,10 +60,12 @@ class DirectReader(Protocol):
 class ReadOwnership:
     """The right to read from `sock`, which initially belongs to the trio thread."""
 
-    __slots__ = ("__weakref__", "_epoll", "_lock", "_owner", "_process", "_socket", "_trio_is_reading")
+    __slots__ = ("__weakref__", "_epoll", "_fd", "_lock", "_owner", "_process", "_socket", "_trio_is_reading")
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
+        self._fd = sock.fileno()
+        """Given the socket itself, epoll would allocate a bound method to call `fileno`."""
         self._process = this_process()
         self._epoll = select.epoll()
         self._epoll.register(sock, select.EPOLLIN)
@@ -120,9 +123,9 @@ class ReadOwnership:
         all_steps: tuple[Callable[[], Any], ...] = (
             partial(self._owner.pop, old_owner),
             self._lock.acquire,
-            partial(old_epoll.unregister, self._socket),
+            partial(old_epoll.unregister, self._fd),  # fails if the socket is closed, even if `_fd` is reused
             *steps,
-            partial(epoll.register, self._socket, select.EPOLLIN),  # after `steps` have drained the socket
+            partial(epoll.register, self._fd, select.EPOLLIN),  # after `steps` have drained the socket
             self._lock.release,
             partial(self._owner.__setitem__, new_owner, epoll),
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
 import signal
 import socket
@@ -180,6 +181,37 @@ def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
         finally:
             signal.setitimer(signal.ITIMER_REAL, 0)
             signal.signal(signal.SIGALRM, earlier)
+
+
+def test_no_garbage_collection_starts_while_a_caller_holds_the_socket(world: World) -> None:
+    """Python 3.11 collects in any allocation. A signal handler could then run inside a weakref callback."""
+    locks = {"_transfer": "_lock", "send_from_thread": "_send_lock"}
+    was_held: list[tuple[str, bool]] = []
+    ballast: list[object] = []
+
+    def on_collection(phase: str, _info: object) -> None:
+        if phase == "stop":
+            # These objects empty the free lists, and make the next allocation start a collection.
+            ballast.append([(phase,) * length for length in (2, 3, 4, 2, 3, 4)] + [(ballast,), (ballast,)])
+        elif threading.current_thread() is threading.main_thread():
+            frame = sys._getframe(1)
+            if name := locks.get(frame.f_code.co_name):
+                was_held.append((name, getattr(frame.f_locals["self"], name).locked()))
+
+    thresholds = gc.get_threshold()
+    with blocking.connect(world.hosts) as zk:
+        zk.get("/")
+        gc.collect()
+        gc.callbacks.append(on_collection)
+        gc.set_threshold(1, 10**6, 10**6)
+        try:
+            for _ in range(20):
+                zk.get("/")
+        finally:
+            gc.set_threshold(*thresholds)
+            gc.callbacks.remove(on_collection)
+    assert was_held
+    assert {name for name, is_held in was_held if is_held} == set()
 
 
 def test_a_deadline_applies(world: World) -> None:

@@ -366,8 +366,21 @@ def create_joined_member(
         )
         config = replace(config, client_port_address=host or config.client_port_address, client_port=port)
     elif address and address.client_address and not _names_client_port(config):
-        config = replace(config, client_port=address.client_address[1])
+        _warn_if_port_differs(address.client_address[1], config.client_port, file)
     return JoinedMember(config, Discovery(config, parse_join_name(name)), address, environment, OperatorHooks)
+
+
+def _warn_if_port_differs(advertised: int, default: int, file: Path) -> None:
+    """The server keeps its default port, because a proxy or NAT may forward the advertised port to it."""
+    if advertised != default:
+        log.warning(
+            "the client port of --advertise is not the port on which this server listens",
+            extra=fields(
+                advertised=advertised,
+                listening=default,
+                remedy=f"set clientPort={advertised} in {file}, or clientPort={default} if you forward it",
+            ),
+        )
 
 
 def _names_client_port(config: Config) -> bool:

@@ -376,9 +376,16 @@ async def test_a_member_with_a_new_address_and_name_says_how_to_rejoin(tmp_path:
         await world.until_voting(0, 1, 2)
 
 
-@pytest.mark.parametrize(("line", "port"), [("", 12181), ("clientPort=2181", 2181)])
-def test_a_member_opens_the_advertised_client_port(line: str, port: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("line", "advertised", "warns"), [("", 12181, True), ("", 2181, False), ("clientPort=2181", 12181, False)]
+)
+def test_a_member_warns_if_it_does_not_open_the_advertised_client_port(
+    line: str, advertised: int, warns: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     file = tmp_path / "zoo.cfg"
     file.write_text(f"dataDir={tmp_path}\n{line}\n")
     config = replace(load_config(file), member_secret=SECRET)
-    assert create_joined_member(config, file, "zk", "zk1:2888:3888;12181").config.client_port == port
+    member = create_joined_member(config, file, "zk", f"zk1:2888:3888;{advertised}")
+    assert member.config.client_port == 2181
+    remedies = [record.fields["remedy"] for record in caplog.records if "--advertise" in record.msg]
+    assert [f"set clientPort={advertised} in" in remedy for remedy in remedies] == [True] * warns

@@ -25,7 +25,9 @@ UNUSED = "127.0.0.1:1"
 
 @pytest.fixture
 def zk(world):
-    return blocking.LazyClient(world.hosts)
+    client = blocking.LazyClient(world.hosts)
+    yield client
+    client.close()
 
 
 def held(zk):

@@ -25,7 +25,7 @@ from typing import Any, Final, Protocol
 def is_tested_interpreter(implementation: str, version: tuple[int, int], abiflags: str) -> bool:
     """Return whether the atomic operations that the direct read relies on are tested on this interpreter."""
     # T: free-threaded.
-    return implementation == "cpython" and (3, 11) <= version <= (3, 14) and "t" not in abiflags
+    return implementation == "cpython" and (3, 11) <= version <= (3, 15) and "t" not in abiflags
 
 
 DIRECT_READ: Final = sys.platform == "linux" and is_tested_interpreter(

@@ -52,9 +52,10 @@ def test_the_table_lists_every_test_of_a_reliance():
         ("cpython", (3, 11), "", True),
         ("cpython", (3, 14), "", True),
         ("cpython", (3, 14), "d", True),
+        ("cpython", (3, 15), "", True),
         ("cpython", (3, 13), "t", False),
         ("cpython", (3, 14), "td", False),
-        ("cpython", (3, 15), "", False),
+        ("cpython", (3, 16), "", False),
         ("pypy", (3, 11), "", False),
     ],
 )

@@ -10,12 +10,18 @@ notices that by the process id. Code calls it before it creates a client, or use
 
 from __future__ import annotations
 
+import logging
 import os
 import threading
 from collections.abc import Callable
 from typing import Final
 
+import trio
+
 from coord.internal.signal_safe import call_locked
+from coord.internal.urgent_warning import warn
+
+logger = logging.getLogger("coord.client")
 
 _process = object()
 _pid = os.getpid()
@@ -40,21 +46,33 @@ def detect_fork() -> None:
 
 
 def _handle_unannounced_fork() -> None:
-    if _pid != os.getpid():  # another thread may have been faster
-        _discard_trio_workers()
-        _handle_fork()
+    if _pid == os.getpid():  # another thread was faster
+        return
+    are_discarded = _discard_trio_workers()
+    _handle_fork()
+    if not are_discarded:  # last, because a log handler may use coord
+        warn(
+            logger,
+            "cannot discard the parent's worker threads with trio %s, so host name lookups may hang in this "
+            "forked process: upgrade coord, or fork before the first use of coord, as uWSGI does with "
+            "`lazy-apps`",
+            trio.__version__,
+        )
 
 
-def _discard_trio_workers() -> None:
-    """Call trio's fork handler. Otherwise trio would pass its next jobs, such as host name lookups, to idle
-    worker threads that exist only in the parent.
+def _discard_trio_workers() -> bool:
+    """Call trio's fork handler, and return whether it was found. Without the handler, trio passes its next
+    jobs, such as host name lookups, to idle worker threads that exist only in the parent.
 
     trio has no public way to do this. Using up the workers with empty jobs would crash Python 3.13 and later,
     where releasing a lock writes to the stack of its waiter, which may belong to a new thread by now.
     """
-    from trio._core._thread_cache import clear_worker_threads  # here, so that nothing else depends on it
-
+    try:
+        from trio._core._thread_cache import clear_worker_threads
+    except ImportError:
+        return False
     clear_worker_threads()
+    return True
 
 
 def _handle_fork() -> None:

@@ -3,7 +3,7 @@
 The block of a grant runs in a *guard*: a cancel scope whose deadline the client extends continually, so it
 does not end a wait. `trio.current_effective_deadline` returns only the earliest deadline, which may be a
 guard's and hide the program's. trio has no public way to list the enclosing scopes, so this module is the one
-place that reads its private attributes.
+place that reads its private attributes. If a release of trio changes them, only the earliest deadline counts.
 """
 
 from __future__ import annotations
@@ -23,9 +23,12 @@ def has_deadline(clients: Iterable[Client], grants: Iterable[Grant]) -> bool:
     `grants`. The clients must belong to this trio run."""
     guards = {guard.scope for zk in clients for guard in zk.session._guards}
     guards |= {grant._guard.scope for grant in grants}
-    return any(
-        scope.cancel_called or (scope.deadline < inf and scope not in guards) for scope in _enclosing_scopes()
-    )
+    try:
+        scopes = list(_enclosing_scopes())
+    except AttributeError:
+        earliest = trio.current_effective_deadline()  # -inf if the task is cancelled
+        return earliest < inf and all(guard.deadline != earliest for guard in guards)
+    return any(scope.cancel_called or (scope.deadline < inf and scope not in guards) for scope in scopes)
 
 
 def _enclosing_scopes() -> Iterator[trio.CancelScope]:

@@ -306,7 +306,7 @@ def test_the_idle_worker_threads_of_trio_can_be_discarded():
         return trio.run(trio.to_thread.run_sync, threading.get_native_id)
 
     idle = worker()
-    _discard_trio_workers()
+    assert _discard_trio_workers()
     assert worker() != idle
 
 

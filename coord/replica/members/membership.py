@@ -167,31 +167,32 @@ class Members:
         }
         return missing_security_features({**others, self._peer.my_id: self._security})
 
+    def _info_of(self, member: int) -> PeerInfo:
+        """Return the member's latest handshake, or the defaults if it has sent none."""
+        return self.peer_infos.get(member, PeerInfo())
+
     def supports_digests(self, member: int) -> bool:
         """Whether the member understands `StateDigest`, which the first version of coord does not."""
-        return bool(self.peer_infos.get(member, PeerInfo()).members)
+        return bool(self._info_of(member).members)
 
     def supports_touch_ack(self, member: int) -> bool:
         """Whether the member understands `TouchAck` and `SessionIdleTimes`."""
-        return self.peer_infos.get(member, PeerInfo()).speaks >= _TOUCH_ACK_VERSION
+        return self._info_of(member).speaks >= _TOUCH_ACK_VERSION
 
     def may_vote_for(self, leader: int) -> bool:
         """Whether the candidate has migrated everything in this member's ZooKeeper files. This applies only
         to a member that was *seeded*: given an early copy of ZooKeeper's data for a live migration."""
-        return self.zookeeper.may_vote_for(leader, self.peer_infos.get(leader, PeerInfo()).zookeeper)
+        return self.zookeeper.may_vote_for(leader, self._info_of(leader).zookeeper)
 
     def supports_early_commits(self, member: int) -> bool:
         """Whether this leader may send the member `EarlyCommit`."""
-        return (
-            self._config.early_commits
-            and self.peer_infos.get(member, PeerInfo()).speaks >= _EARLY_COMMIT_VERSION
-        )
+        return self._config.early_commits and self._info_of(member).speaks >= _EARLY_COMMIT_VERSION
 
     def supports_lineage(self, member: int) -> bool:
-        return self.peer_infos.get(member, PeerInfo()).speaks >= _LINEAGE_VERSION
+        return self._info_of(member).speaks >= _LINEAGE_VERSION
 
     def supports_client_names(self, member: int) -> bool:
-        return self.peer_infos.get(member, PeerInfo()).speaks >= _CLIENT_NAMES_VERSION
+        return self._info_of(member).speaks >= _CLIENT_NAMES_VERSION
 
     def contacts(self) -> Collection[int]:
         """Return the servers to ask for the leader, besides the members in the log. Those may all have been
@@ -202,14 +203,14 @@ class Members:
     def can_bootstrap_with(self, member: int) -> bool:
         """Whether the other member, whose disk is also empty, lists this one as a voter or sends no list."""
         try:
-            listed = Membership.from_text(self.peer_infos.get(member, PeerInfo()).members)
+            listed = Membership.from_text(self._info_of(member).members)
         except ConfigError:
             return True  # written by a later version
         return not listed.members or self._peer.my_id in listed.voters
 
     def may_serve_observers(self, leader: int) -> bool:
         """Whether this member acts as an observer master (`observerMasterPort`) under that leader."""
-        is_supported = self.peer_infos.get(leader, PeerInfo()).speaks >= _OBSERVER_MASTER_VERSION
+        is_supported = self._info_of(leader).speaks >= _OBSERVER_MASTER_VERSION
         return is_supported and self._config.observer_master_port > 0 and self._peer.is_voter
 
     def all_support_touch_ack(self) -> bool:
@@ -250,14 +251,14 @@ class Members:
         return (
             self.are_in_log
             and others <= connected
-            and all(self.peer_infos.get(member, PeerInfo()).rules_known >= level for member in connected)
+            and all(self._info_of(member).rules_known >= level for member in connected)
         )
 
     def _support_logged_members(self, members: Collection[int]) -> bool:
         """Whether these members support feature level 2, and their zoo.cfg has the same quorums as ours."""
         if self._config.rules_max < MEMBERS_LISTED:
             return False
-        infos = [self.peer_infos.get(member, PeerInfo()) for member in members if member != self._peer.my_id]
+        infos = [self._info_of(member) for member in members if member != self._peer.my_id]
         return all(
             info.rules_known >= MEMBERS_LISTED
             and have_same_quorums(Membership.from_text(info.members), self._config.membership)

@@ -45,7 +45,6 @@ from coord.bridge.docstrings import FOR_ASYNCIO
 from coord.bridge.fast_path import keyword_checker
 from coord.bridge.iterables import fetch_query_sets
 from coord.bridge.portal import Portal
-from coord.bridge.proxied_names import is_instance
 from coord.bridge.proxy import (
     END,
     NEXT_EVENT_METHODS,
@@ -60,8 +59,8 @@ from coord.bridge.proxy import (
     take_unread,
 )
 from coord.internal.callbacks import call_async, check_async
+from coord.internal.proxy_markers import is_grant_holder
 from coord.internal.usage_hints import WITH_HINT
-from coord.recipes.base.acquire import Acquirable, AcquireContext
 
 T = TypeVar("T")
 
@@ -315,10 +314,7 @@ class AsyncioSide(Side):
 
 async def _aenter(self: Proxy) -> Any:
     self._refresh_binding()
-    can_be_lost = isinstance(self._real, (Acquirable, AcquireContext)) or is_instance(
-        self._real, "DoubleBarrier"
-    )
-    if can_be_lost:
+    if is_grant_holder(self._real):
         check_entered_in_body_task(sys._getframe(1))
     block: AsyncioBlock[Any] = AsyncioBlock(self._portal, lambda: self._real)
     frame = key_of(sys._getframe(1))

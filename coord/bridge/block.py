@@ -35,9 +35,9 @@ import trio
 from coord import Client
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.portal import Portal
-from coord.bridge.proxied_names import is_instance
 from coord.errors import ClientClosed
-from coord.recipes.base.grant import SHUTDOWN, Grant
+from coord.internal.proxy_markers import is_losable
+from coord.recipes.base.grant import SHUTDOWN
 from coord.recipes.base.reentrancy import Caller, acting_for
 
 T = TypeVar("T")
@@ -53,7 +53,7 @@ def ensure_grants(value: Any) -> None:
     if isinstance(value, tuple):
         for part in value:
             ensure_grants(part)
-    elif (isinstance(value, Grant) or is_instance(value, "Item", "Run")) and value.lost:
+    elif is_losable(value) and value.lost:
         value.ensure()
 
 

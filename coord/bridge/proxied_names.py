@@ -13,33 +13,16 @@ from typing import Final
 from trio_util import AsyncBool, AsyncValue
 
 from coord import Client, Events, Guard, Janitor, LazyClient, LiveSession, States, Transaction, Watch
+from coord.recipes import lazy_names
 
-RECIPE_MODULES: Final = {
-    "Lock": "coord.recipes.lock",
-    "MultiLock": "coord.recipes.lock",
-    "ReadWriteLock": "coord.recipes.read_write_lock",
-    "Semaphore": "coord.recipes.semaphore.semaphore",
-    "Election": "coord.recipes.election",
-    "Once": "coord.recipes.once.once",
-    "Timetable": "coord.recipes.timetables.timetable",
-    "Barrier": "coord.recipes.barrier",
-    "DoubleBarrier": "coord.recipes.double_barrier",
-    "Queue": "coord.recipes.queues.queue",
-    "Counter": "coord.recipes.counter",
-    "Party": "coord.recipes.party.party",
-    "Discovery": "coord.recipes.party.discovery",
-    "ServiceProvider": "coord.recipes.party.provider",
-    "Cache": "coord.recipes.caches.cache",
-    "Partitioner": "coord.recipes.partitioner",
-    "Lease": "coord.recipes.lease",
-    "MultiLease": "coord.recipes.lease",
-    "RateLimiter": "coord.recipes.rate_limiter",
-    "BrokerRegistry": "coord.recipes.kafka.brokers",
-    "Topics": "coord.recipes.kafka.topics",
-    "Controller": "coord.recipes.kafka.controller",
-    "EphemeralNode": "coord.recipes.primitives",
-    "ContenderQueue": "coord.recipes.primitives",
-}
+_RECIPE_NAMES: Final = (
+    *("Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Election", "Once", "Timetable"),
+    *("Barrier", "DoubleBarrier", "Queue", "Counter", "Party", "Discovery", "ServiceProvider", "Cache"),
+    *("Partitioner", "Lease", "MultiLease", "RateLimiter", "BrokerRegistry", "Topics", "Controller"),
+    *("EphemeralNode", "ContenderQueue"),
+)
+
+RECIPE_MODULES: Final = {name: lazy_names.MODULES[name] for name in _RECIPE_NAMES}
 """The recipes, which users construct themselves."""
 
 RECIPE_OBJECT_MODULES: Final = {
@@ -82,8 +65,3 @@ class _ProxiedClasses:
 
 PROXIED: Final = _ProxiedClasses()
 """Contains all the classes above, but not their subclasses."""
-
-
-def is_instance(value: object, *names: str) -> bool:
-    """Like `isinstance`, for the proxied classes with these names."""
-    return any(cls.__name__ in names and cls in PROXIED for cls in type(value).__mro__)

@@ -11,7 +11,7 @@ follows:
   of a held lock or leadership) does. Plain values are returned unchanged. Arguments are unwrapped,
   iterables are read, and user callbacks are adapted.
 
-The decorators in `coord.internal.proxy_markers` say which members are hidden and which callbacks are awaited.
+The decorators in `coord.internal.proxy_markers` mark the special cases, such as hidden members.
 
 Synopsis::
 
@@ -42,7 +42,6 @@ from coord.bridge.garbage_collection import collector
 from coord.bridge.generator_task import GeneratorTask
 from coord.bridge.iterables import positional_names, read_iterables
 from coord.bridge.portal import Portal
-from coord.bridge.proxied_names import PROXIED
 from coord.bridge.rebinding import (
     Binding,
     Placement,
@@ -55,7 +54,7 @@ from coord.bridge.rebinding import (
 from coord.errors import NOT_PICKLABLE, ClientClosed
 from coord.internal.callbacks import check_synchronous
 from coord.internal.fork_check import detect_fork
-from coord.internal.proxy_markers import async_callbacks_of, internal_members_of
+from coord.internal.proxy_markers import async_callbacks_of, has_thread_safe_constructor, internal_members_of
 from coord.internal.usage_hints import invalid_watch_error
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.fence import FencedTransaction
@@ -74,10 +73,6 @@ CALLER_THREAD_METHODS: Final = frozenset(
     )
 )
 """Synchronous methods that use no state of the trio thread, and can therefore run in the caller's thread."""
-
-CALLER_THREAD_CONSTRUCTORS: Final = ("Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Election")
-"""The recipes that programs construct for each use. Their constructors only validate and store arguments, and
-can therefore run in the caller's thread."""
 
 PRIMITIVE_TYPES: Final = frozenset((str, bytes, int, float, bool, type(None)))
 """The most common argument types, which need no translation."""
@@ -459,7 +454,7 @@ class ProxyFactory:
 
     def _constructor(self, original: type) -> Any:
         factory, init = self, vars(original).get("__init__", original.__init__)  # type: ignore[misc]  # not an instance
-        in_caller_thread = original in PROXIED and original.__name__ in CALLER_THREAD_CONSTRUCTORS
+        in_caller_thread = has_thread_safe_constructor(original)
 
         def construct(self: Proxy, *args: Any, **kwargs: Any) -> None:
             if original is LazyClient:

@@ -20,7 +20,7 @@ import inspect
 import threading
 from collections.abc import Callable
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import trio
 
@@ -28,14 +28,11 @@ from coord.bridge.block import EnterFuture
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.portal import Portal
-from coord.bridge.proxied_names import is_instance
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_deadlines import Cancelled
 from coord.internal.callbacks import not_synchronous
+from coord.internal.proxy_markers import is_job_run
 from coord.recipes.base.exit_status import in_job
-
-if TYPE_CHECKING:
-    from coord.recipes.timetables.run import Run
 
 JOB_CALL_SECONDS: Final = 3.0
 """How long a scheduled job's call may block during a shutdown. This is long enough for a leader election."""
@@ -64,11 +61,11 @@ class ThreadCallback(AwaitedCallback):
         self._pending_call: TaskCall[Any] | EnterFuture[Any] | None = None
         self._result: Any = None
         self._error: BaseException | None = None
-        self._job_run: Run | None = None  # set if the function is a scheduled job
+        self._job_run: Any = None  # set if the function is a scheduled job
         for argument in args:
             if isinstance(argument, Proxy):
                 argument._callback = self
-                if is_instance(argument._real, "Run"):
+                if is_job_run(argument._real):
                     self._job_run = argument._real
 
     # -- in the trio thread ---------------------------------------------------------------------------

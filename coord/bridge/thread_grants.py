@@ -35,11 +35,10 @@ from coord.bridge.block import Block, ContextManager, FrameKey, OpenBlock, ensur
 from coord.bridge.calls import TooSlowError
 from coord.bridge.garbage_collection import collector
 from coord.bridge.portal import Portal, monotonic_seconds
-from coord.bridge.proxied_names import RECIPE_MODULES
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_innermost_block
 from coord.errors import ClientClosed
-from coord.internal.proxy_markers import is_grant_method
+from coord.internal.proxy_markers import has_threading_style, is_grant_method
 from coord.internal.urgent_warning import warn
 from coord.recipes.base.timeouts import timeout_seconds
 from coord.recipes.errors import GrantLost
@@ -71,7 +70,7 @@ class ThreadSideWithGrants(ThreadSide):
 
     def wrap_async_method(self, name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         method = super().wrap_async_method(name, original)
-        if original.__module__ != RECIPE_MODULES["RateLimiter"] or name != "acquire":
+        if not has_threading_style(original):
             return method
 
         @functools.wraps(method)

@@ -49,7 +49,6 @@ from coord.bridge.calls import SIGNAL_POLL_SECONDS, CallFuture, CancellableCall,
 from coord.bridge.docstrings import FOR_THREADS
 from coord.bridge.fast_path import FastCall, FastOperation, NextEvent, ThreadDirectReader, keyword_checker
 from coord.bridge.portal import Portal
-from coord.bridge.proxied_names import is_instance
 from coord.bridge.proxy import (
     END,
     NEXT_EVENT_METHODS,
@@ -67,6 +66,7 @@ from coord.bridge.proxy import (
 from coord.bridge.thread_callback import ThreadCallback, thread_state
 from coord.bridge.thread_deadlines import Cancelled, Timeout, earliest_deadline, has_deadline
 from coord.internal.callbacks import check_synchronous
+from coord.internal.proxy_markers import is_stoppable
 from coord.internal.tasks import background_task
 from coord.internal.urgent_warning import warn
 from coord.internal.usage_hints import ASYNC_WITH_HINT
@@ -287,9 +287,7 @@ def enter_block(block: Block[T], portal: Portal, subject: object = "entering a b
         deadline, deadline_source = earliest_deadline(portal)
         entering = block.enter(deadline)
         # A job's final transaction must not be cancelled by a request to stop.
-        if thread_state.callback is not None and not is_instance(
-            getattr(subject, "_real", None), "RunTransaction"
-        ):
+        if thread_state.callback is not None and is_stoppable(getattr(subject, "_real", None)):
             _register_wait(portal, entering)
         if block.caller.blocks_loop:  # this thread runs an asyncio event loop
             _warn_if_blocked(block.enter_future.wait, subject)

@@ -1,7 +1,8 @@
 """Decorators that tell `coord.bridge` how to translate a class or a method for threads and asyncio.
 
 Each decorator sets an attribute and returns the object that it was given, so it adds no cost to a call. The
-markers are not in the bridge, because the client and the recipes must not import it.
+markers are not in the bridge, because the client and the recipes must not import it. A marker
+on a class also applies to its subclasses, unless its docstring says otherwise.
 """
 
 from __future__ import annotations
@@ -24,6 +25,19 @@ def returns_grant(method: F) -> F:
 
 def is_grant_method(method: object) -> bool:
     return hasattr(method, "_returns_grant")
+
+
+def threading_style(method: F) -> F:
+    """Mark a coroutine method that acquires something, and has the parameters `wait` and `timeout`.
+
+    In `coord.blocking`, the method also accepts the arguments of `threading.Lock.acquire`.
+    """
+    vars(method)["_threading_style"] = True
+    return method
+
+
+def has_threading_style(method: object) -> bool:
+    return hasattr(method, "_threading_style")
 
 
 def async_callbacks(*parameters: str) -> Callable[[F], F]:
@@ -60,3 +74,68 @@ def internal_members(*names: str) -> Callable[[C], C]:
 def internal_members_of(cls: type) -> frozenset[str]:
     """Return the names that are marked with `internal_members` on `cls` or on a base class."""
     return frozenset(name for base in cls.__mro__ for name in vars(base).get("_internal_members", ()))
+
+
+def can_be_lost(cls: C) -> C:
+    """Mark a class that has a thread-safe property `lost`, and a method `ensure` that raises if it is true.
+
+    If a block yields an instance that is lost before the caller resumes, the bridge raises that error instead
+    of starting the body.
+    """
+    return _mark_class(cls, "_can_be_lost")
+
+
+def is_losable(value: object) -> bool:
+    return hasattr(type(value), "_can_be_lost")
+
+
+def holds_grant(cls: C) -> C:
+    """Mark a context manager that holds a grant, and cancels its block if the grant is lost.
+
+    `coord.aio` refuses to enter it in a separate task, because the cancellation would not reach the body.
+    """
+    return _mark_class(cls, "_holds_grant")
+
+
+def is_grant_holder(value: object) -> bool:
+    return hasattr(type(value), "_holds_grant")
+
+
+def job_run(cls: C) -> C:
+    """Mark the class of the argument that a scheduled job receives. It must have the property `lost`.
+
+    In `coord.blocking`, the job can still make calls after a request to stop, unless its run is lost.
+    """
+    return _mark_class(cls, "_job_run")
+
+
+def is_job_run(value: object) -> bool:
+    return hasattr(type(value), "_job_run")
+
+
+def ignores_stop_requests(cls: C) -> C:
+    """Mark a context manager that a callback in `coord.blocking` can enter even if it was asked to stop."""
+    return _mark_class(cls, "_ignores_stop_requests")
+
+
+def is_stoppable(value: object) -> bool:
+    return not hasattr(type(value), "_ignores_stop_requests")
+
+
+def thread_safe_constructor(cls: C) -> C:
+    """Mark a recipe that programs construct for each use, and whose constructor only validates and stores its
+    arguments.
+
+    The bridge runs the constructor in the caller's thread, which saves a thread switch. This does not apply
+    to subclasses, whose constructors may do more.
+    """
+    return _mark_class(cls, "_thread_safe_constructor")
+
+
+def has_thread_safe_constructor(cls: type) -> bool:
+    return "_thread_safe_constructor" in vars(cls)
+
+
+def _mark_class(cls: C, attribute: str) -> C:
+    type.__setattr__(cls, attribute, True)
+    return cls

@@ -63,7 +63,7 @@ from coord import (
 from coord.client.compound_operations import get_many, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
 from coord.internal.backoff import count_conflict
-from coord.internal.proxy_markers import returns_grant
+from coord.internal.proxy_markers import holds_grant, returns_grant
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, bytes_of
 from coord.recipes.base.acquire import SharedContextManager, acquire_method
@@ -164,6 +164,7 @@ class _MemberNode(EphemeralNode):
         return await self._zk.exists(self.path)
 
 
+@holds_grant
 class DoubleBarrier(SharedContextManager[Grant]):
     """A double barrier at `path`, for `count` members.
 

@@ -41,7 +41,7 @@ import trio
 
 from coord import ACL, Client, CoordError, Loss, SessionExpired, States, Watch
 from coord.internal.callbacks import AsyncFunction
-from coord.internal.proxy_markers import async_callbacks, returns_grant
+from coord.internal.proxy_markers import async_callbacks, returns_grant, thread_safe_constructor
 from coord.internal.retry import is_transient
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import allows_attempts, end_attempt
@@ -89,6 +89,7 @@ class _Candidacy(Lock):
         return f"<Election {self.path}>"
 
 
+@thread_safe_constructor
 class Election:
     """An election at `path`. Observers see `data` while this candidate leads.
 

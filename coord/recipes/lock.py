@@ -35,7 +35,7 @@ from typing import Final, Literal
 import trio
 
 from coord import ACL, Client, Loss, States, Watch
-from coord.internal.proxy_markers import returns_grant
+from coord.internal.proxy_markers import returns_grant, thread_safe_constructor
 from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.acquire import Acquirable, acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
@@ -163,6 +163,7 @@ class QueuedRecipe(Acquirable[Grant]):
         return f"{self.path}, {await self._held_by(with_znode=True) or 'which has no holder'}"
 
 
+@thread_safe_constructor
 class Lock(QueuedRecipe):
     """An exclusive lock at `path`, shared with every client that uses the same `layout`.
 
@@ -270,6 +271,7 @@ class Lock(QueuedRecipe):
         return await self._queue.request_release()
 
 
+@thread_safe_constructor
 class MultiLock(Acquirable[tuple[Grant, ...]]):
     """Holds all of `locks` or none. They may include the sides of read/write locks.
 

@@ -12,6 +12,7 @@ import time
 import trio
 
 from coord import Client
+from coord.internal.proxy_markers import threading_style
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import check_client, check_permits_not_false
 from coord.recipes.base.names import stripped_path
@@ -36,6 +37,7 @@ class RateLimiter:
         self._dispatcher: Dispatcher | None = None
         self._clock: trio.abc.Clock | None = None  # the clock of the trio run that the dispatcher belongs to
 
+    @threading_style
     async def acquire(self, permits: int = 1, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Take `permits`, in order of arrival, and return True. There is nothing to release.
 

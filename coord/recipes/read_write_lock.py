@@ -33,7 +33,7 @@ from uuid import uuid4
 import trio
 
 from coord import ACL, Client, Loss, NoAuth, NodeExists, NoNode, SessionExpired
-from coord.internal.proxy_markers import returns_grant
+from coord.internal.proxy_markers import returns_grant, thread_safe_constructor
 from coord.internal.retry import Retry
 from coord.internal.values import Duration
 from coord.recipes.base.acquire import acquire_method
@@ -100,6 +100,7 @@ class WriteLock(Lock):
     _kind = Kind.WRITE
 
 
+@thread_safe_constructor
 class ReadWriteLock:
     """A lock at `path`, shared by many readers or held by one writer.
 

@@ -20,6 +20,7 @@ import trio
 
 from coord.client.observer import Acquisition
 from coord.internal.callbacks import check_async
+from coord.internal.proxy_markers import holds_grant
 from coord.internal.usage_hints import ASYNC_WITH_ADVICE
 
 P = ParamSpec("P")
@@ -41,6 +42,7 @@ class _RejectsWith:
             """Python looks for this method before it calls `__enter__`."""
 
 
+@holds_grant
 class AcquireContext(_RejectsWith, AbstractAsyncContextManager[T_co], Generic[T_co]):
     """A context manager that can be entered once: ``async with lock.acquire() as grant:``."""
 
@@ -200,6 +202,7 @@ class SharedContextManager(_RejectsWith, ABC, Generic[T]):
         return await block.__aexit__(kind, error, trace)
 
 
+@holds_grant
 class Acquirable(SharedContextManager[T]):
     """A recipe for which ``async with recipe:`` is short for ``async with recipe.acquire():``."""
 

@@ -41,7 +41,7 @@ import trio
 from coord import Client, CoordError, Guard, Loss, NoAuth, NoNode, SessionExpired
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.observer import Acquisition
-from coord.internal.proxy_markers import internal_members
+from coord.internal.proxy_markers import can_be_lost, internal_members
 from coord.internal.tasks import background_task, leaf_exceptions
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
@@ -119,6 +119,7 @@ class OwnZnode:
 
 
 @internal_members("unbound", "given_up", "give_up", "end")
+@can_be_lost
 class Grant:
     """A lock, leadership or permit that this client holds. It is backed by one znode, and is valid until the
     block ends or the session may have expired.

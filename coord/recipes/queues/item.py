@@ -18,6 +18,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from coord import BadVersion, Client, NoNode, SessionExpired, Stat, Transaction
+from coord.internal.proxy_markers import can_be_lost
 from coord.internal.retry import Retry
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode
@@ -126,6 +127,7 @@ class ItemClaim(NamedTuple):
     """The entry's version before this consumer took the item."""
 
 
+@can_be_lost
 class Item:
     """An item that is ours until its block ends. `token` increases each time the item is taken."""
 

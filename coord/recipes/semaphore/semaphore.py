@@ -44,7 +44,7 @@ from coord import ACL, BadVersion, Client, CoordError, GetChildren, Loss, NodeEx
 from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
 from coord.internal.backoff import count_conflict
-from coord.internal.proxy_markers import returns_grant
+from coord.internal.proxy_markers import returns_grant, thread_safe_constructor
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.acquire import acquire_method, check_permits_not_false
@@ -82,6 +82,7 @@ class _Limit:
     mzxid: int = -1
 
 
+@thread_safe_constructor
 class Semaphore(QueuedRecipe):
     """A semaphore at `path` with `limit` permits; None means the limit that is stored.
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from coord import ACL, BadVersion, Client, ConnectionLost, NodeExists, NoNode, Stat
 from coord.internal.backoff import count_conflict
+from coord.internal.proxy_markers import can_be_lost, ignores_stop_requests, job_run
 from coord.internal.retry import Retry, is_reply_lost
 from coord.internal.run_outcomes import DONE
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
@@ -137,6 +138,8 @@ class JobZnode:
         return record if record.number == number else None
 
 
+@can_be_lost
+@job_run
 class Run:
     """One run of a job for one scheduled time. `token` is a fencing token that increases whenever a worker
     acquires the job's lock."""
@@ -193,6 +196,7 @@ class Run:
         return transaction
 
 
+@ignores_stop_requests
 class RunTransaction(CollectedWrites):
     """A transaction that is applied at most once per scheduled time. `results` has one item for each added
     write, or is empty if the reply was lost."""

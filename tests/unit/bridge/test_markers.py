@@ -3,23 +3,26 @@ ones."""
 
 from __future__ import annotations
 
+import ast
 import inspect
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager
+from pathlib import Path
 from types import UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
 import pytest
 
-from coord import Client, blocking
+from coord import Client, blocking, bridge
 from coord.bridge.asyncio_side import AsyncioSide
-from coord.bridge.proxied_classes import PROXIED_CLASSES, RECIPES
+from coord.bridge.proxied_classes import PROXIED_CLASSES, RECIPE_OBJECTS, RECIPES
 from coord.bridge.proxy import ProxyFactory, Side
 from coord.bridge.thread_grants import ReleasableGrant, ReleasableRecipe, ThreadSideWithGrants, gives_grants
 from coord.internal.proxy_markers import (
     async_callbacks,
     async_callbacks_of,
+    has_thread_safe_constructor,
     internal_members,
     internal_members_of,
     is_grant_method,
@@ -181,8 +184,73 @@ def test_the_recipes_that_can_be_released() -> None:
     }
 
 
+def test_every_class_with_lost_and_ensure_is_marked_as_losable() -> None:
+    losable = {cls for cls in RECIPE_OBJECTS if hasattr(cls, "lost") and hasattr(cls, "ensure")}
+    marked = {cls for cls in PROXIED_CLASSES if hasattr(cls, "_can_be_lost")}
+    assert marked == losable, "exactly the classes with `lost` and `ensure` need @can_be_lost"
+
+
+def test_a_subclass_does_not_inherit_a_thread_safe_constructor() -> None:
+    class AuditedLock(Lock):
+        pass
+
+    assert has_thread_safe_constructor(Lock)
+    assert not has_thread_safe_constructor(AuditedLock)
+
+
 def test_every_internal_member_exists() -> None:
     """A member that is renamed without its marker would become visible."""
     for cls in PROXIED_CLASSES:
         for name in vars(cls).get("_internal_members", ()):
             assert hasattr(cls, name) or re.search(rf"self\.{name}\b", inspect.getsource(cls)), (cls, name)
+
+
+# -- the bridge knows no particular recipe ----------------------------------------------------------------
+
+LISTS_OF_CLASSES = {"proxied_names.py", "stub.py"}
+"""One lists the classes that get a proxy. The other generates the type stub, and no program imports it."""
+
+PARTICULAR_CLASSES = [
+    cls for cls in (*RECIPES, *RECIPE_OBJECTS) if not cls.__module__.startswith("coord.recipes.base.")
+]
+PARTICULAR_NAMES = {name for cls in PARTICULAR_CLASSES for name in (cls.__name__, cls.__module__)}
+
+
+def named_recipes(source: str) -> set[str]:
+    """Return the classes and modules of particular recipes that `source` imports or names in a string."""
+    names: set[str | None] = set()
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Constant(value=str(text)):
+                names |= {text, text.partition(".")[0]}
+            case ast.ImportFrom(module="recipes" | "coord.recipes"):
+                names |= {alias.name for alias in node.names}
+            case ast.ImportFrom(module=name) | ast.alias(name=name) if "." in (name or ""):
+                names.add(name)
+    return {name for name in PARTICULAR_NAMES if name in names}
+
+
+def test_the_bridge_names_no_recipe() -> None:
+    named = {
+        module.name: names
+        for module in Path(bridge.__file__).parent.glob("*.py")
+        if module.name not in LISTS_OF_CLASSES and (names := named_recipes(module.read_text("utf-8")))
+    }
+    assert named == {}, "mark the class with a decorator from coord/internal/proxy_markers.py instead"
+
+
+@pytest.mark.parametrize(
+    ("source", "names"),
+    [
+        ("type(value).__name__ in ('Item', 'Run')", {"Item", "Run"}),
+        ("method.__qualname__ == 'RateLimiter.acquire'", {"RateLimiter"}),
+        ("from coord.recipes import Lock", {"Lock"}),
+        ("from coord.recipes.lock import Lock", {"coord.recipes.lock"}),
+        ("import coord.recipes.lock", {"coord.recipes.lock"}),
+        ("from threading import Lock", set()),
+        ("from coord.recipes.base.grant import Grant", set()),
+        ("'Run a callback, as in `Election.run`.'", set()),
+    ],
+)
+def test_a_named_recipe_is_found(source: str, names: set[str]) -> None:
+    assert named_recipes(source) == names

@@ -171,8 +171,9 @@ bench-client: $(VENV)/.ready  ## compare the clients with kazoo and aiozk: calls
 bench-scale: $(VENV)/.ready  ## compare with Apache ZooKeeper for many znodes, sessions, watches, waiters and members (10 minutes)
 	$(BIN)/python -m benchmarks.scale
 
-bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's, on coord and on Apache ZooKeeper (needs Java and its jar); measure the broker registry (20 minutes)
+bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's, on coord and on Apache ZooKeeper (needs Java and its jar); measure the broker registry (25 minutes)
 	$(BIN)/python -m benchmarks.recipes
+	$(BIN)/python -m benchmarks.recipes.stacks
 	$(BIN)/python -m benchmarks.recipes.brokers
 	$(BIN)/python -m benchmarks.recipes --zookeeper --only "new paths" --only sessions
 

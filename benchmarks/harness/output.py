@@ -71,10 +71,10 @@ class Figure(NamedTuple):
     value: float
 
 
-def print_environment(command: str) -> None:
+def print_environment(command: str, packages: Sequence[str] = ("coord", "trio")) -> None:
     """Print the command, the versions, the machine and its load."""
     print(f"command:  {command}")
-    print(f"versions: {versions('coord', 'trio')}")
+    print(f"versions: {versions(*packages)}")
     print(f"machine:  {machine()}, load {os.getloadavg()[0]:.1f} before the first measurement\n")
 
 

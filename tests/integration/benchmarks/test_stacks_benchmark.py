@@ -1,0 +1,40 @@
+"""The comparison of coord's stack with kazoo's runs, and its relay delays. Speed is not tested."""
+
+from __future__ import annotations
+
+import socket
+import time
+
+import pytest
+
+from benchmarks.harness.delay import delayed
+from benchmarks.harness.servers import Flavour
+from benchmarks.harness.wire import HOST
+from benchmarks.recipes import stacks
+
+
+def test_the_relay_delays_both_directions_and_keeps_the_order() -> None:
+    with (
+        socket.create_server((HOST, 0)) as listener,
+        delayed(listener.getsockname()[1], 0.1) as port,
+        socket.create_connection((HOST, port), 30) as client,
+        listener.accept()[0] as server,
+    ):
+        began = time.monotonic()
+        for number in range(100):
+            client.sendall(bytes([number]))
+        client.shutdown(socket.SHUT_WR)
+        with server.makefile("rb") as received:
+            assert received.read() == bytes(range(100))
+        server.sendall(b"!")
+        assert client.recv(1) == b"!"
+        assert time.monotonic() - began >= 0.1
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("flavour", [Flavour.COORD, pytest.param(Flavour.ZOOKEEPER, marks=pytest.mark.java)])
+def test_every_row_is_measured(flavour: Flavour) -> None:
+    rates = stacks.measure(flavour, stacks.WORKLOADS, 0.5)
+    assert len(rates) == 2 * len(stacks.WORKLOADS)
+    assert min(rates.values()) > 0
+    assert rates["one path, 2 ms away"] <= 1000 / stacks.ROUND_TRIP_MS

@@ -8,7 +8,7 @@ Each package is a command, such as ``python -m benchmarks.server``:
   `recipes.brokers` measures the broker registry with many partitions.
 - `scale` measures large numbers of znodes, sessions, watches and members.
 - `local` compares a lock on a ``local:`` server with file locks and Postgres locks.
-- `report` generates the charts and tables of the manual from the results in ``data/``.
+- `report` generates the tables of the manual from the results in ``data/``.
 
 `harness` has the code that they share. A "figure" is one measured number.
 """

@@ -1,1 +1,1 @@
-"""Generates the charts and tables in the manual from stored benchmark results. Start with `__main__`."""
+"""Generates the tables in the manual from stored benchmark results. Start with `__main__`."""

@@ -1,19 +1,15 @@
-"""The charts and tables of the benchmarks: they show the stored data, and need no other files."""
+"""The tables of the benchmarks show the stored data."""
 
 from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
-from xml.etree import ElementTree
 
 import pytest
 
-from benchmarks.report import __main__ as charts
-from benchmarks.report.__main__ import DATA, DOCUMENTS, IMAGES
-from benchmarks.report.svg import Chart, Group, Panel, draw
+from benchmarks.report import __main__ as report
+from benchmarks.report.__main__ import DATA, DOCUMENTS
 from benchmarks.report.tables import BEGIN, END, by_encryption, figures, not_ahead, with_figures
-
-SVG = "{http://www.w3.org/2000/svg}"
 
 
 def _data(**sides: dict[str, Any]) -> dict[str, Any]:
@@ -30,68 +26,10 @@ def _side(factor: float, kills: int) -> dict[str, Any]:
     }
 
 
-def _texts(picture: str) -> list[str]:
-    return [element.text or "" for element in ElementTree.fromstring(picture).iter(f"{SVG}text")]
-
-
-def test_figures_are_medians_and_all_are_in_the_description_too() -> None:
-    runs = {
-        "Three members": _data(coord=_side(2, 3), zookeeper=_side(1, 3)),
-        "One server": _data(coord=_side(2, 0), zookeeper=_side(1, 0)),
-    }
-    pictures = charts.charts(runs, runs)
-    assert {"4,000", "2,000", "×2.0", "reads <1x1>"} <= set(_texts(pictures["bench-throughput.svg"]))
-    assert {"750 µs", "1.50 ms", "×0.50"} <= set(_texts(pictures["bench-latency.svg"]))
-    footprint = _texts(pictures["bench-footprint.svg"])
-    assert {"50 MB", "0.50 s", "0.75 s", "failover, worst of 3"} <= set(footprint)
-    assert footprint.count("startup time") == 2
-    assert footprint.count("failover, median") == 1
-    description = ElementTree.fromstring(pictures["bench-throughput.svg"]).find(f"{SVG}desc")
-    assert description is not None
-    assert "Three members, reads <1x1>: coord 4,000, Apache ZooKeeper 2,000." in (description.text or "")
-
-
-def test_coord_alone_has_no_ratios() -> None:
-    runs = {"One server": _data(coord=_side(2, 0))}
-    picture = charts.charts(runs, runs)["bench-throughput.svg"]
-    assert "4,000" in picture
-    assert "×" not in picture
-    assert "ZooKeeper" not in picture
-
-
-def test_a_chart_needs_no_other_files() -> None:
-    groups = [Group("a & b", [3.0, None], ["3", ""])]
-    chart = Chart("Title", "which", ["first", "second"], [Panel("One", groups)], "where")
-    picture = draw(chart)
-    assert picture == draw(chart)
-    root = ElementTree.fromstring(picture)
-    assert {element.tag.removeprefix(SVG) for element in root.iter()} == {
-        *("svg", "title", "desc", "style", "rect", "text", "path"),
-    }
-    for word in ("href", "url(", "@import", "@font-face"):
-        assert word not in picture
-    bars = [
-        element
-        for element in root.iter(f"{SVG}rect")
-        if element.get("class", "").startswith("bar") and element.get("rx")
-    ]
-    assert len(bars) == 3  # two of the legend; a missing value has no bar
-    width = float(root.get("width", "0"))
-    for element in root.iter(f"{SVG}rect"):
-        assert float(element.get("x", "0")) + float(element.get("width", "0")) <= width
-
-
-def test_the_stored_charts_show_the_stored_data() -> None:
-    for name, picture in charts.charts(*charts.read(DATA)).items():
-        assert (IMAGES / name).read_text("utf-8") == picture, (
-            f"{name}: python -m benchmarks.report regenerates it"
-        )
-
-
 @pytest.mark.parametrize("document", DOCUMENTS, ids=[document.name for document in DOCUMENTS])
 def test_the_tables_in_the_documents_show_the_stored_data(document: Path) -> None:
     text = document.read_text("utf-8")
-    assert text == with_figures(text, *charts.read(DATA)), (
+    assert text == with_figures(text, *report.read(DATA)), (
         f"{document.name}: python -m benchmarks.report regenerates it"
     )
 
@@ -161,18 +99,15 @@ def test_a_document_without_one_place_for_figures_is_refused(text: str) -> None:
         with_figures(text, {"One server": _data(coord=_side(2, 0))})
 
 
-def test_the_command_writes_charts_and_documents(tmp_path: Path) -> None:
+def test_the_command_writes_the_documents(tmp_path: Path) -> None:
     document = tmp_path / "page.md"
     document.write_text(f"{BEGIN}{END}", encoding="utf-8")
-    assert charts.main(["--into", str(tmp_path), "--documents", str(document)]) == 0
+    assert report.main(["--documents", str(document)]) == 0
     assert "| reads 1x1 |" in document.read_text("utf-8")
-    assert {file.name for file in tmp_path.glob("*.svg")} == {
-        file.name for file in IMAGES.glob("bench-*.svg")
-    }
 
 
 def test_without_data_the_error_names_the_command_that_makes_them(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert charts.main(["--data", str(tmp_path), "--into", str(tmp_path)]) == 1
+    assert report.main(["--data", str(tmp_path)]) == 1
     assert "python -m benchmarks.server --json" in capsys.readouterr().err

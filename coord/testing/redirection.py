@@ -17,7 +17,7 @@ from coord.client.connection.hosts import Hosts
 def redirect(zk: object, hosts: Hosts, **options: Any) -> Iterator[None]:
     """Make the `LazyClient` `zk`, its recipes and its decorated functions use `hosts` during the block.
 
-    `hosts` replaces the whole connect string, including its chroot. `options` replace those of the
+    `hosts` replaces the whole connection string, including its chroot. `options` replace those of the
     constructor, as in ``tls=None``. The block has a session of its own, which is closed at its end.
 
     With `coord.blocking` and `coord.aio`, `zk` starts afresh when the block begins and when it ends, as it

@@ -93,9 +93,10 @@ class _Controls:
         self._call(self._inner.drop_connections)
 
     def advance(self, seconds: Duration) -> None:
-        """Let `seconds` of virtual time pass, which takes milliseconds. The server and the clients of
-        `coord.blocking` and `coord.aio` reach each of their deadlines exactly. A client that was disconnected
-        for longer than its timeout has then expired, whereas a connected client has not.
+        """Let `seconds` of virtual time pass, which takes about a second of CPU time for each minute. The
+        server and the clients of `coord.blocking` and `coord.aio` reach each of their deadlines exactly. A
+        client that was disconnected for longer than its timeout has then expired, whereas a connected client
+        has not.
 
         kazoo's clients, and coord's clients in the test's own trio loop, use real time. To the server they
         are silent for `seconds`, so their sessions expire if that exceeds their timeout. Their own timers do

@@ -34,6 +34,7 @@ PAUSE_SECONDS: Final = 3.0
 USED_ALREADY: Final[Mapping[str, tuple[str, ...]]] = {
     "howto-django": ("django", "flask"),
     "howto-kazoo": ("kazoo",),
+    "howto-rate_limits": ("flask",),
     "howto-observability": ("opentelemetry-sdk",),
     "howto-apscheduler": ("apscheduler<4",),
     "howto-celery": ("celery",),

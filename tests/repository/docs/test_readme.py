@@ -35,10 +35,12 @@ def test_it_names_the_two_commands_a_newcomer_needs() -> None:
 
 
 def test_its_commands_are_found() -> None:
-    """`coord` is in .venv, which a terminal knows only after it was activated."""
-    typed = "".join(block.text for block in blocks(TEXT) if not block.language)
-    assert "\ncoord " in typed
-    assert ". .venv/bin/activate" in typed.partition("\ncoord ")[0]
+    """`coord` comes from the quick start's installation, so a reader needs neither `make` nor its .venv."""
+    before, _, rest = TEXT.partition("## Run a server")
+    section = rest.partition("\n## ")[0]
+    assert "pip install '.[cli,admin]'" in before
+    assert "\ncoord serve" in section
+    assert re.findall(r"\bmake \w+|\.venv", section) == []
 
 
 def test_its_figures_are_the_measured_ones() -> None:

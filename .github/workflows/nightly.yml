@@ -63,3 +63,28 @@ jobs:
           path: |
             build/output.log
             histories/
+
+  # coord sets no upper bound for trio, so users get each release at once. This job gives early warning if
+  # one of the assumptions in tests/integration/bridge/internals.md no longer holds.
+  trio:
+    name: internals, with trio's ${{ matrix.name }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: newest release
+            requirement: trio
+          - name: main branch
+            requirement: trio @ git+https://github.com/python-trio/trio@main
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: make .venv/.ready
+      - run: .venv/bin/python -m pip install --upgrade "${{ matrix.requirement }}"
+      - run: >-
+          .venv/bin/python -m pytest
+          tests/integration/bridge/test_internals.py tests/integration/bridge/test_trio_fallbacks.py

@@ -18,11 +18,14 @@ from pathlib import Path
 
 import pytest
 import trio
+from trio_util import AsyncValue
 
+import coord
 from coord.bridge import fast_path
 from coord.bridge.asyncio_cancel import RepeatedCancel, _idle_wait_of, check_entered_in_body_task
 from coord.bridge.iterables import _event_loop_hidden
 from coord.internal.fork_check import _discard_trio_workers
+from coord.recipes.base.attempts import one_attempt, wait_for_others
 from coord.recipes.base.caller_deadline import _enclosing_scopes
 from coord.recipes.base.exit_status import is_deliberate_exit
 from coord.recipes.base.reentrancy import runs_event_loop
@@ -301,6 +304,12 @@ multiprocessing.get_context("fork").Process(target=work).start()
     assert output_of(program) == "finalized"
 
 
+def test_an_import_statement_can_be_told_from_an_attribute_access():
+    with pytest.raises(ImportError, match="for threads"):
+        exec("from coord import Lock", {})
+    assert not hasattr(coord, "Lock")
+
+
 def test_the_idle_worker_threads_of_trio_can_be_discarded():
     def worker():
         return trio.run(trio.to_thread.run_sync, threading.get_native_id)
@@ -329,3 +338,20 @@ def test_the_cancel_scopes_of_a_task_can_be_listed():
             assert list(_enclosing_scopes()) == [inner, shield]
 
     trio.run(main)
+
+
+async def test_an_attempt_completes_a_wait_whose_condition_is_true():
+    async def succeeds(wait):
+        with one_attempt(WAIT_SECONDS) as scope:
+            await wait_for_others(wait)
+        return not scope.cancelled_caught
+
+    event = trio.Event()
+    assert not await succeeds(event.wait)
+    event.set()
+    sender, receiver = trio.open_memory_channel(1)
+    for _ in range(20):  # trio runs the tasks of an iteration in random order
+        sender.send_nowait("value")
+        assert await succeeds(receiver.receive)
+        assert await succeeds(event.wait)
+        assert await succeeds(lambda: AsyncValue(1).wait_value(1))

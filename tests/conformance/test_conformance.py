@@ -112,8 +112,12 @@ def test_every_recipe_can_be_constructed_on_a_lazy_client_at_module_level(world,
 
 def test_every_exported_name_is_a_recipe_with_an_adapter_or_is_classified():
     others = [name for names in NOT_RECIPES.values() for name in names.split()]
-    assert sorted({adapter.recipe for adapter in adapters.ADAPTERS}) == RECIPES
-    assert sorted([*RECIPES, *others]) == sorted(recipes.__all__)
+    assert sorted({adapter.recipe for adapter in adapters.ADAPTERS}) == RECIPES, (
+        "each exported name needs either an adapter in adapters.py or an entry of NOT_RECIPES in table.py"
+    )
+    assert sorted([*RECIPES, *others]) == sorted(recipes.__all__), (
+        "NOT_RECIPES in table.py must list only exported names, and each of them once"
+    )
 
 
 @pytest.mark.parametrize("flavor", FLAVORS)
@@ -121,7 +125,9 @@ def test_every_exported_name_is_a_recipe_with_an_adapter_or_is_classified():
 def test_every_cell_has_a_check_or_a_reason_but_not_both(rule, flavor):
     """Nightly checks do not count, so ``make test`` covers every cell in every flavor."""
     checked = {adapter.recipe for check, adapter in cases(rule, flavor) if flavor not in check.nightly}
-    assert sorted([*checked, *exempt_from(rule)]) == RECIPES
+    assert sorted([*checked, *exempt_from(rule)]) == RECIPES, (
+        f"each recipe needs either a check of Rule.{rule.name} or a reason in NOT_APPLICABLE in table.py"
+    )
 
 
 def _options_of(function):
@@ -147,13 +153,19 @@ def _methods_that_may_wait():
 def test_every_method_that_may_wait_is_checked_or_has_a_reason():
     checked = [call.name for call in WAITING_CALLS if "." in call.name]
     others = [name for names in OTHER_CALLS.values() for name in names.split()]
-    assert sorted([*checked, *others]) == sorted(_methods_that_may_wait())
+    assert sorted([*checked, *others]) == sorted(_methods_that_may_wait()), (
+        "each asynchronous method must be in either WAITING_CALLS or OTHER_CALLS in waiting_calls.py"
+    )
 
 
 def test_every_option_for_waiting_is_checked():
     options = {call.name: set(call.options) for call in WAITING_CALLS}
     for name, method in _methods_that_may_wait().items():
         if name not in ("ReadLock.__init__", "WriteLock.__init__"):
-            assert options.get(name, set()) == _options_of(method), name
+            assert options.get(name, set()) == _options_of(method), (
+                f"{name} needs an entry of WAITING_CALLS whose `options` match its parameters"
+            )
         if not name.endswith(".wait_revoked"):  # it needs a grant first; see test_thread_grants.py
-            assert contention_of(method) is None or name in options, name
+            assert contention_of(method) is None or name in options, (
+                f"{name} has @allows_attempts, so it needs an entry of WAITING_CALLS"
+            )

@@ -69,7 +69,7 @@ def test_every_public_name_exists(module: object) -> None:
 
 
 def test_every_class_with_coroutine_methods_has_a_proxy() -> None:
-    """A new class with coroutine methods in `recipes` or `coord` must be added to `PROXIED_CLASSES`."""
+    """A new class with coroutine methods in `recipes` or `coord` must be listed in `proxied_names.py`."""
     public = [getattr(coord, n) for n in coord.__all__] + [getattr(recipes, n) for n in recipes.__all__]
     awaiting = [
         cls

@@ -13,6 +13,7 @@ import coord
 from coord import ACL, OPEN_ACL, Id, NoNode, Perms, RequestTooLarge
 from coord.recipes.kafka.records import (
     REASSIGN_PARTITIONS,
+    SHUTDOWNS,
     TopicRecord,
     encode_reassignment,
     encode_topic,
@@ -23,7 +24,15 @@ from coord.wire.records import Op
 from recipes import BrokerRegistry, TopicPartition, Topics
 from tests.support.proxy import open_proxy
 from tests.support.waiting import time_limit, until
-from tests.unit.recipes.kafka_cluster import ORDERS, broker, controlled, until_gone, until_led, until_view
+from tests.unit.recipes.kafka_cluster import (
+    ORDERS,
+    broker,
+    controlled,
+    until_gone,
+    until_led,
+    until_there,
+    until_view,
+)
 
 AUDIT = TopicPartition("audit", 0)
 RECORD = "/brokers/topics/orders"
@@ -348,6 +357,19 @@ async def test_in_a_rolling_restart_a_broker_still_waits_for_an_in_sync_replica(
         async with broker(zk, 2 if restarted else 3):
             with pytest.raises(trio.TooSlowError, match="no other replica is in sync for orders-0"):
                 await registry.leave(first, timeout=10)
+
+
+async def test_the_controller_survives_damage_to_a_state_that_delays_a_shutdown(zk):
+    async with controlled(zk) as topics, broker(zk, 1) as me:
+        await create_led(topics)  # broker 2 is not registered, so only broker 1 is in sync
+        with time_limit("the broker has left", 30):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(BrokerRegistry(zk).leave, me)
+                await until_there(zk, f"{SHUTDOWNS}/1-{me.epoch}")
+                await create_led(topics, "audit", replicas=[1])  # meanwhile, the controller reads the request
+                assert nursery.child_tasks
+                await zk.set(state_path(*ORDERS), b"{")
+        assert list((await topics.view()).damaged_states) == [ORDERS]
 
 
 @pytest.mark.parametrize("partitions", [300_000, 2_000_000_000])

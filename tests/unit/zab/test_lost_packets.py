@@ -192,6 +192,17 @@ def test_a_leader_that_receives_no_large_packets_is_replaced(turns: list[list[in
     assert cluster.leader == 2
 
 
+def test_a_leader_that_was_replaced_for_flapping_stays_when_it_is_elected_again() -> None:
+    cluster = serving(3)
+    block_links_from(cluster, [1, 2], 3, ticks=5 * TIMING.peer_timeout)
+    cluster.run_until(lambda: cluster.serves() and cluster.leader == 2)
+    cluster.crash(2)
+    cluster.run_until(lambda: cluster.serves() and cluster.leader == 3)
+    second_term = cluster.leading(3)
+    cluster.run(ticks=TIMING.peer_timeout)
+    assert cluster.peer(3).role is second_term
+
+
 @pytest.mark.parametrize(("size", "followers"), [(3, [1]), (5, [1, 2])])
 def test_a_flapping_minority_does_not_disturb_the_leader(size: int, followers: list[int]) -> None:
     cluster = serving(size)

@@ -3,6 +3,9 @@
 A multi that begins with a createContainer counts as `Op.CREATE_CONTAINER`. A test can thus tell the request
 that creates a recipe's path from the recipe's other transactions.
 
+The requests that the client makes by itself are forwarded, but are never counted, held or lost. They announce
+its name, identify the server, and check the session's liveness on Apache ZooKeeper.
+
 Synopsis::
 
     async with open_proxy(hosts) as proxy:
@@ -20,6 +23,7 @@ from functools import partial
 
 import trio
 
+from coord.client.protocol.liveness import _NOOP_WRITE
 from coord.wire.client_names import ANNOUNCEMENT_PREFIX
 from coord.wire.jute import pack_int
 from coord.wire.records import ACK_PROBE_PATH, Op, Xid
@@ -46,6 +50,11 @@ class _FilteredFrames(Direction):
             self._in_handshake = False
             return frame
         return frame if await self._should_forward(frame[4:]) else b""
+
+
+def _is_background_request(op: int, body: bytes) -> bool:
+    is_liveness_write = op == Op.MULTI and body == _NOOP_WRITE
+    return is_liveness_write or ACK_PROBE_PATH.encode() in body or ANNOUNCEMENT_PREFIX in body
 
 
 class Proxy:
@@ -149,8 +158,8 @@ class Proxy:
 
     async def _sent(self, connection: _Connection, frame: bytes) -> bool:
         xid, op = struct.unpack_from(">ii", frame)
-        if ACK_PROBE_PATH.encode() in frame or ANNOUNCEMENT_PREFIX in frame:
-            return True  # a request that the client makes by itself
+        if _is_background_request(op, frame[8:]):
+            return True
         if op == Op.MULTI and frame.startswith(pack_int(Op.CREATE_CONTAINER), 8):
             op = Op.CREATE_CONTAINER
         if op == self._drop_request_op:

@@ -100,6 +100,8 @@ async def test_pitfall_9_one_release_wakes_one(hosts: str, zk: Client, zookeeper
                 await until(
                     lambda: proxy.requests.count(Op.GET_DATA) >= 50
                 )  # each reads its predecessor once
+                if zookeeper:  # each also needs a request to watch its own znode, which may follow that read
+                    await until(lambda: proxy.requests.count(Op.EXISTS) == 50)
                 assert len(await zk.children(PATH)) == 51
                 before = len(proxy.requests)
             await holding.wait()

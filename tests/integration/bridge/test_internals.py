@@ -25,7 +25,7 @@ from coord.bridge import fast_path
 from coord.bridge.asyncio_cancel import RepeatedCancel, _idle_wait_of, check_entered_in_body_task
 from coord.bridge.iterables import _event_loop_hidden
 from coord.internal.fork_check import _discard_trio_workers
-from coord.recipes.base.attempts import one_attempt, wait_for_others
+from coord.recipes.base.attempts import _READY_STEPS, one_attempt, wait_for_others
 from coord.recipes.base.caller_deadline import _enclosing_scopes
 from coord.recipes.base.exit_status import is_deliberate_exit
 from coord.recipes.base.reentrancy import runs_event_loop
@@ -346,6 +346,10 @@ async def test_an_attempt_completes_a_wait_whose_condition_is_true():
             await wait_for_others(wait)
         return not scope.cancelled_caught
 
+    async def longest_wait():
+        for _ in range(_READY_STEPS):
+            await trio.lowlevel.checkpoint()
+
     event = trio.Event()
     assert not await succeeds(event.wait)
     event.set()
@@ -355,3 +359,4 @@ async def test_an_attempt_completes_a_wait_whose_condition_is_true():
         assert await succeeds(receiver.receive)
         assert await succeeds(event.wait)
         assert await succeeds(lambda: AsyncValue(1).wait_value(1))
+        assert await succeeds(longest_wait)

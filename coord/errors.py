@@ -115,7 +115,7 @@ class RequestTooLarge(ConnectionLost):
 
 
 class LocalServerFailed(CoordError):
-    """The server for a ``local:`` connect string is not running, and cannot be started."""
+    """The server for a ``local:`` connection string is not running, and cannot be started."""
 
 
 class SessionExpired(CoordError):
@@ -133,7 +133,7 @@ class ClientClosed(CoordError):
 
 NOT_PICKLABLE = (
     "a coord client, and any recipe or grant that uses it, cannot be pickled or sent to another process: "
-    "pass the connect string instead, and call `connect` in that process"
+    "pass the connection string instead, and call `connect` in that process"
 )
 """The message of the TypeError that `pickle` and `copy.deepcopy` raise."""
 

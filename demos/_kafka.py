@@ -77,7 +77,7 @@ class KafkaCluster(BrokerProcesses):
         ports: Mapping[int, int],
         properties: Callable[[int], Mapping[str, str]] = lambda _: {},
     ) -> None:
-        """`zookeeper` is the connect string, including Kafka's chroot. `properties` returns additional
+        """`zookeeper` is the connection string, including Kafka's chroot. `properties` returns additional
         entries for a broker's server.properties."""
         super().__init__(racks)
         self._jars = jars

@@ -21,7 +21,7 @@ Synopsis::
 ================================  ======================================================================
 ``coord_server``                  a new, empty server for each test, in memory
 ``coord_server_session``          one server for all tests, whose faults are undone after each test
-``coord_chroot``                  its connect string, with a new, empty znode for each test as the chroot
+``coord_chroot``                  its connection string, with a new, empty znode for each test as the chroot
 ``coord_ensemble``                a new ensemble of three members for each test
 ``coord_ensemble_session``        one ensemble for all tests, whose faults are undone after each test
 ``coord_trio_server``             with pytest-trio: a server in the test's own loop, on its clock
@@ -86,7 +86,7 @@ def coord_server_session(request: pytest.FixtureRequest) -> Iterator[ServerHandl
 
 @pytest.fixture
 def coord_chroot(request: pytest.FixtureRequest, coord_server_session: ServerHandle) -> str:
-    """A connect string of coord_server_session, with a new, empty znode as the chroot."""
+    """A connection string of coord_server_session, with a new, empty znode as the chroot."""
     return coord_server_session.new_chroot(request.node.name)
 
 

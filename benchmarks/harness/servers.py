@@ -223,7 +223,7 @@ class Ensemble:
             self.members.append(Member(flavour, subdirectory, ports[index], command, java_options))
         self.hosts = ",".join(f"{HOST}:{port}" for port in ports[:size])
         self.tls_hosts = ",".join(f"{HOST}:{port}" for port in ports[3 * size :])
-        """The connect string for TLS clients. It is only usable with a key store."""
+        """The connection string for TLS clients. It is only usable with a key store."""
 
     @classmethod
     @contextmanager
@@ -320,7 +320,7 @@ def scale_servers(
 
 @contextmanager
 def standalone_server(flavour: Flavour = Flavour.COORD) -> Iterator[str]:
-    """Run one server for the client and recipes benchmarks, and yield its connect string."""
+    """Run one server for the client and recipes benchmarks, and yield its connection string."""
     config = {"tickTime": str(STANDALONE_TICK_MS), "minSessionTimeout": str(STANDALONE_TICK_MS)}
     with Ensemble.temporary(flavour, 1, config=config) as ensemble:
         yield ensemble.hosts
@@ -335,7 +335,7 @@ def add_server_options(parser: argparse.ArgumentParser) -> None:
 
 @contextmanager
 def chosen_server(options: argparse.Namespace) -> Iterator[str]:
-    """Yield the connect string of the server that `options` select. The default is a new coord server."""
+    """Yield the connection string of the server that `options` select. The default is a new coord server."""
     if options.server:
         yield options.server
         return

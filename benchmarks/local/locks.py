@@ -1,7 +1,7 @@
 """The locks that `benchmarks.local` compares, and the processes that acquire them.
 
-An address is a connect string or, for filelock, a path. Timestamps come from the monotonic clock, which all
-processes on a machine share.
+An address is a connection string or, for filelock, a path. Timestamps come from the monotonic clock, which
+all processes on a machine share.
 
 Synopsis::
 
@@ -96,7 +96,7 @@ def _advisory(address: str) -> Iterator[Acquire]:
 
 @contextmanager
 def local_server(directory: Path) -> Iterator[str]:
-    """Yield a ``local:`` connect string. The first client starts the server, and it is stopped afterwards."""
+    """Yield a ``local:`` connection string. The first client starts the server, which stops afterwards."""
     try:
         yield f"local:{directory}"
     finally:

@@ -148,7 +148,8 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _medians(rounds: Sequence[dict[str, float]]) -> list[Figure]:
-    return [Figure(name, "per second", statistics.median(one[name] for one in rounds)) for name in rounds[0]]
+    medians = {name: statistics.median(rates[name] for rates in rounds) for name in rounds[0]}
+    return [Figure(name, "per second", median) for name, median in medians.items()]
 
 
 if __name__ == "__main__":

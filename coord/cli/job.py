@@ -38,7 +38,7 @@ class Needs(Enum):
     ROOT_CLIENT = "root client"
     """A connected `coord.Client` without the chroot, for a command that reads /zookeeper."""
     SERVERS = "servers"
-    """The connect string. No session is opened."""
+    """The connection string. No session is opened."""
     NOTHING = "nothing"
     TARGET = "target"
     """A `runner.Target`. The command opens and closes its own sessions."""
@@ -71,7 +71,7 @@ class Job(QuickDataclass):
         return self.needs in (Needs.CLIENT, Needs.ROOT_CLIENT)
 
     def connect_string(self, servers: str) -> str:
-        """Return the connect string for the job's own session, given the one that the user has specified."""
+        """Return the connection string for the job's own session, given the one that the user specified."""
         if self.needs is not Needs.ROOT_CLIENT:
             return servers
         _, chroot = parse_connect_string(servers)

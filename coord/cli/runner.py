@@ -55,7 +55,7 @@ class Interrupted(Exception):
 
 
 class Target(QuickDataclass):
-    """The global options: the connect string, the time limit, the credentials, the TLS settings and the
+    """The global options: the connection string, the time limit, the credentials, the TLS settings and the
     default ACL."""
 
     servers: str

@@ -243,7 +243,7 @@ class TreeResult:
 async def tree(zk: Client, out: Output, path: str, *, depth: int | None = None) -> None:
     """Draw the subtree at `path`. Raises `NoNode` and `NoAuth`.
 
-    Watches are summed over all servers in the connect string, and omitted if any server does not report them.
+    Watches are summed over all servers in the connection string, and omitted if one does not report them.
     """
     nodes: dict[str, TreeNode] = {}
     walk = Walk(zk, path, "tree")

@@ -105,7 +105,7 @@ class Client(Operations, AsyncWithOnly):
         self._credentials = credentials
         self._start_timeout = patience
         self.hosts = hosts
-        """The connect string."""
+        """The connection string."""
         self._nurseries: AbstractAsyncContextManager[trio.Nursery]
         self._janitor_scope = trio.CancelScope(shield=True)
         self._janitor_stopped = trio.Event()

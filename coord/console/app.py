@@ -104,7 +104,7 @@ async def open_console(
     names: Collection[str] = (),
     archives: Sequence[Path] = (),
 ) -> AsyncIterator[Starlette]:
-    """Yield the console for the servers in the connect string `hosts`, as an ASGI application.
+    """Yield the console for the servers in the connection string `hosts`, as an ASGI application.
 
     If `writable` is true, the browser can change znodes. `auth` holds the credentials for users who have not
     logged in. `names` are the allowed host names besides the console's address and localhost. `archives` are

@@ -43,7 +43,7 @@ _ANY_ADDRESS: Final = (None, "0.0.0.0", "[::]", "[0:0:0:0:0:0:0:0]")
 
 
 class MemberMonitor:
-    """Samples the servers in a connect string, and keeps a history of the samples."""
+    """Samples the servers in a connection string, and keeps a history of the samples."""
 
     def __init__(self, hosts: str, tls: TlsSettings | None = None) -> None:
         self._hosts = hosts
@@ -109,7 +109,7 @@ class MemberMonitor:
         return ",".join(map(str, self._discovered)) or self._hosts
 
     async def discover(self, zk: Client) -> None:
-        """If the connect string names only one server, find the others in the ensemble's configuration.
+        """If the connection string names only one server, find the others in the ensemble's configuration.
 
         This is skipped with TLS, because the configuration lists the plaintext ports, and with a chroot,
         because the configuration znode is outside it.

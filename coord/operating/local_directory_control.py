@@ -1,4 +1,4 @@
-"""Controls the directory of a local server, the daemon that programs start for the connect string `local:`.
+"""Controls the directory of a local server, the daemon that programs start when they connect to `local:`.
 
 A marker file in the directory allows programs to start that server. `coord serve` deletes the marker, which
 makes the local server exit, and takes its place. From then on, programs wait for `coord serve`. In all

@@ -67,8 +67,8 @@ class _Controls:
         return self._inner.connect_string
 
     def new_chroot(self, name: str = "") -> str:
-        """Create a new, empty znode, and return a connect string with it as the chroot: for tests that share
-        a server. The znode's name contains `name`. Raises `TimeoutError` if no server is ready."""
+        """Create a new, empty znode, and return a connection string with it as the chroot: for tests that
+        share a server. The znode's name contains `name`. Raises `TimeoutError` if no server is ready."""
         prefix = "/" + (re.sub(r"[^\w.]+", "-", name) or "chroot") + "-"
         return self.connect_string + self._await(_create_chroot, self.connect_string, prefix)
 

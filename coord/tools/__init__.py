@@ -1,7 +1,7 @@
 """The operations that the command line (`coord.cli`) and the web console (`coord.console`) share.
 
 This package imports neither of them, nor click. A command here is an async function that takes a client or a
-connect string, and reports to an `Output`. Start with `command_io`, which defines `Output`, and `results`.
+connection string, and reports to an `Output`. Start with `command_io`, which defines `Output`, and `results`.
 
 - `subtrees` lists, deletes, exports and imports subtrees.
 - `server_queries` and `server_table` report the status of servers.

@@ -209,7 +209,7 @@ def _member_lines(response: str) -> list[str]:
 
 
 async def query_servers(servers: str, *, in_detail: bool = False) -> list[Server]:
-    """Query all servers in the connect string concurrently, and return them in the same order."""
+    """Query all servers in the connection string concurrently, and return them in the same order."""
     hosts = list(dict.fromkeys(await servers_in(servers)))
     statuses = await gather(partial(query_status, in_detail=in_detail), hosts)
     return [Server(host, status) for host, status in zip(hosts, statuses, strict=True)]

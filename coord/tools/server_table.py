@@ -112,7 +112,7 @@ def _descending(
 
 
 SORT_KEYS: Final[dict[str, Callable[[Sample, Rates], Any]]] = {
-    "server": lambda sample, rate: 0,  # keeps the order of the connect string
+    "server": lambda sample, rate: 0,  # keeps the order of the connection string
     "mode": lambda sample, _: (
         sample.status.mode != "leader",
         not sample.status.is_serving,

@@ -1,4 +1,4 @@
-"""Connect strings that name SRV records, with a DNS server in this process."""
+"""Connection strings that name SRV records, with a DNS server in this process."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ class Status(NamedTuple):
     state: str
     """The state under zkCli's name, such as CONNECTING, CONNECTED or CLOSED."""
     server: str
-    """The server's ``host:port``, or the connect string if there is no connection."""
+    """The server's ``host:port``, or the connection string if there is no connection."""
     session_id: int
     """The session id, or 0 if there is no session."""
 
@@ -65,14 +65,14 @@ class ShellSession:
         self._refused = False
         self._auth: list[tuple[str, bytes | str]] = []
         self.servers = ""
-        """The connect string."""
+        """The connection string."""
         self.on_change: Callable[[], object] = lambda: None
         """Called when `status` may have changed."""
 
     async def open(self, servers: str, auth: Auth) -> None:
         """Close the current client, and start connecting to `servers`.
 
-        This does not wait, so the shell is usable without a server. An invalid connect string raises
+        This does not wait, so the shell is usable without a server. An invalid connection string raises
         `BadArguments` and changes nothing.
         """
         client = coord.connect(

@@ -239,7 +239,7 @@ class Shell:
 
     @asynccontextmanager
     async def _subject(self, job: Job) -> AsyncIterator[Any]:
-        """Yield the first argument for the job's command: the shell, the connect string, a client or None."""
+        """Yield the first argument of the command: the shell, the connection string, a client or None."""
         if job.needs is Needs.SHELL:
             yield self
         elif job.needs is Needs.TARGET:

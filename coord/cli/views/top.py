@@ -55,7 +55,7 @@ class TopOptions:
 
 
 class ServerPoller:
-    """Polls the servers in a connect string, and keeps the latest sample and rates of each."""
+    """Polls the servers in a connection string, and keeps the latest sample and rates of each."""
 
     def __init__(self, servers: str) -> None:
         self._servers = servers

@@ -1,6 +1,6 @@
-"""Parses connect strings, resolves host names, and chooses the next server that the client tries.
+"""Parses connection strings, resolves host names, and chooses the next server that the client tries.
 
-A connect string lists hosts (``a:2181,b:2181/chroot``), names a DNS SRV record (``dns-srv://name/chroot``),
+A connection string lists hosts (``a:2181,b:2181/chroot``), names a DNS SRV record (``dns-srv://name/chroot``),
 or names the data directory of a server on this machine (``local:/directory#/chroot``).
 
 `HostProvider` works in *rounds*. A round tries every address of every host once, in an order that is random
@@ -71,7 +71,7 @@ class Host(NamedTuple):
 
 
 class Address(NamedTuple):
-    """A host as written in the connect string, and one of its addresses."""
+    """A host as written in the connection string, and one of its addresses."""
 
     host: Host
     ip: str  # empty if the name is not resolved
@@ -86,7 +86,7 @@ Hosts = str | bytes | os.PathLike[str] | Iterable[str]
 
 
 def connect_string(hosts: Hosts) -> str:
-    """Convert `hosts` to a connect string in which a directory is absolute. Raises `BadArguments`."""
+    """Convert `hosts` to a connection string in which a directory is absolute. Raises `BadArguments`."""
     if isinstance(hosts, str | os.PathLike):
         return local_server.resolve(hosts)
     if isinstance(hosts, bytes):
@@ -116,7 +116,7 @@ def parse_connect_string(text: str) -> tuple[list[Host], str]:
 
 
 async def servers_in(text: str) -> list[Host]:
-    """Return the hosts of a connect string or of its SRV records. Raises `BadArguments` or `OSError`."""
+    """Return the hosts of a connection string or of its SRV records. Raises `BadArguments` or `OSError`."""
     hosts, _ = parse_connect_string(text)
     if hosts[0].port != SRV_PORT:
         return hosts
@@ -124,7 +124,7 @@ async def servers_in(text: str) -> list[Host]:
 
 
 async def ensure_local_server(text: str) -> None:
-    """Start the server of a ``local:`` connect string if necessary. Raises `LocalServerFailed`."""
+    """Start the server of a ``local:`` connection string if necessary. Raises `LocalServerFailed`."""
     local = local_server.parse_local(text)
     if local is None:
         return

@@ -1,1 +1,1 @@
-"""Support for ``local:`` connect strings. Start with `local_server`; it uses `launcher` to start a server."""
+"""Support for ``local:`` connection strings. Start with `local_server`; `launcher` starts a server."""

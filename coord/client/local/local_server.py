@@ -34,7 +34,7 @@ def resolve(hosts: str | os.PathLike[str]) -> str:
 
 def parse_local(text: str) -> tuple[str, str] | None:
     """Split ``local:/directory#/chroot`` into the directory and the chroot, both of which are optional.
-    Return None if `text` is not a ``local:`` connect string. Raises `BadArguments`."""
+    Return None if `text` is not a ``local:`` connection string. Raises `BadArguments`."""
     location = resolve(text).strip().removeprefix(PREFIX)
     if location == text.strip() or not (location == "" or location[0] in "/#"):
         return None

@@ -47,7 +47,7 @@ def options(secure):
 
 @pytest.fixture
 def hosts(secure, options, request):
-    """A connect string whose chroot does not exist yet. All znodes in it must end up private."""
+    """A connection string whose chroot does not exist yet. All znodes in it must end up private."""
 
     def check(path):
         assert zk.get_acl(path)[0] == ONLY_ANN, path

@@ -1,4 +1,4 @@
-"""Connect strings that name the directory of a server."""
+"""Connection strings that name the directory of a server."""
 
 from __future__ import annotations
 

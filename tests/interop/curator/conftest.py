@@ -31,7 +31,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 
 @pytest.fixture
 async def hosts(server: ServerProcess) -> str:
-    """A connect string with a chroot of its own for each test."""
+    """A connection string with a chroot of its own for each test."""
     chroot = f"/t{uuid4().hex}"
     async with coord.connect(server.hosts) as zk:
         await zk.create(chroot)

@@ -211,7 +211,7 @@ def run_apscheduler(hosts: str, *extra_ids: str) -> list[str]:
 
 @contextmanager
 def local_server(directory: Path) -> Iterator[str]:
-    """Yield the connect string of a ``local:`` directory, and end its server after the block."""
+    """Yield the connection string of a ``local:`` directory, and end its server after the block."""
     try:
         yield f"local:{directory}"
     finally:

@@ -162,7 +162,7 @@ class EnsembleProcesses:
         return self._servers[member].port
 
     def hosts(self, *ids: int) -> str:
-        """The connect string of these members, or of all."""
+        """The connection string of these members, or of all."""
         return ",".join(self._servers[member].hosts for member in ids or self.ids)
 
     def connect(self, *ids: int, **options: Any) -> coord.Client:

@@ -43,7 +43,7 @@ class LiveServer:
 
     @property
     def connect_string(self) -> str:
-        """A connect string with a chroot of its own for each test."""
+        """A connection string with a chroot of its own for each test."""
         return self.hosts + self.chroot
 
     def differs(self, name: str) -> bool:

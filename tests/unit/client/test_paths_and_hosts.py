@@ -1,4 +1,4 @@
-"""Connect strings, chroots, and the paths a client refuses to send."""
+"""Connection strings, chroots, and the paths a client refuses to send."""
 
 from __future__ import annotations
 

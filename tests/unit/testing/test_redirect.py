@@ -95,7 +95,7 @@ def test_mistakes_change_nothing(coord_server):
     with pytest.raises(TypeError, match="expects a LazyClient"), redirect(limiter, UNUSED):
         pytest.fail("it is a recipe")
     with pytest.raises(coord.BadArguments, match="hosts must be"), redirect(zk, coord_server):
-        pytest.fail("it is no connect string")
+        pytest.fail("it is no connection string")
     assert zk.hosts == UNUSED
 
 

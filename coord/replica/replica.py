@@ -567,6 +567,9 @@ class Replica:
     def request_sync(self, connection: Connection) -> bool:
         return self.syncs.request(connection)
 
+    def has_pending_writes(self, session_id: int) -> bool:
+        return self.requests.pending.has_session(session_id)
+
     def has_too_many_pending(self) -> bool:
         return 0 < self.config.global_outstanding_limit <= len(self.requests.pending)
 

@@ -13,6 +13,8 @@ Requests take effect, and are answered, in the order of their arrival:
   see those writes.
 - A request keeps the identities that the client had when it sent the request. A later auth does not affect
   it.
+- The writes of a session's earlier connection may still be in flight. The connection waits for them with a
+  no-op of its own: at once if this member has submitted them, and before the first sync if another may have.
 - A watch event enters the outbox while its change is applied, so it precedes any reply that shows the change.
 
 Backpressure: while more than `OUTBOX_BYTES_MAX` are unsent, no requests are served. The session stays alive
@@ -110,6 +112,7 @@ _NEW = ConnectionPhase.NEW
 _OPENING = ConnectionPhase.OPENING
 _OPEN = ConnectionPhase.OPEN
 _SYNC = int(Op.SYNC)
+_NOOP = int(Op.NOOP)
 _AUTH = int(Op.AUTH)
 _CLOSE_SESSION = int(Op.CLOSE_SESSION)
 _MULTI = int(Op.MULTI)
@@ -135,6 +138,8 @@ class Connection:
     """The opcodes that go through the log for this kind of session."""
     client_name = b""
     """The name that the client has announced, or else its address. It is empty until the first request."""
+    may_have_moved = False
+    """Whether the session may have writes in flight that another member has submitted."""
 
     def __init__(
         self,
@@ -458,7 +463,8 @@ class Connection:
         if pipeline.largest_write:
             pipeline.write_answered(size)
         assert request is None, "commits arrive in the order of submission"
-        self.reply(xid, op, zxid, err, reply, received_at)
+        if op != _NOOP:
+            self.reply(xid, op, zxid, err, reply, received_at)
         if op == _CLOSE_SESSION:
             self.close("")
         if (pipeline and pipeline[0][2] is not None) or self.context.draining:
@@ -496,6 +502,8 @@ class Connection:
             elif op != _SYNC:
                 self._long_read = LongRead(context, self, op, request[4:])
                 context.scheduler.add_read(self, self._long_read.estimated_cost)
+            elif self.may_have_moved:
+                self._wait_for_earlier_writes()
             elif self._syncs_covered:
                 self._syncs_covered -= 1
                 self._finish_sync()
@@ -505,6 +513,13 @@ class Connection:
                 self._sync_in_flight = True
         if context.draining and not pipeline and self.phase is ConnectionPhase.OPEN:
             self._finish_draining()
+
+    def _wait_for_earlier_writes(self) -> None:
+        """Put a no-op at the head of the pipeline. Once it is applied, each write of the session's earlier
+        connections has taken effect, or never will."""
+        self.may_have_moved = False
+        self._pipeline.appendleft((0, _NOOP, None, self.context.now_ms, 0, self.identities, False))
+        self.kind.submit(self, [(_NOOP, b"")])
 
     def _finish_draining(self) -> None:
         """Tell the client that all accepted requests are answered, and to send others to another member."""
@@ -728,6 +743,8 @@ class Connection:
         self.timeout_ms = timeout_ms
         reply = ConnectReply(self._protocol_version, timeout_ms, session_id, password, self.read_only)
         self.send(pack_frame(encode_connect_reply(reply, with_read_only=self.sends_read_only)))
+        if self.context.listener.has_pending_writes(session_id):
+            self._wait_for_earlier_writes()
         self.receive(b"")
         self.answer_pending()
 

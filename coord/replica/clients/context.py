@@ -57,6 +57,9 @@ class ConnectionListener(Protocol[Client_contra]):
     def request_sync(self, connection: Client_contra) -> bool:
         """Return True if a sync is confirmed at once. Otherwise `Connection.synced` is called later."""
 
+    def has_pending_writes(self, session_id: int) -> bool:
+        """Whether this member has submitted writes of the session that are not applied yet."""
+
     def has_too_many_pending(self) -> bool:
         """Whether this member has reached `globalOutstandingLimit`, so that clients must not send more."""
 

@@ -38,6 +38,7 @@ class PendingRequests(Generic[Client]):
         # Signed, since numbers are sent as signed 64 bits.
         self._last = _signed(member << 56 | run << 33)
         self._waiting: dict[int, tuple[Request, Client]] = {}
+        self._counts: dict[int, int] = {}  # by session id, the number of pending writes
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -45,6 +46,9 @@ class PendingRequests(Generic[Client]):
     def __iter__(self) -> Iterator[tuple[Request, Client]]:
         """Iterate in the order of submission."""
         return iter(self._waiting.values())
+
+    def has_session(self, session_id: int) -> bool:
+        return session_id in self._counts
 
     def add(
         self,
@@ -62,16 +66,23 @@ class PendingRequests(Generic[Client]):
             waiting[number] = request, client
             requests.append(request)
         self._last = number
+        if requests:
+            self._counts[session_id] = self._counts.get(session_id, 0) + len(requests)
         return requests
 
     def applied(self, number: int) -> Client | None:
         """Remove the request with this number. Return its client, or None if it was not pending here."""
         entry = self._waiting.pop(number, None)
-        return None if entry is None else entry[1]
+        if entry is None:
+            return None
+        request, client = entry
+        if left := self._counts.pop(request[0]) - 1:
+            self._counts[request[0]] = left
+        return client
 
     def drop(self, number: int) -> None:
         """Remove a request that is not in flight and whose client has disconnected."""
-        del self._waiting[number]
+        self.applied(number)
 
 
 def member_of(number: int) -> int:

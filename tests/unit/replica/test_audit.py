@@ -21,6 +21,7 @@ from coord.state.acl import OPEN_UNSAFE
 from coord.wire.records import AuthPacket, CreateRequest, Op
 from recipes import Lock
 from tests.unit.replica.member import Member
+from tests.unit.replica.test_resumed_sessions import reconnect
 
 
 async def test_each_change_is_logged_with_its_client(tmp_path: Path, nursery: trio.Nursery) -> None:
@@ -100,6 +101,18 @@ async def test_a_digest_name_cannot_imitate_an_authenticated_user() -> None:
     fields = dict(field.split("=", 1) for field in lines[-1].split("\t"))
     assert fields["znode"] == "/a"
     assert fields["user"].split(",")[1:] == [fields["digest_names"]] == ["CN%3Dann%2CO%3DExample"]
+
+
+async def test_the_no_op_of_a_resumed_session_is_not_logged() -> None:
+    member = Member()
+    first = member.open_client()
+    lines: list[str] = []
+    member.replica.set_audit(Audit(lambda line, _failed: lines.append(line), "coord"))
+    first.send(Op.CREATE, CreateRequest("/a", b"", OPEN_UNSAFE, 0))
+    second = reconnect(member, first.connection.session_id)
+    second.send(Op.CREATE, CreateRequest("/b", b"", OPEN_UNSAFE, 0))
+    member.run_iteration()
+    assert [line.split("\t")[4] for line in lines] == ["znode=/a", "znode=/b"]
 
 
 async def test_a_rejected_client_may_be_gone_when_its_request_is_applied() -> None:

@@ -163,6 +163,17 @@ def test_it_is_resumed_at_its_member_and_nowhere_else() -> None:
     assert (refused.session_id, refused.timeout_ms) == (0, 0)
 
 
+def test_a_read_waits_for_a_write_of_the_earlier_connection() -> None:
+    member = a_member()
+    first, session = opened(member)
+    first.send(Op.CREATE, create("/late"))
+    second = FakeClient(member)
+    second.send_connect(session.session_id, session.password)
+    assert second.connect_reply() == session
+    assert errors(second, (Op.EXISTS, PathWatchRequest("/late", False))) == [OK]
+    assert errors(second, (Op.PING, None)) == [OK]
+
+
 def test_a_client_with_a_wrong_password_is_refused_without_a_log_entry() -> None:
     member = a_member()
     _, session = opened(member)

@@ -517,8 +517,13 @@ class Client(Process):
     def read(self) -> None:
         """Perform a linearizable read: a sync, immediately followed by the read."""
         path = self._register()
-        self._submit(Op.SYNC, PathRequest(path), lambda call: None)
+        synced = partial(self._record_sync, self.core.id, self._state_checker.count_sent(self.core.id))
+        self._submit(Op.SYNC, PathRequest(path), synced)
         self._read(Op.GET_DATA, path, horizon=self._state_checker.last_zxid, called=self._ensemble.now)
+
+    def _record_sync(self, session_id: int, earlier_writes: int, call: Call) -> None:
+        if call.error is None and session_id == self.core.id:
+            self._state_checker.synced(session_id, earlier_writes)
 
     def read_unless_done(self, since: float) -> None:
         """Start a linearizable read, if this client is idle and has completed none since `since`."""

@@ -7,6 +7,7 @@ as one of these invariants is broken:
 - All members apply the same batches, and have the same digest and the same sessions after each batch.
 - Every ephemeral znode belongs to a live session.
 - A session's writes appear in the history at most once and in the order sent, and only if they were sent.
+- No write appears in the history after a later sync of its session was answered, even on another connection.
 - No write of a session succeeds after its client was told that the session has ended.
 - A session expires only after its client's lease on it has run out.
 """
@@ -111,6 +112,13 @@ class StateChecker:
     def sent(self, session_id: int, op: int, body: bytes) -> None:
         """Record that a client sends a write."""
         self._sent[session_id].append((op, body))
+
+    def count_sent(self, session_id: int) -> int:
+        return len(self._sent[session_id])
+
+    def synced(self, session_id: int, count: int) -> None:
+        """Record the reply to a sync that followed the session's first `count` writes."""
+        self._reached[session_id] = max(self._reached[session_id], count)
 
     def begun(self, member: int, batch: Batch) -> None:
         """Record that a member begins to apply a batch. Its clients may receive events before it finishes."""

@@ -83,9 +83,9 @@ class Audit:
                     )
         if origin is None or _is_routine_failure(op, body, err, reply):
             return
-        if op == Op.NOOP and origin.pipeline and origin.pipeline[0][1] == Op.NOOP:
-            return  # the connection has submitted it, not the client
-        if op == Op.NOOP and body:
+        if op == Op.NOOP and not body:  # it only orders other requests
+            return
+        if op == Op.NOOP:
             op = Op.RAISE_TOKENS
         elif op == Op.ERROR and origin.pipeline:  # the error replaced the client's oldest pending request
             op, body = origin.pipeline[0][1], b""

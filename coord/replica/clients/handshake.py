@@ -200,6 +200,10 @@ class Handshakes:
 
     def _resume(self, connection: Connection, request: ConnectRequest) -> None:
         session_id = request.session_id
+        if self._requests.pending.has_session(session_id):
+            # The client may have abandoned this handshake, too, and moved on. The leader must therefore get
+            # the earlier writes before this member owns the session again.
+            self._requests.flush()
         timeout_ms = self._machine.sessions.timeouts.get(session_id)
         if timeout_ms is None and is_local(session_id):
             self._resume_local(connection, request)

@@ -109,6 +109,7 @@ async def test_the_no_op_of_a_resumed_session_is_not_logged() -> None:
     lines: list[str] = []
     member.replica.set_audit(Audit(lambda line, _failed: lines.append(line), "coord"))
     first.send(Op.CREATE, CreateRequest("/a", b"", OPEN_UNSAFE, 0))
+    reconnect(member, first.connection.session_id)  # this one is closed before its no-op is applied
     second = reconnect(member, first.connection.session_id)
     second.send(Op.CREATE, CreateRequest("/b", b"", OPEN_UNSAFE, 0))
     member.run_iteration()

@@ -8,7 +8,15 @@ from __future__ import annotations
 import pytest
 
 from coord.replica.clients.passwords import password_of
-from coord.replica.members.replica_messages import Forward, Revalidated, Sync, Synced, decode, encode
+from coord.replica.members.replica_messages import (
+    Forward,
+    Revalidated,
+    RevalidateSessions,
+    Sync,
+    Synced,
+    decode,
+    encode,
+)
 from coord.wire.peer_messages import Ack, Append, Commit, Payload, Ping, Pong
 from coord.wire.records import GetDataReply, Op, PathRequest, PathWatchRequest, SetDataRequest
 from tests.unit.replica.member import FakeClient, Member
@@ -137,3 +145,33 @@ def test_a_sync_at_the_leader_waits_for_a_write_from_another_member() -> None:
     voter.receive(links[3], Ack(voter.peer.history.logged))
     answer_pings()
     check_sees_write(client, xids)
+
+
+def test_a_follower_forwards_an_old_write_before_it_reclaims_the_session() -> None:
+    """A member that was stalled reads a write and a handshake together, although their client has long since
+    moved on. The leader refuses the write only if it comes first."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])
+    first = voter.open_client()
+    voter.sent(link)
+    first.send(Op.SET_DATA, WRITE)
+    reconnect(voter, first.connection.session_id)
+    voter.run_iteration()
+    kinds = [type(decode(message.data)) for message in voter.sent(link) if isinstance(message, Payload)]
+    assert kinds.index(Forward) < kinds.index(RevalidateSessions)
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_a_leader_refuses_an_old_write_before_it_reclaims_the_session(has_moved: bool) -> None:
+    voter = Voter()
+    voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])
+    first = voter.open_client()
+    session_id = first.connection.session_id
+    links = voter.lead()
+    if has_moved:
+        voter.receive(links[2], Payload(encode(RevalidateSessions((session_id,)))))
+    first.send(Op.SET_DATA, WRITE)
+    reconnect(voter, session_id)
+    voter.run_iteration()
+    voter.receive(links[3], Ack(voter.peer.history.logged))
+    assert voter.replica.machine.tree.nodes["/"].version == (0 if has_moved else 1)

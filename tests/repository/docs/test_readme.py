@@ -44,7 +44,7 @@ def test_its_commands_are_found() -> None:
 
 
 def test_its_figures_are_the_measured_ones() -> None:
-    section = TEXT.partition("## Performance")[2].partition("\n| [Lock handovers]")[0]
+    section = TEXT.partition("## Performance")[2].partition("\n| [Locks per second]")[0]
     figures = re.findall(r"\d+(?:,\d+)+|\d+\.\d+ s|\d+ MB", section)
     measured = (ROOT / "docs/explanation/performance.md").read_text(encoding="utf-8")
     assert figures
@@ -53,8 +53,11 @@ def test_its_figures_are_the_measured_ones() -> None:
 
 def test_its_lock_figures_are_the_measured_ones() -> None:
     measured = (ROOT / "benchmarks/recipes.md").read_text(encoding="utf-8")
-    ours, theirs = re.findall(r"lock, 200 waiters .* /s +([\d,]+) +([\d,]+) +kazoo", measured)[0]
-    assert f"| {ours} | kazoo: {theirs} |" in TEXT
+    rows = re.findall(
+        r"^(?:one path|new paths|8 contenders) +per second +(\S+) +(\S+)$", measured, re.MULTILINE
+    )
+    assert len(rows) == 3
+    assert re.findall(r"(\S+) \| (\S+) \|\n", TEXT.partition("| [Locks per second]")[2]) == rows
 
 
 def test_the_help_opens_with_its_description() -> None:

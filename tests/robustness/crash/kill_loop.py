@@ -8,19 +8,23 @@ A few writers, each with its own session, pipeline writes to a server process on
 SIGKILL and is restarted, and is sometimes killed again during recovery. After each start, every writer
 resumes its session and compares its subtree with its `model`. The test also checks that:
 
-- the server serves within `SERVING_SECONDS`, however much it has to recover;
+- the server serves within `SERVING_SECONDS`;
 - sessions and their ephemeral znodes survive;
 - zxids increase across restarts and connections.
 
-``snapCount`` varies between starts, so that kills also hit log rolls, snapshots and purges. The seed
-determines the writes and the number of them before each kill, but not the timing. The exit status is 1 on a
-violation. With ``COORD_TEST_ZOOKEEPER=1``, the test runs against Apache ZooKeeper.
+``snapCount`` varies between starts, so that kills also hit log rolls and snapshots. Most runs of the server
+are too short to complete a snapshot. Every tenth one therefore lasts until it has, so that kills also hit
+purges, and later starts recover from a snapshot.
+
+The seed determines the writes and the number of them before each kill, but not the timing. The exit status is
+1 on a violation. With ``COORD_TEST_ZOOKEEPER=1``, the test runs against Apache ZooKeeper.
 """
 
 from __future__ import annotations
 
 import argparse
 import random
+import re
 import statistics
 import sys
 import tempfile
@@ -41,6 +45,7 @@ from tests.support.waiting import wait_until
 SERVING_SECONDS = 2.0
 """The limit for coord on an otherwise idle machine. ZooKeeper's JVM gets longer."""
 SNAP_COUNTS = (50, 300, 2_000, 100_000)
+STARTS_PER_SNAPSHOT = 10
 SESSION_MS = 40_000
 
 
@@ -195,6 +200,7 @@ def in_parallel(functions: Sequence[Callable[[], None]], tally: Tally) -> None:
 class KillLoop:
     def __init__(self, directory: Path, seed: int, writers: int = 4, limit: float = SERVING_SECONDS) -> None:
         self.rng = random.Random(seed)
+        self.directory = directory
         self.server = ServerProcess(directory, {"autopurge.snapRetainCount": "3"}, forked=False)
         self.tally = Tally()
         self.writers = [Writer(number, seed, self.tally) for number in range(writers)]
@@ -219,7 +225,7 @@ class KillLoop:
     def _round(self) -> None:
         """Generate load, kill the server, restart it and check the data."""
         self._raise_violations()
-        before = self.tally.highest_zxid
+        before, old_snapshots = self.tally.highest_zxid, self._snapshots()
         threads = [threading.Thread(target=writer.run) for writer in self.writers]
         for thread in threads:
             thread.start()
@@ -229,6 +235,9 @@ class KillLoop:
             f"{enough} writes are acknowledged",
             interval=0.001,
         )
+        if len(self.starts) % STARTS_PER_SNAPSHOT == 0:
+            wait_until(lambda: self._snapshots() - old_snapshots or self.tally.violations, "a new snapshot")
+            time.sleep(self.rng.uniform(0.0, 0.3))  # the purge follows once the snapshot has been read back
         time.sleep(self.rng.uniform(0.0, 0.02))
         self._kill()
         for thread in threads:
@@ -244,8 +253,14 @@ class KillLoop:
         if self.tally.highest_zxid < before:
             raise Violation(f"zxid {self.tally.highest_zxid:#x} after {before:#x}")
 
+    def _snapshots(self) -> set[Path]:
+        files = self.directory.rglob("snapshot.*")
+        return {file for file in files if re.fullmatch(r"snapshot\.[0-9a-f]+", file.name)}
+
     def _start(self) -> None:
-        self.server.config["snapCount"] = str(self.rng.choice(SNAP_COUNTS))
+        must_snapshot = (len(self.starts) + 1) % STARTS_PER_SNAPSHOT == 0
+        snap_count = self.rng.choice(SNAP_COUNTS[:2] if must_snapshot else SNAP_COUNTS)
+        self.server.config["snapCount"] = str(snap_count)
         self.server.start()
         self.starts.append(self.server.started_in)
         if self.server.started_in > self.limit:

@@ -28,14 +28,11 @@ the connection without a reply.
 
 from __future__ import annotations
 
-import logging
 import struct
 from collections.abc import Set
 
 from coord.errors import ErrorCode, ProtocolError
-from coord.internal.logs import fields
 from coord.limits import (
-    ACL_ENTRIES_PER_COST,
     CHEAP_COST_MAX,
     FEW_READS,
     FRAME_BYTES_MAX,
@@ -63,17 +60,15 @@ from coord.replica.clients.long_reads import (
 from coord.replica.clients.passwords import NO_PASSWORD
 from coord.replica.clients.pipeline import Pipeline
 from coord.replica.clients.request_limits import (
-    check_write_limits,
     has_many_quotas,
     is_at_ephemeral_limit,
     must_inspect_acls,
     requested_data_bytes,
-    without_digest_acls,
     write_cost,
 )
+from coord.replica.clients.write_inspection import inspect_write, log_exceeded_limit
 from coord.replica.interfaces import UNIX_SOCKET_HOST, ConnectionPhase, Transport
 from coord.replica.stats import ConnectionStats, RecentCounts
-from coord.replica.token_floor import entry_for_request
 from coord.state.reads import READS, Refused
 from coord.state.steps import run_to_completion
 from coord.wire.client_names import name_of_address, read_announcement, unwrap_owner_query
@@ -86,7 +81,7 @@ from coord.wire.frames import (
     pack_reply_header,
 )
 from coord.wire.handshake import CLIENT_MARKER, COORD_PROTOCOL_VERSION
-from coord.wire.jute import Reader, pack_buffer, pack_int
+from coord.wire.jute import Reader, pack_buffer
 from coord.wire.log_entry import Identities
 from coord.wire.records import (
     ACK_PROBE_PATH,
@@ -104,8 +99,6 @@ from coord.wire.records import (
     decode_connect_request,
     encode_connect_reply,
 )
-
-log = logging.getLogger("coord.server")
 
 # Looking up a member of an enumeration takes as long as packing a header, so the hot path has constants.
 _NEW = ConnectionPhase.NEW
@@ -138,7 +131,7 @@ class Connection:
     """The opcodes that go through the log for this kind of session."""
     client_name = b""
     """The name that the client has announced, or else its address. It is empty until the first request."""
-    may_have_moved = False
+    _may_have_moved = False
     """Whether the session may have writes in flight that another member has submitted."""
 
     def __init__(
@@ -385,15 +378,14 @@ class Connection:
         """Add a write to the pipeline, and append the request for the leader to `writes`. Return its cost."""
         logged_op, cost = op, 1
         if op != _SET_DATA and self._inspects_writes is None:  # only the size of a setData needs checking
-            self._inspects_writes = (
-                must_inspect_acls(self.context.config, self.identities) or self._is_at_ephemeral_limit
-            )
+            at_limit = is_at_ephemeral_limit(self.context.machine.tree, self.session_id)
+            self._inspects_writes = at_limit or must_inspect_acls(self.context.config, self.identities)
         if len(frame) > self.context.small_write_bytes or self._inspects_writes or op == _RAISE_TOKENS:
-            frame, logged_op, cost = self._inspect_write(op, frame)
+            frame, logged_op, cost = inspect_write(self, op, frame)
         elif op == _MULTI:
             cost = write_cost(op, frame)
             if has_many_quotas(frame):
-                frame, logged_op, cost = self._inspect_write(op, frame)
+                frame, logged_op, cost = inspect_write(self, op, frame)
         size, pipeline = len(frame), self._pipeline
         pipeline.append((xid, op, None, self.context.now_ms, size, self.identities, False))
         pipeline.bytes += size  # `Pipeline.add`, inlined for speed
@@ -407,7 +399,7 @@ class Connection:
         pipeline = self._pipeline
         if op in self.logged_ops:
             # This write is behind a barrier, so it is submitted only after the barrier is answered.
-            frame, _, cost = self._inspect_write(op, frame)
+            frame, _, cost = inspect_write(self, op, frame)
             pipeline.add(xid, op, frame[4:], now, len(frame), self.identities)
             return cost
         if op == _SASL and context.begin_sasl is not None:
@@ -502,7 +494,7 @@ class Connection:
             elif op != _SYNC:
                 self._long_read = LongRead(context, self, op, request[4:])
                 context.scheduler.add_read(self, self._long_read.estimated_cost)
-            elif self.may_have_moved:
+            elif self._may_have_moved:
                 self._wait_for_earlier_writes()
             elif self._syncs_covered:
                 self._syncs_covered -= 1
@@ -517,7 +509,7 @@ class Connection:
     def _wait_for_earlier_writes(self) -> None:
         """Put a no-op at the head of the pipeline. Once it is applied, each write of the session's earlier
         connections has taken effect, or never will."""
-        self.may_have_moved = False
+        self._may_have_moved = False
         self._pipeline.appendleft((0, _NOOP, None, self.context.now_ms, 0, self.identities, False))
         self.kind.submit(self, [(_NOOP, b"")])
 
@@ -557,7 +549,7 @@ class Connection:
         self._long_read = None
         self._pipeline.take()
         if read.exceeded_limit:
-            self._log_exceeded_limit(op, len(request), limit=read.exceeded_limit)
+            log_exceeded_limit(self.name, op, len(request), limit=read.exceeded_limit)
         self.reply(xid, op, self.context.machine.zxid, read.err, read.reply, received_at)
         if self.context.slow_requests.lacks_path:
             self.context.slow_requests.waited(op, request)
@@ -668,47 +660,6 @@ class Connection:
                 return False
         return True
 
-    # -- resource limits -------------------------------------------------------------------------------
-
-    @property
-    def _is_at_ephemeral_limit(self) -> bool:
-        return is_at_ephemeral_limit(self.context.machine.tree, self.session_id)
-
-    def _inspect_write(self, op: int, frame: bytes) -> tuple[bytes, int, int]:
-        """Check a write against the limits. Return the frame to log, its opcode and its cost. A write that
-        exceeds a limit becomes an `Op.ERROR`. The caller must add the frame to the pipeline."""
-        cost = write_cost(op, frame)
-        if op == _RAISE_TOKENS:
-            logged_op, body = entry_for_request(frame[8:], self.identities, self.context.machine)
-            return frame[:4] + pack_int(logged_op) + body, logged_op, cost
-        try:
-            if 0 <= self.context.config.large_request_threshold < len(frame):
-                self._check_large(len(frame))
-            at_limit = self._is_at_ephemeral_limit
-            entries = check_write_limits(op, frame[8:], self.identities, no_ephemerals=at_limit)
-            frame = frame if self.context.config.digest_enabled else without_digest_acls(op, frame)
-        except Refused as refused:
-            self._log_exceeded_limit(op, len(frame), error=refused.code.name)
-            return frame[:4] + pack_int(Op.ERROR) + pack_int(refused.code), Op.ERROR, cost
-        if len(frame) > self.context.small_write_bytes:
-            self._pipeline.large_write_added(len(frame))
-        return frame, op, cost + entries // ACL_ENTRIES_PER_COST
-
-    def _log_exceeded_limit(self, op: int, size: int, **details: str) -> None:
-        extra = fields(client=self.name, opcode=op, bytes=size, **details)
-        log.warning("a request exceeds a resource limit", extra=extra)
-
-    def _check_large(self, size: int) -> None:
-        """Close the connection and raise `Refused` if all pending large writes would exceed their limit."""
-        context, config = self.context, self.context.config
-        others = sum(
-            other.pipeline.write_bytes(config.large_request_threshold) for other in context.connections
-        )
-        if others + size > config.large_request_max_bytes:
-            context.totals.large_requests_rejected += 1
-            self.close(f"with this request of {size} bytes, pending requests exceed largeRequestMaxBytes")
-            raise Refused(ErrorCode.THROTTLED_OP)
-
     # -- the session ----------------------------------------------------------------------------------
 
     def take_connect_request(self) -> ConnectRequest | None:
@@ -721,6 +672,10 @@ class Connection:
             self._protocol_version = COORD_PROTOCOL_VERSION
         self.phase = ConnectionPhase.OPENING
         return request
+
+    def mark_resumed(self) -> None:
+        """Record that the client resumes a replicated session, which another member may have served."""
+        self._may_have_moved = self.context.config.is_ensemble
 
     def set_session_kind(self, kind: SessionKind[Connection]) -> None:
         self.kind, self.logged_ops = kind, kind.logged_ops

@@ -233,7 +233,7 @@ class Handshakes:
             # Unlike in ZooKeeper, a wrong password does not close the session's previous connection, because
             # anyone can learn a session id.
             self._close_previous(session_id)
-            connection.may_have_moved = self._config.is_ensemble
+            connection.mark_resumed()
             # As in ZooKeeper, each connection negotiates the timeout. It never exceeds the timeout in the
             # session's createSession entry, which the next leader will use.
             self._revalidate(connection, session_id, min(timeout_ms, self._clamp(request.timeout_ms)))

@@ -1,0 +1,79 @@
+"""Decides what is logged for a client's write that needs a closer look.
+
+`request_limits` has the checks of a single request. This module adds those that depend on the session and on
+the other connections, and replaces a refused write with an `Op.ERROR`, which keeps the replies in order.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Any, Protocol
+
+from coord.errors import ErrorCode
+from coord.internal.logs import fields
+from coord.limits import ACL_ENTRIES_PER_COST
+from coord.replica.clients.context import ConnectionContext
+from coord.replica.clients.pipeline import Pipeline
+from coord.replica.clients.request_limits import (
+    check_write_limits,
+    is_at_ephemeral_limit,
+    without_digest_acls,
+    write_cost,
+)
+from coord.replica.token_floor import entry_for_request
+from coord.state.refused import Refused
+from coord.wire.jute import pack_int
+from coord.wire.log_entry import Identities
+from coord.wire.records import Op
+
+log = logging.getLogger("coord.server")
+
+
+class WritingClient(Protocol):
+    """The part of a `Connection` that the inspection of a write uses."""
+
+    context: ConnectionContext[Any]
+    name: str
+    session_id: int
+    identities: Identities
+
+    @property
+    def pipeline(self) -> Pipeline: ...
+
+    def close(self, reason: str) -> None: ...
+
+
+def inspect_write(client: WritingClient, op: int, frame: bytes) -> tuple[bytes, int, int]:
+    """Check a write against the limits. Return the frame to log, its opcode and its cost. A write that
+    exceeds a limit becomes an `Op.ERROR`. The caller must add the frame to the pipeline."""
+    context, cost = client.context, write_cost(op, frame)
+    if op == Op.RAISE_TOKENS:
+        logged_op, body = entry_for_request(frame[8:], client.identities, context.machine)
+        return frame[:4] + pack_int(logged_op) + body, logged_op, cost
+    try:
+        if 0 <= context.config.large_request_threshold < len(frame):
+            _check_large(client, len(frame))
+        at_limit = is_at_ephemeral_limit(context.machine.tree, client.session_id)
+        entries = check_write_limits(op, frame[8:], client.identities, no_ephemerals=at_limit)
+        frame = frame if context.config.digest_enabled else without_digest_acls(op, frame)
+    except Refused as refused:
+        log_exceeded_limit(client.name, op, len(frame), error=refused.code.name)
+        return frame[:4] + pack_int(Op.ERROR) + pack_int(refused.code), Op.ERROR, cost
+    if len(frame) > context.small_write_bytes:
+        client.pipeline.large_write_added(len(frame))
+    return frame, op, cost + entries // ACL_ENTRIES_PER_COST
+
+
+def log_exceeded_limit(client_name: str, op: int, size: int, **details: str) -> None:
+    extra = fields(client=client_name, opcode=op, bytes=size, **details)
+    log.warning("a request exceeds a resource limit", extra=extra)
+
+
+def _check_large(client: WritingClient, size: int) -> None:
+    """Close the connection and raise `Refused` if all pending large writes would exceed their limit."""
+    context, config = client.context, client.context.config
+    others = sum(other.pipeline.write_bytes(config.large_request_threshold) for other in context.connections)
+    if others + size > config.large_request_max_bytes:
+        context.totals.large_requests_rejected += 1
+        client.close(f"with this request of {size} bytes, pending requests exceed largeRequestMaxBytes")
+        raise Refused(ErrorCode.THROTTLED_OP)

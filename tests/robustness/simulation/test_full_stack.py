@@ -27,7 +27,7 @@ from tests.robustness.simulation.full_stack.state_checker import StateChecker
 from tests.robustness.simulation.full_stack.watch_checker import WatchChecker
 from tests.robustness.simulation.seeds import outcomes
 
-SEEDS = (2, 3, 16, 38, 50, 76, 110)
+SEEDS = (3, 4, 16, 38, 50, 76, 110)
 """Short runs that together include every kind of fault. `make sim` and `make nightly` run a thousand seeds.
 """
 SESSION = 7

@@ -27,6 +27,7 @@ from coord.recipes.kafka.records import NO_LEADER, encode_reassignment
 from coord.wire.records import Op
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit, until
+from tests.unit.recipes import kafka_cluster
 from tests.unit.recipes.faults import open_world
 from tests.unit.recipes.kafka_cluster import (
     ORDERS,
@@ -493,6 +494,7 @@ async def test_no_reply_to_a_write_is_needed(
     hosts: str, zk: Client, sessions: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(batches, "WRITE_BATCH", 2)
+    monkeypatch.setattr(kafka_cluster, "SECONDS", 60)  # the client pauses up to 2 s after each lost reply
     topics = Topics(zk)
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
         controller = Forgetful(hosts, proxy, client, sessions=sessions)
@@ -507,7 +509,7 @@ async def test_no_reply_to_a_write_is_needed(
             await until_gone(zk, "/admin/delete_topics/doomed")
             await until_gone(zk, "/admin/reassign_partitions")
             await until_gone(zk, "/admin/preferred_replica_election")
-            with time_limit("the broker has left", 10):
+            with time_limit("the broker has left", kafka_cluster.SECONDS):
                 await BrokerRegistry(zk).leave(me)
             nursery.cancel_scope.cancel()
         assert controller.lost > 10

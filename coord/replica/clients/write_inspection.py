@@ -1,4 +1,4 @@
-"""Decides what is logged for a client's write that needs a closer look.
+"""Checks a client's write against the resource limits, and decides what is logged for it.
 
 `request_limits` has the checks of a single request. This module adds those that depend on the session and on
 the other connections, and replaces a refused write with an `Op.ERROR`, which keeps the replies in order.

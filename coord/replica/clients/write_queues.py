@@ -72,17 +72,19 @@ class PendingRequests(Generic[Client]):
 
     def applied(self, number: int) -> Client | None:
         """Remove the request with this number. Return its client, or None if it was not pending here."""
-        entry = self._waiting.pop(number, None)
-        if entry is None:
-            return None
-        request, client = entry
-        if left := self._counts.pop(request[0]) - 1:
-            self._counts[request[0]] = left
-        return client
+        return self._remove(number) if number in self._waiting else None
 
     def drop(self, number: int) -> None:
         """Remove a request that is not in flight and whose client has disconnected."""
-        self.applied(number)
+        self._remove(number)
+
+    def _remove(self, number: int) -> Client:
+        request, client = self._waiting.pop(number)
+        session_id = request[0]
+        self._counts[session_id] -= 1
+        if not self._counts[session_id]:
+            del self._counts[session_id]
+        return client
 
 
 def member_of(number: int) -> int:

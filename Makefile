@@ -7,7 +7,7 @@ BIN := $(VENV)/bin
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo quick test test-slow test-all verify test-console test-java test-docs test-nightly test-zookeeper matrix nightly coverage \
-	test-oldest test-oldest-torch \
+	test-interpreter test-oldest test-oldest-torch \
 	lint format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
 	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
 .DEFAULT_GOAL := help
@@ -99,8 +99,19 @@ test-oldest-torch: $(VENV)/.ready  ## the torchrun backend with the oldest suppo
 	torch=$$($(BIN)/python -m tests.repository.oldest --print torch) && \
 		COORD_TEST_TORCH=$$torch $(BIN)/python -m tests.interop.systems torchrun
 
-matrix:  ## the wheel and `make test-all` on each supported Python, in fresh copies (needs micromamba; ONLY="3.14 debian", BUSY=1)
-	.ci/matrix $(if $(BUSY),--busy) $(ONLY)
+# These tests depend on the garbage collector, frames, signals, fork() or private parts of the standard library.
+INTERPRETER_TESTS := tests/unit/bridge tests/integration/bridge tests/conformance/test_finalizers.py \
+	tests/unit/client/test_guards.py tests/integration/client/test_guards.py \
+	tests/unit/client/test_direct_read.py tests/integration/client/test_direct_read.py \
+	tests/unit/client/test_unclosed_watches.py tests/unit/server/test_garbage_collector.py \
+	tests/integration/cli/test_interrupted.py tests/repository/released/test_interface.py
+
+test-interpreter: $(VENV)/.ready  ## the smoke tests, and the tests that depend on the interpreter's internals
+	$(PYTEST) -m "smoke and not ($(SPECIAL))"
+	COORD_TEST_EXTENT=quick $(PYTEST) -m "not (smoke or $(SPECIAL))" $(INTERPRETER_TESTS)
+
+matrix:  ## the wheel and `make test-all` on each supported Python, in fresh copies (needs micromamba; ONLY="3.14 debian", BUSY=1; QUICK=1 for `make test-interpreter` instead)
+	.ci/matrix $(if $(BUSY),--busy) $(if $(QUICK),--quick) $(ONLY)
 
 nightly: lint  ## all long runs, one at a time; a failure does not stop the others (several hours)
 	$(MAKE) --keep-going test-nightly test-zookeeper sim explore explore-large explore-recipes sim-mutants \
@@ -178,7 +189,7 @@ bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's, on coord and
 	$(BIN)/python -m benchmarks.recipes --zookeeper --only "new paths" --only sessions
 
 test-zookeeper: $(VENV)/.ready  ## run the tests of server behavior against Apache ZooKeeper (needs Java and its jar)
-	COORD_TEST_ZOOKEEPER=1 $(BIN)/python -m pytest -m "not nightly" --timeout 900 -o faulthandler_timeout=960 \
+	COORD_TEST_ZOOKEEPER=1 $(PYTEST) -m "not nightly" --timeout 900 -o faulthandler_timeout=960 \
 		tests/unit/client tests/unit/recipes tests/integration/client tests/integration/recipes \
 		tests/integration/server/test_protocol.py tests/interop
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -184,6 +185,7 @@ async def test_each_member_names_the_clients_of_all_members_until_they_close(loc
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
 @pytest.mark.parametrize("has_master", [False, True], ids=["at the leader", "at an observer master"])
 async def test_an_observer_sends_and_receives_names(has_master):
     roles = {1: "participant", 2: "participant", 3: "participant", 4: "observer"}

@@ -190,6 +190,8 @@ def failure_at(number: int) -> Iterator[list[str]]:
 
     with pytest.MonkeyPatch.context() as patch:
         for name in FILE_OPERATIONS:
+            if name == "fdatasync" and not hasattr(os, name):  # macOS lacks it.
+                continue
             patch.setattr(os, name, failing(name, getattr(os, name)))
         yield failed
 

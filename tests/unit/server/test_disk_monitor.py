@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 from pathlib import Path
 
 import pytest
@@ -21,6 +20,7 @@ from coord.wire.peer_messages import Install
 from coord.zab.configuration import Majority
 from coord.zab.interfaces import Epochs, WriteBatch
 from coord.zab.peer import Peer
+from tests.support.syncs import replace_syncs
 from tests.support.waiting import time_limit
 
 
@@ -68,7 +68,7 @@ async def test_a_large_snapshot_on_a_slow_disk_is_no_hang(tmp_path: Path, caplog
         let_pass(disk.monitor, sync_seconds)
 
     monkeypatch.setattr(files, "SYNC_CHUNK_BYTES", 2)  # each part of this small snapshot gets a sync
-    monkeypatch.setattr(os, "fdatasync", slow_sync, raising=False)
+    replace_syncs(monkeypatch, slow_sync)
     disk.begin(WriteBatch(1, install=install), roll=False)
     disk.finish()
     with time_limit("the snapshot is written"):

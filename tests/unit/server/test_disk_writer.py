@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -32,6 +31,7 @@ from coord.storage.log import Log
 from coord.storage.segments import HEADER_BYTES, RECORD_HEADER_BYTES
 from coord.wire.peer_messages import Proposal
 from coord.zab.interfaces import Epochs, WriteBatch
+from tests.support.syncs import replace_syncs
 from tests.support.waiting import WAIT_SECONDS, time_limit, until, wait_until
 
 
@@ -447,8 +447,7 @@ async def test_a_write_with_several_slow_syncs_is_responsive(tmp_path: Path, log
         responsive.append(disk.is_responsive)
 
     with monkeypatch.context() as patch:
-        for name in ("fsync", "fdatasync"):
-            patch.setattr(os, name, slow_sync, raising=False)
+        replace_syncs(patch, slow_sync)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(disk.run, tickets.append)
             disk.begin(work(1), roll=True)

@@ -8,8 +8,9 @@ x-member: &member
   image: coord
   pull_policy: never
   restart: unless-stopped
-  secrets:
-    - { source: members, target: members, uid: "1000", gid: "1000", mode: 0400 }
+  # Docker Engine 27 and older cannot start this image if the secret has a `uid` or `gid`. The file therefore belongs
+  # to root, and must stay readable by every user inside the container. Ignore the server's warning about that.
+  secrets: [members]
   healthcheck:
     # A member is healthy when it serves clients. `docker compose up --wait` and `depends_on` wait for that.
     test: ["CMD", "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/2181 && printf srvr >&3 && grep -q Mode <&3"]

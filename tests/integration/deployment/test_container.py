@@ -206,7 +206,9 @@ def test_the_compose_file_is_one_ensemble(tmp_path: Path) -> None:
         directories = {"ZOO_CONF_DIR": str(tmp_path / name), "ZOO_DATA_DIR": str(tmp_path / name)}
         environment = {name: str(value) for name, value in service["environment"].items()}
         (secret,) = service["secrets"]
-        (tmp_path / secret["target"]).write_text("the secret of the members")
+        (tmp_path / secret).unlink(missing_ok=True)
+        (tmp_path / secret).write_text("the secret of the members")
+        (tmp_path / secret).chmod(0o444)  # This is Compose's default.
         environment["ZOO_CFG_EXTRA"] = environment["ZOO_CFG_EXTRA"].replace("/run/secrets", str(tmp_path))
         config = load_config(write_configuration({**environment, **directories}, "3f2a9c"))
         assert config.member_secret == b"the secret of the members"
@@ -216,6 +218,12 @@ def test_the_compose_file_is_one_ensemble(tmp_path: Path) -> None:
         assert config.client_port == 2181
         # Otherwise /zookeeper/config sends clients on the host to names that only containers resolve.
         assert {member.client_address for member in config.membership.members.values()} == {None}
+
+
+def test_the_compose_secret_has_the_default_owner_and_mode() -> None:
+    """Docker Engine 27 fails on `uid` and `gid`. Without them, the file belongs to root."""
+    for service in COMPOSE.values():
+        assert service["secrets"] == ["members"]
 
 
 def test_a_pod_has_its_number_from_its_name(directories: dict[str, str]) -> None:

@@ -65,6 +65,28 @@ def test_a_run_replaces_the_old_backups(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("commands_for", [systemd_commands, kubernetes_commands])
+def test_a_run_does_not_enter_lost_and_found(
+    commands_for: Callable[[Path], list[list[str]]], tmp_path: Path
+) -> None:
+    """An ordinary user who entered it would get an error, and root would delete the file."""
+    unreadable = tmp_path / "kept" / "lost+found"
+    unreadable.mkdir(parents=True)
+    old = unreadable / "old.backup"
+    old.touch()
+    os.utime(old, (0, 0))
+    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server:
+        environment = {**os.environ, "PATH": f"{PROGRAMS}:{os.environ['PATH']}", "COORD_SERVER": server.hosts}
+        unreadable.chmod(0)
+        try:
+            for command in commands_for(unreadable.parent):
+                subprocess.run(command, env=environment, timeout=WAIT_SECONDS, check=True)
+        finally:
+            unreadable.chmod(0o700)
+    assert old.exists()
+
+
+@pytest.mark.slow
 @pytest.mark.needs(missing_program("systemd-analyze"))
 def test_systemd_accepts_the_timer() -> None:
     units = [str(CONTRIB / "systemd" / f"coord-backup.{kind}") for kind in ("service", "timer")]

@@ -41,15 +41,49 @@ async def test_real_time():
     assert not isinstance(trio.lowlevel.current_clock(), trio.testing.MockClock)
 """
 
+ZOOKEEPER_TESTS = """
+import pytest, trio, trio.testing
+
+def is_virtual(): return isinstance(trio.lowlevel.current_clock(), trio.testing.MockClock)
+
+@pytest.fixture
+def zookeeper(): pass
+
+async def test_with_the_server(zookeeper):
+    assert not is_virtual()
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_with_the_clock():
+    assert is_virtual()
+
+async def test_with_both(zookeeper, autojump_clock):
+    pytest.fail("the test was not skipped")
+"""
+
+
+def run_pytest(directory, tests, *options, zookeeper=""):
+    (directory / "conftest.py").write_text(CONFTEST)
+    (directory / "test_sample.py").write_text(tests)
+    environment = {
+        **os.environ,
+        "PYTHONPATH": str(ROOT),
+        "COORD_TEST_ZOOKEEPER": zookeeper,
+        "PYTEST_ADDOPTS": "",
+    }
+    command = [sys.executable, "-m", "pytest", "-o", "trio_mode=true", *options]
+    run = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+    assert run.returncode == 0, run.stdout + run.stderr
+    return run.stdout
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [[], ["--numprocesses=1"]], ids=["alone", "xdist"])
 def test_only_unmarked_tests_that_compute_are_reported_and_the_run_passes(options, tmp_path):
-    (tmp_path / "conftest.py").write_text(CONFTEST)
-    (tmp_path / "test_sample.py").write_text(TESTS)
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "COORD_TEST_ZOOKEEPER": "", "PYTEST_ADDOPTS": ""}
-    command = [sys.executable, "-m", "pytest", "-o", "trio_mode=true", *options]
-    run = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
-    assert run.returncode == 0, run.stdout + run.stderr
-    reported = {line.rpartition("::")[2] for line in run.stdout.splitlines() if "s of CPU time" in line}
+    output = run_pytest(tmp_path, TESTS, *options)
+    reported = {line.rpartition("::")[2] for line in output.splitlines() if "s of CPU time" in line}
     assert reported == {"test_computing", "test_with_a_busy_child"}
+
+
+@pytest.mark.slow
+def test_with_apache_zookeeper_only_tests_without_the_server_get_virtual_time(tmp_path):
+    assert "2 passed, 1 skipped" in run_pytest(tmp_path, ZOOKEEPER_TESTS, zookeeper="1")

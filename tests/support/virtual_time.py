@@ -4,6 +4,9 @@ The clock is paused while any task can run, and jumps to the next deadline when 
 therefore takes no real time, and a busy machine causes no timeouts. A polling loop must sleep, or the clock
 never advances. A test that waits for something in real time, such as a thread, opts out with
 ``pytest.mark.trio(run=trio.run)``.
+
+Apache ZooKeeper runs in real time, and so do the tests when ``COORD_TEST_ZOOKEEPER=1`` is set. A test that
+needs virtual time requests the fixture `autojump_clock`. It is skipped if its server would be ZooKeeper.
 """
 
 from __future__ import annotations
@@ -22,11 +25,20 @@ Result = TypeVar("Result")
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Use virtual time, unless the test chooses its own runner or runs against Apache ZooKeeper."""
+    """Choose the clock of an async test that does not choose its own runner."""
     is_async = iscoroutinefunction(getattr(item, "obj", None))
     has_runner = any("run" in marker.kwargs for marker in item.iter_markers("trio"))
-    if is_async and not has_runner and chosen_flavour() is Flavour.COORD:
-        item.add_marker(pytest.mark.trio(run=_run), append=False)
+    if not is_async or has_runner:
+        return
+    if chosen_flavour() is Flavour.ZOOKEEPER:
+        if "autojump_clock" not in item.fixturenames:
+            return
+        if "zookeeper" in item.fixturenames:
+            item.add_marker(
+                pytest.mark.skip(reason="needs virtual time, which Apache ZooKeeper does not have")
+            )
+    # The fixture alone is not enough, because pytest-trio ignores a clock that is named in `usefixtures`.
+    item.add_marker(pytest.mark.trio(run=_run), append=False)
 
 
 def _run(

@@ -189,7 +189,8 @@ async def _kill_both_leaders(trial: Trial, kafka: KafkaCluster, zk: Client, shop
     await shop.sells(MESSAGES)
     await trio.sleep(SESSION_SECONDS)  # if a broker had lost its session, it would show now
     after = (await topics.view()).states
-    assert {which: state.leader_epoch for which, state in after.items()} == {
+    # A slow consumer may create `__consumer_offsets` only after the first view.
+    assert {which: after[which].leader_epoch for which in states} == {
         which: state.leader_epoch for which, state in states.items()
     }, f"a partition has changed its leader: {states} -> {after}"
     trial.proven(

@@ -12,6 +12,7 @@ import trio
 import coord
 from coord import Client, EventType, SessionState
 from tests.support.proxy import open_proxy
+from tests.support.servers import Flavour
 from tests.support.waiting import until
 from tests.unit.client.conftest import LiveServer
 
@@ -166,10 +167,11 @@ async def test_the_timeout_is_what_the_server_grants(server: LiveServer) -> None
 
 
 async def test_a_short_session_is_kept_alive_by_pings(server: LiveServer) -> None:
-    async with coord.connect(server.connect_string, timeout=0.4) as zk:
+    timeout = 0.4 if server.flavour is Flavour.COORD else 2.0  # in real time, a busy machine delays pings
+    async with coord.connect(server.connect_string, timeout=timeout) as zk:
         with zk.session.guard() as guard:
             began = trio.current_time()
-            await until(lambda: zk.session.valid_until >= began + 1.2)  # three timeouts
+            await until(lambda: zk.session.valid_until >= began + 3 * timeout)
         assert (guard.lost, zk.session.generation) == (False, 1)
 
 

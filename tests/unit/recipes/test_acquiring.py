@@ -218,6 +218,7 @@ async def test_a_downgraded_writer_counts_as_a_reader(zk: Client) -> None:
 
 @every_recipe
 @pytest.mark.parametrize("tick_time", [10.0])
+@pytest.mark.usefixtures("autojump_clock")
 async def test_each_long_wait_names_the_holder_once(
     zk: Client, recipe: Any, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -162,7 +162,7 @@ async def test_a_crashed_broker_can_restart_with_its_endpoint(hosts: str, zk: Cl
         data = encode_broker(info, timestamp_ms=0)
         await crashed.create("/brokers/ids/1", data, ephemeral=True, make_parents=True)
         nursery.start_soon(restart)
-        await until(lambda: zk._connector.watches.kinds("/brokers/ids/1"))
+        await until(lambda: zk._connector.watches.kinds(f"{zk.chroot}/brokers/ids/1"))
         await end_session(hosts, crashed)
 
 

@@ -89,7 +89,7 @@ async def test_registrations_that_kafka_would_refuse_have_no_effect(zk: Client) 
         await BrokerRegistry(zk).run_controller(None, Controller(zk).run)
     with pytest.raises(TypeError, match="an `async def` function"):
         await BrokerRegistry(zk).run_controller(1, Controller(zk))
-    assert await zk.children("/") == ["zookeeper"]
+    assert set(await zk.children("/")) <= {"zookeeper"}
     listeners = [("internal", "fe80::1%eth0", 65535), ("SSL", "db_1.example-a", 1), ("B", "db1", 1, "SSL")]
     valid = BrokerInfo(0, iter(listeners), "a", {"f": (0, 1)}, 9999)
     async with BrokerRegistry(zk).register(valid):

@@ -555,6 +555,7 @@ async def test_the_longest_time_of_holding(hosts: str, zk: Client, hangs: bool) 
 
 @pytest.mark.parametrize("recipe", [Lock, partial(Semaphore, limit=1)], ids=["lock", "semaphore"])
 @pytest.mark.parametrize("tick_time", [10.0])
+@pytest.mark.usefixtures("autojump_clock")
 async def test_an_endless_wait_names_the_holder(
     zk: Client, recipe: Any, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -482,6 +482,7 @@ class Work:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("autojump_clock")
 async def test_the_cost_of_a_change_and_of_idle_time_does_not_grow_with_the_partitions(zk):
     async def cost(leader, epoch):
         work = Work()

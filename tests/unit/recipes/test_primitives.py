@@ -8,7 +8,7 @@ from recipes import ContenderQueue, EphemeralNode, Grant
 from tests.support.waiting import until
 
 
-async def test_updated_data_is_restored_after_a_deletion(autojump_clock, zk):
+async def test_updated_data_is_restored_after_a_deletion(zk):
     async with EphemeralNode(zk, "/a/node", b"old").keep() as node:
         await node.update(b"new")
         await zk.delete(node.path)
@@ -17,7 +17,7 @@ async def test_updated_data_is_restored_after_a_deletion(autojump_clock, zk):
     assert (await zk.exists(node.path), node.present.value) == (None, False)
 
 
-async def test_a_path_with_another_owner_raises_node_exists_and_stays(autojump_clock, zk):
+async def test_a_path_with_another_owner_raises_node_exists_and_stays(zk):
     await zk.create("/persistent")
     async with EphemeralNode(zk, "/kept").keep():
         for path in ("/persistent", "/kept"):
@@ -27,7 +27,7 @@ async def test_a_path_with_another_owner_raises_node_exists_and_stays(autojump_c
             assert await zk.exists(path)
 
 
-async def test_a_node_is_usable_only_inside_its_one_block(autojump_clock, zk):
+async def test_a_node_is_usable_only_inside_its_one_block(zk):
     node = EphemeralNode(zk, "/node")
     with pytest.raises(RuntimeError, match="inside the block"):
         await node.update(b"early")
@@ -41,7 +41,7 @@ async def test_a_node_is_usable_only_inside_its_one_block(autojump_clock, zk):
             pytest.fail("the block was entered")
 
 
-async def test_only_shared_contenders_are_at_the_front_together(autojump_clock, zk):
+async def test_only_shared_contenders_are_at_the_front_together(zk):
     def acquire(**options):
         return ContenderQueue(zk, "/queue").acquire(wait=False, **options)
 

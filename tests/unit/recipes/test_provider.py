@@ -169,7 +169,7 @@ async def test_it_works_until_its_last_block_ends(autojump_clock, zk):
     assert await cancel_everywhere(attempt, is_closed) > 3
 
 
-async def test_a_refused_read_ends_the_block(autojump_clock, zk):
+async def test_a_refused_read_ends_the_block(zk):
     await register(zk, "a")
 
     async def lose_access():

@@ -135,6 +135,7 @@ async def test_a_topic_that_survives_an_interrupted_deletion_has_a_new_id(hosts,
 
 
 @pytest.mark.parametrize("change", ["omitted", "damaged", "missing"])
+@pytest.mark.usefixtures("autojump_clock")
 async def test_without_a_removal_the_replica_is_kept_and_reported(zk, caplog, change):
     stored = []
     async with controlled(zk) as topics, broker(zk, 2), cleaning(zk, stored) as removals:

@@ -124,10 +124,11 @@ class _BrokerNode(EphemeralNode):
         self._identity = identity
 
     async def _create_znode(self) -> Stat | None:
-        session_id = self._zk.session.id
+        session = self._zk.session
+        generation = session.generation  # an empty server can issue the same session id again
         await self._identity.join()
         await self._wait_for_endpoints()
-        if self._zk.session.id != session_id:
+        if session.generation != generation or session.id == 0:
             return None  # the new session may be with another cluster
         with suppress(NoAuth):  # a registration needs only the permission to create
             return await self._register(increment_parent=True)

@@ -10,10 +10,11 @@ import trio
 
 import coord
 from coord import READ_ACL
+from coord.recipes.kafka.records import encode_broker
 from coord.testing import embedded_server
 from recipes import BrokerRegistry, Topics, WrongCluster
 from tests.support.waiting import time_limit, until
-from tests.unit.recipes.kafka_cluster import broker, controlled, until_led, written
+from tests.unit.recipes.kafka_cluster import broker, controlled, info, until_led, written
 
 
 @asynccontextmanager
@@ -115,6 +116,40 @@ async def test_a_stored_id_ends_the_registration_on_an_empty_server():
         await BrokerRegistry(zk).set_cluster_id("ours")
         with pytest.raises(WrongCluster):
             await register_and_lose_data()
+        assert await zk.exists("/brokers") is None
+
+
+class ExpiryBeforeStep(trio.abc.Instrument):
+    """Lets a disconnected client give up its session after `task` has woken, but before it runs."""
+
+    def __init__(self, zk, task):
+        self.connector = zk._connector
+        self.task = task
+
+    def before_task_step(self, task):
+        if task is self.task:
+            self.task = None
+            self.connector._core.accept_data_loss()
+            self.connector.dispatch()
+
+
+@pytest.mark.parametrize("expiry", ["during a request", "between two requests"])
+async def test_a_broker_that_waits_for_its_endpoint_does_not_join_an_empty_server(expiry, autojump_clock):
+    async def register():
+        with pytest.raises(WrongCluster):
+            async with broker(zk, 1, cluster_id="ours", takeover_seconds=3):
+                pass
+
+    async with client_of_server_that_loses_its_data() as (zk, lose_data):
+        await BrokerRegistry(zk).set_cluster_id("ours")
+        same_endpoint = encode_broker(info(1), timestamp_ms=0)
+        other = await zk.create("/brokers/ids/2", same_endpoint, ephemeral=True, make_parents=True)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(register)
+            await until(lambda: zk._connector.watches.kinds(other))
+            await lose_data()
+            if expiry == "between two requests":  # no error then tells the broker of the new session
+                trio.lowlevel.add_instrument(ExpiryBeforeStep(zk, *nursery.child_tasks))
         assert await zk.exists("/brokers") is None
 
 

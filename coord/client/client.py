@@ -409,15 +409,15 @@ async def resume_and_close(
         return await connector.close_session()
 
 
-def _set_end_with_process(connector: Connector, value: bool | str, *settings: Any) -> None:
-    """Apply the option `end_with_process`. `settings` are the arguments of `Registration`."""
-    connector.process_file.enabled = bool(value)
-    if value == "always":
-        from coord.client.cleanup.registration import Registration  # imported lazily: few clients need it
-
-        connector.cleanup = Registration(*settings)
-    elif value and isinstance(value, str):
-        logger.warning('end_with_process must be True, False or "always", got %r: using True', value)
+def _needs_cleanup_process(end_with_process: bool | str) -> bool:
+    """Return whether `end_with_process` is "always". Any other text counts as True, with a warning."""
+    if end_with_process == "always":
+        return True
+    if end_with_process and isinstance(end_with_process, str):
+        logger.warning(
+            'end_with_process must be True, False or "always", got %r: using True', end_with_process
+        )
+    return False
 
 
 def _choose_start_timeout(start_timeout: float | None, patience: float | None) -> float:
@@ -442,27 +442,34 @@ def connect(
     tls: bool | TlsSettings | ssl.SSLContext | None = None,
     observer: Observer | None = None,
     end_with_process: bool | Literal["always"] = True,
-    patience: Duration | None = None,  # the former name of `start_timeout`
+    patience: Duration | None = None,
 ) -> Client:
-    """Return a client for `hosts`: ``"host:port,host:port/chroot"``, or a list. The default port is 2181.
-    ``"local:"``, ``"local:./directory"`` and a `Path` name local servers that start and stop automatically.
-    On Linux, a ``local:`` session ends with this process unless its handle was read, and so does any session
-    with ``end_with_process="always"``. Pass False to keep the timeout, if subprocesses work under your locks.
+    """Return a client for `hosts`.
 
-    `timeout` is the session timeout in seconds; the server may grant another one (`zk.session.timeout`).
-    `connect_timeout` limits each connection attempt; the default is `timeout` / 6, and at least one second.
-    `auth` has (scheme, credentials) pairs, and `sasl` a user and password for SASL (DIGEST-MD5). `session` is
-    the `handle` of a session to resume. `observer` is notified of requests, connections and recipes. `tls`
-    encrypts the connections: True trusts the system's certificate authorities, and `TlsSettings` can name
-    others.
+    Entering the client (``async with connect(…) as zk:``) waits for the first session. While no server can be
+    reached, the logger ``coord.client`` warns with the reasons. Leaving the client closes the session, which
+    deletes its ephemeral znodes, and takes at most a second.
 
-    `default_acl` is the ACL of every znode that the client or a recipe creates without an explicit ACL. With
-    `read_only`, the client also accepts a server without a quorum, in the state CONNECTED_READ_ONLY.
-
-    Entering the client (``async with connect(…) as zk:``) waits for the first session, for at most
-    `start_timeout` seconds; by default there is no limit. While no server can be reached, the logger
-    ``coord.client`` warns with the reasons. Leaving the client closes the session, which deletes its
-    ephemeral znodes, and takes at most a second.
+    :param hosts: ``"host:port,host:port/chroot"``, or a list. The default port is 2181. ``"local:"``,
+        ``"local:./directory"`` and a `Path` name local servers that start and stop automatically.
+    :param timeout: The session timeout in seconds. The server may grant another one (`zk.session.timeout`).
+    :param connect_timeout: The limit for each connection attempt. The default is a sixth of `timeout`, and at
+        least one second.
+    :param start_timeout: The longest wait for the first session. By default, there is no limit.
+    :param read_only: Whether the client also accepts a server without a quorum. Its state is then
+        CONNECTED_READ_ONLY.
+    :param auth: Pairs of a scheme and its credentials, such as ``("digest", "user:password")``.
+    :param sasl: A user and a password for SASL (DIGEST-MD5).
+    :param default_acl: The ACL of every znode that the client or a recipe creates without an explicit ACL.
+    :param session: The `handle` of a session to resume.
+    :param tls: How the connections are encrypted. True trusts the system's certificate authorities, and
+        `TlsSettings` can name others.
+    :param observer: An object that is notified of requests, connections and recipes.
+    :param end_with_process: On Linux, a ``local:`` session ends as soon as this process exits, unless its
+        handle has been read. With ``"always"``, that holds on any server: a cleanup process closes the
+        session, even after a crash. Pass False to keep the timeout, if subprocesses work under this client's
+        locks.
+    :param patience: The former name of `start_timeout`.
 
     Raises `BadArguments` if `hosts` is invalid, and `ConfigError` if a file for `tls` is unusable. Entering
     raises `AuthFailed`, `LocalServerFailed` or `trio.TooSlowError`.
@@ -475,6 +482,10 @@ def connect(
     core, calls = _create_session(auth, sasl, timeout, read_only=read_only, handle=session)
     seconds = seconds_of(connect_timeout) or max(1.0, timeout / 6)
     connector = _create_connector(core, addresses, seconds, _stream_opener(tls), observer)
-    _set_end_with_process(connector, end_with_process, core.password, addresses, seconds, auth, sasl, tls)
+    connector.process_file.enabled = bool(end_with_process)
+    if _needs_cleanup_process(end_with_process):
+        from coord.client.cleanup.registration import Registration  # imported lazily: few clients need it
+
+        connector.cleanup = Registration(core.password, addresses, seconds, auth, sasl, tls)
     default_acl = checked_default_acl(default_acl)
     return Client(connector, core, Chroot(chroot), calls, start_timeout, hosts, default_acl)

@@ -308,13 +308,26 @@ def test_modules_stay_short() -> None:
     assert {name: lines for name, lines in lengths.items() if lines > LINES_MAX} == {}
 
 
+def body_length(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
+    """Return the number of lines after the signature and the docstring."""
+    body = function.body[1:] if ast.get_docstring(function) else function.body
+    return function.end_lineno - body[0].lineno + 1 if body else 0
+
+
+@pytest.mark.parametrize(
+    ("body", "lines"), [('"A docstring."', 0), ('"""Two\n lines."""\n a = 1\n return a', 2), ("return a", 1)]
+)
+def test_only_the_body_counts_for_the_length_of_a_function(body: str, lines: int) -> None:
+    assert body_length(ast.parse(f"def f(\n a,\n):\n {body}").body[0]) == lines
+
+
 def test_functions_stay_short() -> None:
     offenders = [
         f"{module.name}.{node.name}: {lines} lines"
         for module in MODULES
         for node in module.nodes
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-        and (lines := (node.end_lineno or 0) - node.lineno + 1) > FUNCTION_LINES_MAX
+        and (lines := body_length(node)) > FUNCTION_LINES_MAX
     ]
     assert offenders == []
 

@@ -109,9 +109,10 @@ def recover(
     Without a dataDir, the member continues from `memory`. `loaded` is the newest snapshot's state, if it is
     already in memory. Raises `DirectoryInUse`, `WrongDisk`, `StorageDamaged` or `StorageFailed`.
     """
-    if config.data_dir is None or config.log_dir is None:
+    if config.data_dir is None:
         yield _recover_in_memory(config, memory or MemoryDisk(MemoryLog(), keep=config.is_ensemble))
         return
+    assert config.log_dir is not None
     coord_dir, coord_log_dir = directories = config.data_dir / COORD_DIR, config.log_dir / COORD_DIR
     directory = coord_dir / SNAPSHOT_DIR
     require_log_volume(config)

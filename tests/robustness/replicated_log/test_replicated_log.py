@@ -16,6 +16,7 @@ import pytest
 from tests.robustness.replicated_log.model import Program
 from tests.robustness.replicated_log.planted_bugs import BUGS, CLEANUP_BUGS, program_with
 from tests.support.extent import extent, nightly_only
+from tests.support.seed_search import run_until_seen
 
 ROOT = Path(__file__).parents[3]
 FAULTS = ("kills", "quick restarts", "pauses", "controller changes", "reassignments", "outdated views")
@@ -29,14 +30,22 @@ def run_model(*arguments):
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
+def counts_of(*arguments):
+    """Run seeds that must pass, and return how often each event occurred."""
+    run = run_model(*arguments)
+    assert run.returncode == 0, run.stdout + run.stderr
+    return {what: int(count) for count, what in re.findall(r"(\d+) ([a-z ]+)", run.stdout)}
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 3 * extent(5), 3))
 def test_no_acknowledged_message_is_lost(first):
-    run = run_model(f"--first={first}", "--seeds=3")
-    assert run.returncode == 0, run.stdout + run.stderr
-    counts = {what: int(count) for count, what in re.findall(r"(\d+) ([a-z ]+)", run.stdout)}
-    assert counts["checked messages"] > counts.get("excused messages", 0)
-    assert first > 0 or counts.keys() >= set(FAULTS)
+    def run_batch(number):
+        counts = counts_of(f"--first={first + 3 * number}", "--seeds=3")
+        assert counts["checked messages"] > counts.get("excused messages", 0)
+        return counts
+
+    run_until_seen(FAULTS, run_batch, at_most=10)
 
 
 @pytest.mark.slow
@@ -50,10 +59,10 @@ def test_a_planted_bug_loses_a_message(bug):
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 2 * extent(2), 2))
 def test_faults_in_the_metadata_discard_the_right_replicas(first):
-    run = run_model("--metadata", f"--first={first}", "--seeds=2")
-    assert run.returncode == 0, run.stdout + run.stderr
-    counts = {what: int(count) for count, what in re.findall(r"(\d+) ([a-z ]+)", run.stdout)}
-    assert counts.keys() >= {"checked messages", "discarded replicas", *METADATA_FAULTS}
+    def run_batch(number):
+        return counts_of("--metadata", f"--first={first + 2 * number}", "--seeds=2")
+
+    run_until_seen(["checked messages", "discarded replicas", *METADATA_FAULTS], run_batch, at_most=10)
 
 
 @pytest.mark.slow

@@ -52,6 +52,13 @@ def run_seed(part: str, seed: int) -> Outcome:
     return Outcome(part, seed, cluster.now, cluster.totals(), cluster.messages, cluster.injected, failure)
 
 
+def checked_events(part: str, seed: int) -> set[str]:
+    """Run a seed that must pass, and return the kinds of events and messages that occurred."""
+    outcome = run_seed(part, seed)
+    assert outcome.failure is None, f"{outcome.failure}; replay: {outcome.replay}"
+    return {kind for kind, count in outcome.counts.items() if count} | outcome.messages.keys()
+
+
 def outcomes(part: str, seeds: Iterable[int], processes: int | None = None) -> Iterator[Outcome]:
     """Run the seeds, and yield their outcomes in order."""
     seeds = list(seeds)

@@ -25,25 +25,18 @@ from tests.robustness.simulation.full_stack.client import Client
 from tests.robustness.simulation.full_stack.ensemble import Ensemble
 from tests.robustness.simulation.full_stack.state_checker import StateChecker
 from tests.robustness.simulation.full_stack.watch_checker import WatchChecker
-from tests.robustness.simulation.seeds import outcomes
+from tests.robustness.simulation.seeds import checked_events
+from tests.support.seed_search import run_until_seen
 
-SEEDS = (3, 4, 16, 38, 50, 76, 110)
-"""Short runs that together include every kind of fault. `make sim` and `make nightly` run a thousand seeds.
-"""
 SESSION = 7
 
 
 @pytest.mark.slow
 def test_no_seed_fails() -> None:
-    done: set[str] = set()
-    for outcome in outcomes("members", SEEDS, processes=1):
-        assert outcome.failure is None, f"{outcome.failure}; replay: {outcome.replay}"
-        done |= outcome.counts.keys() | outcome.messages.keys()
-    assert {"sessions expired", "sessions resumed", "sessions closed", "linearizable reads", "events"} <= done
-    assert "local writes" in done
-    assert {"Truncate", "Install", "Payload", "EarlyCommit", "RelayedPayload"} <= done, (
-        "the runs are too calm"
-    )
+    sessions = {"sessions expired", "sessions resumed", "sessions closed"}
+    requests = {"linearizable reads", "events", "local writes"}
+    messages = {"Truncate", "Install", "Payload", "EarlyCommit", "RelayedPayload"}
+    run_until_seen(sessions | requests | messages, lambda seed: checked_events("members", seed), at_least=7)
 
 
 @pytest.mark.slow

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from itertools import count
 from random import Random
 
@@ -16,7 +15,8 @@ from tests.robustness.simulation.consensus_checker import Violation
 from tests.robustness.simulation.disk import Disk, decode, encode
 from tests.robustness.simulation.mutant_list import ROOT, Mutant, problems
 from tests.robustness.simulation.mutants import Result, verdict
-from tests.robustness.simulation.seeds import outcomes, run_seed
+from tests.robustness.simulation.seeds import checked_events, run_seed
+from tests.support.seed_search import run_until_seen
 
 SEEDS = 10
 """`make sim` and `make nightly` run a thousand seeds."""
@@ -24,21 +24,14 @@ SEEDS = 10
 
 @pytest.mark.slow
 def test_no_seed_fails() -> None:
-    kinds: set[str] = set()
-    for outcome in outcomes("peers", range(SEEDS), processes=1):
-        assert outcome.failure is None, f"{outcome.failure}; replay: {outcome.replay}"
-        kinds |= outcome.messages.keys()
-    assert {"Truncate", "Install", "AckNewLeader", "Commit"} <= kinds, "the runs are too calm"
+    messages = {"Truncate", "Install", "AckNewLeader", "Commit"}
+    run_until_seen(messages, lambda seed: checked_events("peers", seed), at_least=SEEDS)
 
 
 @pytest.mark.slow
 def test_no_seed_fails_with_stale_disks() -> None:
-    counts: Counter[str] = Counter()
-    for outcome in outcomes("stale", range(4), processes=1):
-        assert outcome.failure is None, f"{outcome.failure}; replay: {outcome.replay}"
-        counts += outcome.counts
-    assert counts["rollbacks with a refusal"]
-    assert counts["members that gave up their vote"]
+    events = {"rollbacks with a refusal", "members that gave up their vote"}
+    run_until_seen(events, lambda seed: checked_events("stale", seed), at_least=4)
 
 
 @pytest.mark.slow

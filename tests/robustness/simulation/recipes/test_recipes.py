@@ -15,6 +15,7 @@ from tests.robustness.simulation.mutant_list import ROOT, mutants
 from tests.robustness.simulation.mutants import verdict
 from tests.robustness.simulation.recipes.scenarios import SCENARIOS
 from tests.support.extent import extent, nightly_only
+from tests.support.seed_search import run_until_seen
 
 pytestmark = pytest.mark.slow
 
@@ -31,12 +32,16 @@ def simulate(*arguments):
 
 def test_every_recipe_keeps_its_guarantee():
     seeds = extent(10) * len(SCENARIOS)
-    report = simulate("--processes=1", f"--seeds={seeds}")
-    assert f"recipes: {seeds} seeds, 0 failed" in report
+
+    def run_batch(number):
+        report = simulate("--processes=1", f"--first={number * seeds}", f"--seeds={seeds}")
+        assert f"recipes: {seeds} seeds, 0 failed" in report
+        return [event for event in events if re.search(rf"\d {event}\b", report)]
+
     faults = ["lag", "move after an event", "move after a reply", "move after a request", "isolated leader"]
     results = ["exclusive grants", "shared grants", "permits", "transactions", "resumed sessions"]
-    for counter in [*faults, *results, "barrier passages", "double barrier passages", "leader writes"]:
-        assert re.search(rf"\d {counter}\b", report), report
+    events = [*faults, *results, "barrier passages", "double barrier passages", "leader writes"]
+    run_until_seen(events, run_batch, at_most=10)
 
 
 def test_a_seed_repeats_exactly():

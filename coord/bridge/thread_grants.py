@@ -163,7 +163,9 @@ class ReleasableRecipe(Proxy):
     def _set_real(self, portal: Portal, real: Any) -> None:
         super()._set_real(portal, real)
         self._held = {}
-        self._reference = ref(self)
+        # Python 3.15 clears a reference without a callback only after the finalizers have run. The callback
+        # is a C function, because the collector would drop a Ctrl-C that is raised in a Python function.
+        self._reference = ref(self, id)
 
     def _acquire(
         self, open_manager: Callable[[], ContextManager[Any]], on_lost: OnLost | None, frame: FrameKey

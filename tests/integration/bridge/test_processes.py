@@ -28,6 +28,9 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
 
+ALLOW_FORKS = "ignore:This process (pid=:DeprecationWarning"
+"""Python warns of a fork in a process with threads, which some of these programs do on purpose."""
+
 BEGIN = """
 import atexit, os, sys, threading, time
 after_coord = []  # these exit handlers are registered before coord's, and so run later
@@ -75,7 +78,7 @@ class Script:
 
     def __init__(self, text: str, hosts: str) -> None:
         self._process = subprocess.Popen(
-            [sys.executable, "-W", "error", "-c", BEGIN + text, hosts],
+            [sys.executable, "-W", "error", "-W", ALLOW_FORKS, "-c", BEGIN + text, hosts],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,

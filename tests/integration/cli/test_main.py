@@ -283,13 +283,18 @@ def test_a_slow_reader_keeps_the_session_and_may_close_the_pipe(
     (tmp_path / "long").write_text("x" * 120_000)
     ok(f"create -f {tmp_path}/long /long")
     command = [sys.executable, "-m", "coord", "--server", server, "get", "/long"]
+    earlier = session_ids(server)  # other tests share the server
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as paged:
         assert paged.stdout is not None
         assert paged.stderr is not None
         os.read(paged.stdout.fileno(), 1)  # it prints, more than the pipe takes
-        assert four_letter_word(server, b"dump").count("sessionId:") == 1  # our own connection's
+        assert session_ids(server) <= earlier  # the command has disconnected before it prints
         paged.stdout.close()
         assert (paged.wait(WAIT_SECONDS), paged.stderr.read()) == (0, b"")
+
+
+def session_ids(server: str) -> set[str]:
+    return set(re.findall(r"sessionId: (\w+)", four_letter_word(server, b"dump")))
 
 
 def four_letter_word(server: str, word: bytes) -> str:

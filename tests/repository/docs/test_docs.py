@@ -235,7 +235,9 @@ def logged() -> Iterator[str]:
     A message with a variable level counts as a warning.
     """
     call = re.compile(
-        r'\b_?log(?:ger)?\.(?!debug|info)\w+\(\s*(?:level, )?"(?:%\w|[ :])*([^"%,:;(]+)', re.IGNORECASE
+        r"\b(?:_?log(?:ger)?\.(?!debug|info)\w+\(|warn\(\s*log(?:ger)?,)"
+        r'\s*(?:level, )?"(?:%\w|[ :])*([^"%,:;(]+)',
+        re.IGNORECASE,
     )
     for package in ("coord", "recipes"):
         for module in (ROOT / package).rglob("*.py"):

@@ -20,7 +20,9 @@ from tests.repository.released.server_interface import PORTS_NEEDED
 from tests.support.servers import free_ports
 
 SITECUSTOMIZE = """\
-import os, sys
+import os, socket, sys
+
+socket.gethostname = lambda: "localhost"  # the samples must not name the recording machine
 
 def log_import(event, arguments):
     file = getattr(arguments[0], "co_filename", "") if event == "exec" else ""

@@ -3,6 +3,7 @@
 =============  =================================================================================
 ``local/``     a ``local:`` directory with the records of the recipes, Celery and APScheduler
 ``joined/``    the data directory of member 2, which joined an ensemble that member 1 then left
+``archived/``  the data and the archive of a ``member`` and a ``standalone`` server, at feature level 8
 ``backup``     the output of ``coord backup`` for that ensemble
 ``export.*``   the output of ``coord export``, in both formats
 ``znodes``     the data of all znodes in ``local/``, as the release read them
@@ -29,17 +30,21 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
+import trio
 from apscheduler.events import EVENT_JOB_EXECUTED, EVENT_JOB_SUBMITTED
 from apscheduler.schedulers.background import BackgroundScheduler
 from celery import Celery
 
+import coord
 from coord import blocking
 from coord.contrib.apscheduler import OnceExecutor
 from coord.contrib.celery import Scheduler
-from coord.recipes import CURATOR, KAZOO
+from coord.recipes import CURATOR, KAZOO, BrokerRegistry
 from tests.repository.released.server_interface import HOST, four_letter_word, running, serving
 from tests.support.archives import pack
 from tests.support.waiting import WAIT_SECONDS, wait_until
+from tests.unit.recipes.kafka_cluster import ORDERS, broker, controlled, until_view
+from tests.unit.recipes.test_replica_removals import cleaning, create_orders, move
 
 FIFTY_YEARS = timedelta(days=50 * 365)
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
@@ -47,7 +52,9 @@ PAST = datetime(2020, 1, 1, tzinfo=UTC)
 RECORDED_PORTS = range(9781, 9787)
 """The peer, election and client ports of the two joining members. No other test uses them."""
 
-NOT_IN_SAMPLES = ("newest", "server.log")
+ARCHIVING_SERVERS = ("member", "standalone")
+
+NOT_IN_SAMPLES = ("newest", "server.log", "data.cfg", "data.secret")
 """These files describe the recording machine. A program would run the interpreter that `newest` names."""
 
 
@@ -156,6 +163,20 @@ def take_permits(zk: blocking.Client) -> None:
         limiter.acquire(1)
 
 
+async def remove_replicas(hosts: str) -> None:
+    """While broker 1 is down, move its replica of "orders" away, and delete the topic "audit"."""
+    async with coord.connect(hosts) as zk:
+        await BrokerRegistry(zk).set_cluster_id("sample-cluster")
+        async with controlled(zk) as topics, broker(zk, 2):
+            async with cleaning(zk):
+                await topics.create("audit", {0: [2, 1]})
+                await create_orders(topics)
+            await until_view(topics, lambda view: view.states[ORDERS].isr == (2,))
+            await move(topics, [2])
+            await topics.delete("audit")
+            await topics.wait_for_deletion("audit", timeout=WAIT_SECONDS)
+
+
 def run_beat(hosts: str, names: Sequence[str]) -> dict[str, object]:
     """Run Celery's beat until no entry is due, and return the tasks that it sent and the run counts.
     Without its record, an entry is due at once."""
@@ -230,14 +251,16 @@ def _can_lock(file: IO[str]) -> bool:
 
 
 @contextmanager
-def joining(data: Path, ports: Sequence[int], election_ports: Sequence[int]) -> Iterator[Path]:
+def joining(
+    data: Path, ports: Sequence[int], election_ports: Sequence[int], settings: str = ""
+) -> Iterator[Path]:
     """Run ``coord serve --join`` on its peer, election and client port, and yield its zoo.cfg."""
     config, secret = data.with_suffix(".cfg"), data.with_suffix(".secret")
     secret.touch(0o600)
     secret.write_text("the secret of the sample ensemble")
     config.write_text(
         f"tickTime=2000\ndataDir={data}\nclientPortAddress={HOST}\nclientPort={ports[2]}\n"
-        "admin.enableServer=false\n4lw.commands.whitelist=*\n"
+        f"admin.enableServer=false\n4lw.commands.whitelist=*\n{settings}"
     )
     others = ",".join(f"{HOST}:{port}" for port in election_ports)
     address = f"{HOST}:{ports[0]}:{ports[1]};{HOST}:{ports[2]}"
@@ -284,6 +307,34 @@ def _write_joined_member(samples: Path, scratch: Path) -> None:
                 )
 
 
+def _write_archive(directory: Path) -> None:
+    """Let the server delete an unused container, which needs feature level 8, and archive that entry."""
+    directory.mkdir(parents=True)
+    data = directory / "data"
+    ports = RECORDED_PORTS[:3]
+    settings = (
+        f"archiveDir={directory / 'archive'}\nsnapCount=20\n"
+        "znode.container.checkIntervalMs=100\nznode.container.maxNeverUsedIntervalMs=100\n"
+    )
+    with ExitStack() as stack:
+        if directory.name == "member":
+            config = stack.enter_context(joining(data, ports, ports[1:2], settings))
+            wait_until((data / "coord" / "commands").exists, "the founder accepts commands")
+            coord_command("init", config)
+        else:
+            config = data.with_suffix(".cfg")
+            listener = f"clientPortAddress={HOST}\nclientPort={ports[2]}\nadmin.enableServer=false\n"
+            config.write_text(f"dataDir={data}\n{listener}{settings}")
+            stack.enter_context(serving(config))
+        zk = stack.enter_context(blocking.connect(f"{HOST}:{ports[2]}"))
+        zk.create("/unused", container=True)
+        wait_until(lambda: not zk.exists("/unused"), "the deletion of the unused container")
+        zk.create("/archived")
+        for _ in range(50):  # a snapshot closes the log segment
+            zk.set("/archived", b"")
+        wait_until(lambda: list(directory.glob("archive/*/*/log.*")), "a log segment is archived")
+
+
 def write_samples(archive: Path) -> None:
     with tempfile.TemporaryDirectory() as directory:
         scratch = Path(directory)
@@ -299,11 +350,14 @@ def write_samples(archive: Path) -> None:
             fill_queue(zk)
             put_delayed_items(zk)
             take_permits(zk)
+            trio.run(remove_replicas, hosts)
             assert run_beat(hosts, ["report"])["sent"] == ["report"]
             assert run_apscheduler(hosts) == ["cron", "date", "interval", "without id"]
             (samples / "znodes").write_text(json.dumps(znodes(zk)))
         _write_joined_member(samples, scratch)
-        for name in ("local", "joined"):
+        for kind in ARCHIVING_SERVERS:
+            _write_archive(scratch / "archived" / kind)
+        for name in ("local", "joined", "archived"):
             shutil.copytree(scratch / name, samples / name, ignore=shutil.ignore_patterns(*NOT_IN_SAMPLES))
         pack(samples, archive)
 

@@ -19,11 +19,12 @@ from tests.repository.released.interface import RECORDS, incompatibilities, read
 from tests.repository.released.server_interface import PORTS_NEEDED
 from tests.support.servers import free_ports
 
-RELEASES = ("d34588d", "a17983a", "9dbd3dc9", "4a14853c", "0efe68c6")
+RELEASES = ("d34588d", "a17983a", "9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84")
 
 NOT_FOR_PROGRAMS = {
     r"\.(Guard|LiveSession|Item)\(": "only coord calls these constructors",
     r"\.Watch\.(fired|resynced|session_ended)\(": "only coord calls these methods",
+    r"\.__a?enter__$": "without a signature, this is a hint that rejects the wrong `with` statement",
 }
 """Patterns for what has a public name but is of no use outside of coord, each with the reason."""
 

@@ -20,19 +20,27 @@ from coord.__main__ import main
 from coord.blocking import connect
 from coord.wire.server_status import parse_status
 from tests.repository.released.lock_contender import PERMITS
-from tests.repository.released.test_mixed_workers import ROOT, sources  # noqa: F401  a fixture
+from tests.repository.released.test_mixed_workers import RELEASE, ROOT, released_source
 from tests.support.servers import HOST, Flavour, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+VERSION_0_3 = "0efe68c6099ce679153a8a1c2e2b8e98be3ae545"
+"""The last release without feature level 8 and `coord raise-tokens`."""
 ROLES = ("lock", "reader", "writer", "permit")
 ROUNDS = 10
 """How often each client must hold each role on every combination of servers."""
 SERVE = "import sys, coord.__main__ as program; print(program.__file__, flush=True); sys.exit(program.main())"
 
 
-@pytest.fixture(scope="module")
-def versions(sources):  # noqa: F811  a fixture
-    return {"old": sources[0], "new": ROOT}
+@pytest.fixture
+def release():
+    """The commit of the old version. A test can override it with a parameter."""
+    return RELEASE
+
+
+@pytest.fixture
+def versions(release, tmp_path_factory):
+    return {"old": released_source(release, tmp_path_factory.mktemp("release")), "new": ROOT}
 
 
 def python_for(source):
@@ -176,7 +184,8 @@ def test_both_versions_share_locks_on_one_server(version, versions, tmp_path):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
-def test_both_versions_share_locks_during_a_rolling_upgrade(versions, tmp_path):
+@pytest.mark.parametrize("release", [RELEASE, VERSION_0_3], ids=["last", "0.3.0"])
+def test_both_versions_share_locks_during_a_rolling_upgrade(release, versions, tmp_path):
     members = {f"server.{member}": f"{HOST}:{free_port()}:{free_port()}" for member in (1, 2, 3)}
     config = {"tickTime": "6000", "initLimit": "10", "syncLimit": "5", **members}
     config |= {"znode.container.checkIntervalMs": "500", "znode.container.maxNeverUsedIntervalMs": "500"}
@@ -210,7 +219,8 @@ def test_both_versions_share_locks_during_a_rolling_upgrade(versions, tmp_path):
             assert leader().source == versions["new"]
             restart(first_leader, "old")
             contenders.take_turns()
-            assert zk.exists("/unused", linearizable=True), "the old member could not apply its deletion"
+            if release == VERSION_0_3:
+                assert zk.exists("/unused", linearizable=True), "the old member cannot apply its deletion"
             restart(first_leader, "new")
             contenders.take_turns()
             wait_until(lambda: not zk.exists("/unused"), "the deletion of the unused container")
@@ -218,6 +228,7 @@ def test_both_versions_share_locks_during_a_rolling_upgrade(versions, tmp_path):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
+@pytest.mark.parametrize("release", [VERSION_0_3], ids=["0.3.0"])
 def test_tokens_are_raised_or_the_command_fails_during_a_rolling_upgrade(versions, tmp_path, capsys):
     members = {f"server.{member}": f"{HOST}:{free_port()}:{free_port()}" for member in (1, 2, 3)}
     config = {"tickTime": "6000", "initLimit": "10", "syncLimit": "5", "skipACL": "yes", **members}

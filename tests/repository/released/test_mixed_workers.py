@@ -23,21 +23,25 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "0efe68c6099ce679153a8a1c2e2b8e98be3ae545"
+RELEASE = "88c37f84f9e611e2daa6358b7d98e76b9a3fe3d6"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
+
+
+def released_source(commit, directory):
+    """Unpack the packages of a release into `directory`, and return it."""
+    require(missing_program("git"))
+    command = ["git", "archive", "--output", str(directory / "release.tar"), commit, "coord", "recipes"]
+    archived = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    if archived.returncode:
+        require(f"the Git history with the commit {commit[:8]} is needed ({archived.stderr.strip()})")
+    return unpack(directory / "release.tar", directory)
 
 
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory):
     """The directory from which each worker imports coord: the release and this version in turn."""
-    require(missing_program("git"))
-    directory = tmp_path_factory.mktemp("release")
-    command = ["git", "archive", "--output", str(directory / "release.tar"), RELEASE, "coord", "recipes"]
-    archived = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    if archived.returncode:
-        require(f"the Git history with the commit {RELEASE[:8]} is needed ({archived.stderr.strip()})")
-    return [unpack(directory / "release.tar", directory), ROOT] * (WORKERS // 2)
+    return [released_source(RELEASE, tmp_path_factory.mktemp("release")), ROOT] * (WORKERS // 2)
 
 
 @pytest.fixture(scope="module")

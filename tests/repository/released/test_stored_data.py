@@ -18,6 +18,8 @@ import trio
 
 import coord
 from coord import blocking
+from coord.operating.backups.archive_history import load_history
+from coord.recipes import BrokerRegistry, ReplicaRemoval, TopicPartition, Topics
 from coord.storage.metadata_files import load_lineage
 from coord.testing import embedded_server, server_in_thread
 from coord.tools import scheduled_jobs
@@ -27,9 +29,10 @@ from tests.repository.released.server_interface import HOST
 from tests.repository.released.stored_data import FIFTY_YEARS, coord_command
 from tests.support.archives import unpack
 from tests.support.servers import free_ports
-from tests.support.waiting import wait_until
+from tests.support.waiting import until, wait_until
+from tests.unit.recipes.test_replica_removals import cleaning
 
-RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6")
+RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84")
 """The releases that have samples, oldest first."""
 
 CONFIG = b"\xff written by the release"
@@ -190,6 +193,40 @@ def test_celery_beat_does_not_send_a_task_again(local: Opened) -> None:
 
 def test_apscheduler_does_not_run_a_due_time_again(local: Opened) -> None:
     assert stored_data.run_apscheduler(local.hosts, "new") == ["new"]
+
+
+@since("88c37f84")
+async def test_a_broker_finds_its_cluster_id_and_its_removals(own_samples: Path) -> None:
+    async with (
+        embedded_server(data_dir=own_samples / "local") as server,
+        coord.connect(server.connect_string, timeout=40) as zk,
+        cleaning(zk) as removals,
+    ):
+        assert await BrokerRegistry(zk).cluster_id() == "sample-cluster"
+        topic_id = (await Topics(zk).view()).topics["orders"].topic_id
+        await until(lambda: len(removals) == 2)
+    deleted, moved = sorted(removals, key=lambda removal: removal.topic)
+    assert deleted.covers(deleted.topic_id, TopicPartition("audit", 0), 99)
+    assert moved == ReplicaRemoval("orders", topic_id, {0: 2})
+
+
+@pytest.mark.slow
+@since("88c37f84")
+@pytest.mark.parametrize("kind", stored_data.ARCHIVING_SERVERS)
+@pytest.mark.parametrize("source", ["archive", "data"])
+def test_data_and_archives_at_feature_level_8_are_restored(own_samples: Path, kind: str, source: str) -> None:
+    directory = own_samples / "archived" / kind
+    (subdirectory,) = directory.glob("archive/*/*")
+    history = load_history(subdirectory)
+    assert history.host == "localhost"
+    assert bool(history.addresses) == (kind == "member")
+
+    config = directory / "zoo.cfg"
+    restored = directory / "restored"
+    config.write_text(f"dataDir={restored}\nclientPortAddress={HOST}\nclientPort={free_ports(1)[0]}\n")
+    coord_command("restore", directory / source, config)
+    with server_in_thread(data_dir=restored) as server, blocking.connect(server.connect_string) as zk:
+        assert sorted(zk.children("/")) == ["archived", "zookeeper"]
 
 
 def member_ids(zk: blocking.Client) -> list[str]:

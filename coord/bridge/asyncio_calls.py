@@ -4,16 +4,19 @@ The trio thread wakes an event loop through that loop's `Mailbox`. `run_fast_cal
 implement the fast path for calls that need no trio task: one request and its reply, or the next watch event.
 They avoid the general `asyncio_side.wait_until_done`, whose lock and callbacks would cost too much here.
 
-A cancelled task continues only after the trio thread has cancelled its call. This module holds only weak
-references to loops and waiting futures, so it never keeps a task alive.
+A cancelled task continues only after the trio thread has cancelled its call. A waiting task belongs to its
+event loop. This module holds only weak references to loops and waiting futures, so the task can be collected
+once its loop is closed or unreachable.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from contextvars import Context
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
@@ -29,20 +32,37 @@ class Mailbox:
 
     The mailbox also owns the loop's `DirectReader`, through which the loop reads a reply from the socket
     itself instead of waiting for the trio thread.
+
+    The futures that tasks wait for are in a set that only a callback in the loop refers to strongly. If the
+    mailbox owned the set, `_mailboxes` would keep its own keys alive. An attribute of the loop would outlast
+    `loop.close()`, which discards callbacks.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = ref(loop)
         self._calls: deque[Callable[[], object]] = deque()
         self._woken = False
+        waiters: set[asyncio.Future[None]] = set()
+        self._waiters = ref(waiters)
         self.reader: DirectReader | None = None
         if fast_path.DIRECT_READ:
             with suppress(NotImplementedError, OSError):  # without add_reader or a free descriptor
                 reader = DirectReader()
-                loop.add_reader(reader.epoll.fileno(), self._receive, reader)
+                loop.add_reader(reader.epoll.fileno(), self._receive, reader, waiters)
                 self.reader = reader
+        if self.reader is None:
+            loop.call_later(math.inf, lambda: waiters, context=Context())  # this timer only owns the set
 
-    def _receive(self, reader: DirectReader) -> None:
+    def retain(self, waiter: asyncio.Future[None]) -> None:
+        """Let the loop keep `waiter` alive, and with it the task that awaits it, until `discard`."""
+        if (waiters := self._waiters()) is not None:
+            waiters.add(waiter)
+
+    def discard(self, waiter: asyncio.Future[None]) -> None:
+        if (waiters := self._waiters()) is not None:
+            waiters.discard(waiter)
+
+    def _receive(self, reader: DirectReader, _waiters: object) -> None:
         self._woken = True  # the loop is already running, so `put` need not wake it
         try:
             reader.receive()
@@ -113,16 +133,20 @@ async def run_fast_call(portal: Portal, operation: FastOperation, call_name: str
     call.waiter = ref(waiter)
     portal.start_fast_call(call)
     while not call.is_done:
+        mailbox.retain(waiter)
         try:
             await waiter
         except asyncio.CancelledError as error:
             cancelled = error
             call.cancel()
-            waiter = loop.create_future()
-            call.waiter = ref(waiter)
         except GeneratorExit:
             call.cancel()
             raise
+        finally:
+            mailbox.discard(waiter)
+        if cancelled is not None:
+            waiter = loop.create_future()
+            call.waiter = ref(waiter)
     if cancelled is not None:
         raise cancelled
     if call.error is not None:

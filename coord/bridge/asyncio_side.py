@@ -9,8 +9,8 @@ share. This module forwards calls on their wrappers (*proxies*) and propagates c
   `asyncio.timeout`, but repeatedly. At the end of the block, these cancellations are withdrawn, and an error
   such as `LockLost` is raised instead. Cancellations from other sources always propagate.
 - If a coroutine is discarded by the garbage collector or because its loop was closed, its pending call is
-  cancelled and its grants are released, without waiting. To make that possible, nothing here keeps a task
-  alive.
+  cancelled and its grants are released, without waiting. To make that possible, only the event loop keeps a
+  task alive while its call is pending.
 - A user's async callback, as in `Election.run`, runs as a task in the caller's loop and context. When trio
   cancels it, the task is cancelled, repeatedly if its grant was lost, and trio waits for it to end.
 """
@@ -98,6 +98,7 @@ async def wait_until_done(
     while not future.done():
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         future.add_done_callback(_waker(mailbox, waiter))
+        mailbox.retain(waiter)
         try:
             await waiter
         except asyncio.CancelledError as error:
@@ -107,6 +108,8 @@ async def wait_until_done(
         except GeneratorExit:
             cancel()
             raise
+        finally:
+            mailbox.discard(waiter)
     if cancelled is not None:
         raise cancelled
 

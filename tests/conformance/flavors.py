@@ -13,6 +13,7 @@ Synopsis::
 from __future__ import annotations
 
 import asyncio
+import gc
 import re
 import sys
 import threading
@@ -23,6 +24,7 @@ from functools import cache
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
 from typing import Any
+from weakref import ref
 
 import trio
 
@@ -193,6 +195,13 @@ class AsyncioActor(Actor):
 
     def stop(self):
         self.flavor.loop.call_soon_threadsafe(lambda: self._task.cancel())  # `_start` runs before this
+
+    def collect_without_reference(self):
+        """Collect the youngest generation while this actor does not refer to its task."""
+        task = ref(self._task)
+        del self._task
+        gc.collect(0)
+        self._task = task()
 
 
 class Asyncio(Flavor):

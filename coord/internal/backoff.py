@@ -4,6 +4,9 @@ A loop that repeats a step after a conflict calls `count_conflict`, as `Retry` d
 znode continue, and no write of the task succeeds in between, the client pauses before it raises the task's
 next error. The pause thus precedes the read of the next attempt, and does not make another conflict likelier.
 
+If a repeated read returns a new result, another client has made progress, and the task has only lost a race.
+The pause then stays short. It is not zero, because the change may be unrelated to the conflict.
+
 A loop in which some writes succeed, although it makes no progress, waits with its own `Backoff` instead.
 
 Synopsis::
@@ -24,7 +27,8 @@ from typing import Final
 import trio
 
 CONFLICTS_WITHOUT_PAUSE: Final = 10
-"""Ordinary contention ends within this many attempts."""
+CONFLICTS_AFTER_LOST_RACE: Final = CONFLICTS_WITHOUT_PAUSE + 4
+"""A lost race lowers the count of conflicts to this, which limits the pause to 8 ms."""
 PAUSE_SECONDS_FIRST: Final = 0.001
 PAUSE_SECONDS_MAX: Final = 1.0
 STREAK_GAP_SECONDS: Final = 2 * PAUSE_SECONDS_MAX
@@ -49,6 +53,9 @@ class Backoff:
 
     async def after_conflict(self) -> None:
         self._count += 1
+        streak = conflict_streak.get()
+        if streak is not None and streak.is_current and streak.has_lost_race:
+            self._count = min(self._count, CONFLICTS_AFTER_LOST_RACE)
         if seconds := _pause_after_conflicts(self._count):
             await trio.sleep(seconds)
 
@@ -61,16 +68,29 @@ class ConflictStreak:
         self._counts: dict[str, int] = {}  # by path
         self._ends_at = trio.current_time() + STREAK_GAP_SECONDS
         self._pause = 0.0
+        self._results: dict[int, int] = {}  # the hash of the last result, by the hash of the read request
+        self.has_lost_race = False
+        """Whether a repeated read has returned a new result since the last conflict."""
 
     @property
     def is_current(self) -> bool:
         """Whether the streak continues. A new task inherits the variable, but not the streak."""
         return self._task is trio.lowlevel.current_task() and trio.current_time() < self._ends_at
 
+    def note_read(self, op: int, request: bytes, result: bytes) -> None:
+        if len(self._results) >= PATHS_MAX:
+            self._results.popitem()  # a loop with more reads can still compare its first ones
+        key, digest = hash((op, request)), hash(result)
+        self.has_lost_race |= self._results.get(key, digest) != digest
+        self._results[key] = digest
+
     def add(self, path: str) -> None:
         if len(self._counts) >= PATHS_MAX:
             self._counts.clear()
         self._counts[path] = self._counts.get(path, 0) + 1
+        if self.has_lost_race:
+            self._counts = {key: min(count, CONFLICTS_AFTER_LOST_RACE) for key, count in self._counts.items()}
+            self.has_lost_race = False
         self._pause = _pause_after_conflicts(self._counts[path])
         self._ends_at = trio.current_time() + STREAK_GAP_SECONDS
 

@@ -65,7 +65,7 @@ from coord.internal.signal_safe import Scheduler, current_scheduler
 from coord.internal.tasks import sole_exception
 from coord.internal.urgent_warning import warn
 from coord.wire.client_names import name_of_process
-from coord.wire.records import WRITES, Op, in_hex
+from coord.wire.records import REPLY_HEADER_BYTES, WRITES, Op, in_hex
 
 if TYPE_CHECKING:
     from coord.client.cleanup.registration import Registration
@@ -633,11 +633,13 @@ class Connector:
 
 
 async def _back_off(streak: ConflictStreak, call: Call) -> None:
-    """Pause if `call` has failed, and end the caller's `streak` if it is a write that has succeeded."""
+    """Pause if `call` has failed. A successful write ends the caller's `streak`, and a read updates it."""
     if streak.is_current and call.has_failed:
         await streak.pause()
     elif call.op in WRITES or not streak.is_current:
         conflict_streak.set(None)
+    else:
+        streak.note_read(call.op, call.body, call.reply[REPLY_HEADER_BYTES:])
 
 
 def _reason(error: Exception) -> str:

@@ -3,6 +3,7 @@
 - The time limit covers connecting and running the job. For a long-running job it covers only connecting.
   While that job reports progress, as subtree operations do, the limit also applies to each disconnection.
 - SIGINT and SIGTERM cancel the job, and the session is closed cleanly. A second signal ends the process.
+- SIGHUP also cancels the job, unless it is ignored or already has a handler.
 - If a job ends early, its error says how far it got.
 
 `failure_from` maps the resulting errors to messages and exit codes, for both `main` and the shell.
@@ -106,6 +107,8 @@ class Execution:
         code = 0
         async with trio.open_nursery() as nursery:
             await nursery.start(self._end_on_a_signal)
+            if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
+                await nursery.start(self._end_on_a_hangup)
             nursery.start_soon(self._write)
             nursery.start_soon(self._explain_delay)
             try:
@@ -181,6 +184,13 @@ class Execution:
             async for number in signals:
                 self._end(Interrupted(number))
                 return
+
+    async def _end_on_a_hangup(self, task_status: trio.TaskStatus[None]) -> None:
+        # When a terminal closes, both the shell and the kernel send SIGHUP. The cleanup must survive both.
+        with trio.open_signal_receiver(signal.SIGHUP) as signals:
+            task_status.started()
+            async for number in signals:
+                self._end(Interrupted(number))
 
     async def _explain_delay(self) -> None:
         await trio.sleep(HINT_DELAY_SECONDS)

@@ -31,7 +31,7 @@ Exit codes:
     3  no server answered in time, or the connection was lost
        (a write may or may not have been applied)
     4  authentication failed, or an ACL denied permission
-  130  interrupted by Ctrl-C (143: by SIGTERM)
+  130  interrupted by Ctrl-C (143: by SIGTERM, 129: by SIGHUP)
 
 \b
 Options can be given before or after the command, but --timeout must come

@@ -1,7 +1,7 @@
 """The shell's main loop: reads lines from a `LineReader`, and runs their commands in one session.
 
 - In an interactive shell, Ctrl-C cancels only the running command or the line that is being typed. SIGTERM,
-  SIGHUP, and Ctrl-C in a script end the shell, which closes the session at the server.
+  SIGHUP (unless it is ignored), and Ctrl-C in a script end the shell, which closes the session at the server.
 - After a failed command, an interactive shell continues. A script ends with the exit code of the first
   failure, unless it runs with ``--keep-going``.
 - After ``multi``, operations are only collected. Nothing is sent before ``commit``.
@@ -275,7 +275,10 @@ class Shell:
         self.reader.redraw()
 
     async def handle_signals(self, task_status: trio.TaskStatus[None]) -> None:
-        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
+        wanted = [signal.SIGINT, signal.SIGTERM]
+        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+            wanted.append(signal.SIGHUP)
+        with trio.open_signal_receiver(*wanted) as signals:
             task_status.started()
             async for number in signals:
                 if number != signal.SIGINT or not self.reader.interactive:

@@ -293,7 +293,7 @@ _instrument: Final = trio.lowlevel.RunVar[_SuspensionInstrument | None]("suspens
 
 @internal_members(
     *("refresh", "end", "is_confirmed", "prepare_confirm", "report_losses", "mark_expired"),
-    *("is_responsive", "note_silence"),
+    *("is_responsive", "note_silence", "silent_seconds"),
 )
 class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
@@ -378,6 +378,12 @@ class LiveSession:
         something since the last `note_silence`."""
         is_connected = self.state.value is SessionState.CONNECTED
         return is_connected and self._core.lease.received_at >= self._silence_noted_at
+
+    def silent_seconds(self) -> float | None:
+        """Return how long the server has sent nothing, or None if it has answered every request."""
+        if self._core.all_answered:
+            return None
+        return trio.current_time() - self._core.lease.received_at
 
     def note_silence(self) -> None:
         """Record that a wait for a reply has timed out, so that several brief waits do not add up."""

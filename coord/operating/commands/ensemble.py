@@ -177,26 +177,34 @@ def _reserve_any_port(stack: ExitStack) -> socket.socket:
 
 
 async def run(members: Sequence[LocalMember]) -> int:
-    """Run until SIGINT or SIGTERM, or until no process is left. Return the exit status."""
+    """Run until SIGINT, SIGTERM or SIGHUP, or until no process is left. Return the exit status."""
     status = EXIT_OK
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+    running = trio.CancelScope()
+    wanted = [signal.SIGINT, signal.SIGTERM]
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        wanted.append(signal.SIGHUP)
+    with trio.open_signal_receiver(*wanted) as signals:
         async with trio.open_nursery() as nursery:
 
             async def run_processes() -> None:
                 nonlocal status
-                async with trio.open_nursery() as processes:
-                    for member in members:
-                        processes.start_soon(_run_member, member)
-                print("all members have exited", flush=True)
-                status = EXIT_FAILED
+                with running:
+                    async with trio.open_nursery() as processes:
+                        for member in members:
+                            processes.start_soon(_run_member, member)
+                    print("all members have exited", flush=True)
+                    status = EXIT_FAILED
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(run_processes)
-            for member in members:
-                nursery.start_soon(_print_modes, member)
+            async with trio.open_nursery() as printers:
+                for member in members:
+                    printers.start_soon(_print_modes, member)
+                await anext(signals)
+                printers.cancel_scope.cancel()
+            running.cancel()
             async for _ in signals:
-                break
-            nursery.cancel_scope.cancel()
+                pass  # a closing terminal can send a second SIGHUP, which must not prevent the cleanup
     return status
 
 

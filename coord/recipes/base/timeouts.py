@@ -26,6 +26,7 @@ from contextlib import (
     nullcontext,
 )
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, Self, TypeVar
 
 import trio
@@ -162,11 +163,7 @@ class WaitLimit:
     def enforce_after_wait(self, zk: Client, path: str, failure: str) -> AbstractAsyncContextManager[None]:
         """Like `enforce`, for the requests that follow a successful wait. They get `margin` additional
         seconds, so that a call whose turn comes just before its deadline does not waste it."""
-
-        async def blame_server() -> str:
-            return _report_silence(zk)
-
-        return self.enforce(zk, path, failure, reason=blame_server, grace=self.margin)
+        return self.enforce(zk, path, failure, reason=partial(_reason_after_wait, zk), grace=self.margin)
 
     @contextmanager
     def _bound(self, zk: Client, path: str, grace: float, contention: float) -> Iterator[None]:
@@ -223,6 +220,17 @@ async def _timeout_reason(zk: Client, reason: Describe | None) -> str:
         with trio.move_on_after(REASON_SECONDS):
             return "" if reason is None else await _try_describe(reason)
     return _report_silence(zk)
+
+
+async def _reason_after_wait(zk: Client) -> str:
+    """Return why the steps that follow a successful wait timed out, without asking the server."""
+    silent_seconds = zk.session.silent_seconds()
+    if silent_seconds is None:
+        return "the client has not yet confirmed the session; try again, or use a longer timeout"
+    if silent_seconds >= REASON_SECONDS:
+        return _report_silence(zk)
+    zk.session.note_silence()  # the server may have just stopped, so the cleanup must not wait for it
+    return "a request was still in progress; try again, or use a longer timeout"
 
 
 def _report_silence(zk: Client) -> str:

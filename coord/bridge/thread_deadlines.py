@@ -3,6 +3,9 @@
 Each thread has a stack of active timeouts. A blocking call to coord passes the earliest deadline to the
 background trio thread, the *portal*, which cancels the call when the deadline expires. The call then raises
 `Cancelled`, which propagates to the block that set the deadline.
+
+A suspended generator can leave its timeout on the stack of a pool thread, which then serves other requests.
+Like the ownership of a lock, a timeout therefore counts only in the `contextvars` context that entered it.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import threading
 import time
 from contextlib import AbstractContextManager
+from contextvars import ContextVar
 from math import inf
 from types import TracebackType
 from typing import Self
@@ -60,7 +64,9 @@ class Timeout:
 
     def __enter__(self) -> Self:
         self.deadline(default_portal())
-        self._stack = _timeouts()  # a generator's block may end in another thread
+        outer = [timeout for timeout in _entered.get() if timeout in timeout._stack]
+        self._stack: list[Timeout] = _local.timeouts  # a generator's block may end in another thread
+        _entered.set((*outer, self))
         self._stack.append(self)
         return self
 
@@ -82,10 +88,13 @@ class _Local(threading.local):
 
 
 _local = _Local()
+_entered: ContextVar[tuple[Timeout, ...]] = ContextVar("entered_timeouts", default=())
+"""The timeouts that the current context has entered. Some may have ended, or belong to other threads."""
 
 
 def _timeouts() -> list[Timeout]:
-    return _local.timeouts
+    """Return the timeouts that apply to the current thread and context, outermost first."""
+    return [timeout for timeout in _entered.get() if timeout in _local.timeouts]
 
 
 def fail_after(seconds: Duration) -> AbstractContextManager[Timeout]:
@@ -106,13 +115,13 @@ def move_on_after(seconds: Duration) -> Timeout:
 
 
 def has_deadline() -> bool:
-    return bool(_timeouts())
+    return bool(_local.timeouts and _timeouts())
 
 
 def earliest_deadline(portal: Portal) -> tuple[float, Timeout | None]:
     """Return this thread's earliest deadline and its `Timeout`. In a tie, the outermost block wins."""
     earliest: tuple[float, Timeout | None] = (inf, None)
-    for timeout in _timeouts()[:]:  # a finalizer may remove one
+    for timeout in _timeouts():
         deadline = timeout.deadline(portal)
         if deadline < earliest[0]:
             earliest = (deadline, timeout)

@@ -8,6 +8,7 @@ marked with `returns_grant`:
   thread acquired last. The grant's own `release` works in any thread.
 - The grant is also a context manager that releases it. ``with lock.acquire(timeout=5) as grant:`` therefore
   behaves as it does in trio, and raises the same errors.
+- If another thread enters the grant, that thread counts as inside the block, and the acquiring one does not.
 - If `timeout` or ``wait=False`` prevents the acquisition, the method returns a falsy `NotAcquired`.
 - A finalizer may run in any thread, so the recipe's `release` there looks for the finalized object's grant.
 - A grant that is garbage-collected stays held until its client closes, because a program may rely on a lock
@@ -233,6 +234,7 @@ class ReleasableGrant(StoppableGrant):
         self._entered = True
         self._real.unbound = self._acquired_by_other_thread
         try:
+            self._blocks[0].block.caller.move_to(threading.current_thread())
             value = self._blocks[0].block.enter_future.result()
             if monotonic_seconds() - self._acquired_at < FRESH_GRANT_SECONDS and self._portal.is_usable:
                 ensure_grants(value)

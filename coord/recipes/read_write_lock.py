@@ -58,11 +58,13 @@ class ReadLock(Lock):
 
     async def _join_enclosing(self, claim: Claim, data: bytes) -> OwnZnode | None:
         # A lost grant counts, too: writers wait for its znode for as long as that exists.
-        grants = [outer.grant for outer in claim.enclosing if outer.kind is Kind.READ and outer.grant]
+        grants = {outer: outer.grant for outer in claim.enclosing if outer.kind is Kind.READ and outer.grant}
         if grants:
             with suppress(trio.WouldBlock):  # without a waiting writer, the order of arrival can be kept
                 return await self._queue.reach_front(data, wait=False)
-        for grant in reversed(grants):
+        for outer, grant in reversed(grants.items()):
+            if not claim.is_still_inside(outer):
+                continue
             if (znode := await self._create_beside(grant, data)) is not None:
                 return znode
         return None

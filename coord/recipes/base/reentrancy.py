@@ -42,11 +42,9 @@ class Caller:
     this object, and calls `mark_entered` once it is inside the block."""
 
     def __init__(self, runner: object) -> None:
-        self.runner: Final = runner
+        self.runner = runner
         """The thread, or a weak reference to the asyncio task."""
-        self.outer_callers: Final[tuple[Caller, ...]] = tuple(
-            caller for caller in _entered.get() if not caller.has_ended
-        )
+        self.outer_callers: Final = _open_callers()
         """The callers of the blocks that enclose the current context, outermost first."""
         self.enclosing: Final[list[Task | Caller]] = [
             outer for outer in self.outer_callers if outer.runner == runner
@@ -63,6 +61,12 @@ class Caller:
         self.has_entered = True
         _entered.set((*self.outer_callers, self))
 
+    def move_to(self, runner: object) -> None:
+        """Let the block enclose `runner` and its current context, instead of the runner that entered it."""
+        self.runner = runner
+        if not self.encloses_current_context:
+            _entered.set((*_open_callers(), self))
+
     @property
     def encloses_current_context(self) -> bool:
         return self in _entered.get()
@@ -78,6 +82,10 @@ _claims: Final[dict[tuple[Task | Caller, str], list[Claim]]] = {}
 
 _warned: Final = WeakKeyDictionary[Client, set[str]]()
 """The paths already warned about. A producer that passes permits to threads would repeat the warning."""
+
+
+def _open_callers() -> tuple[Caller, ...]:
+    return tuple(caller for caller in _entered.get() if not caller.has_ended)
 
 
 def runs_event_loop() -> bool:
@@ -149,6 +157,12 @@ class Claim:
     def valid_enclosing(self) -> list[Claim]:
         """The `enclosing` claims whose grants are still held."""
         return [held for held in self.enclosing if held.grant and not (held.has_lapsed or held._has_ended)]
+
+    def is_still_inside(self, outer: Claim) -> bool:
+        """Whether `outer`, which is one of the `enclosing` claims, has not moved to another thread since."""
+        if isinstance(self._owner, Caller) and isinstance(outer._owner, Caller):
+            return self._owner.runner == outer._owner.runner
+        return True
 
     def conflict(self, held: Claim, advice: str = "") -> str:
         """Return the error message for requesting this claim inside the block of `held`."""

@@ -224,3 +224,38 @@ def test_an_asyncio_task_only_gets_a_warning_because_it_may_have_a_deadline(worl
 
     asyncio.run(main())
     rival.assert_enters()
+
+
+# -- grants that another thread has entered -----------------------------------------------------------
+
+
+@pytest.mark.parametrize("with_multi_lock", [False, True])
+def test_a_read_grant_encloses_only_the_thread_that_has_entered_it(zk, rival, in_thread, with_multi_lock):
+    read = ReadWriteLock(zk, PATH).read
+    grant = (blocking.MultiLock(read) if with_multi_lock else read).acquire()
+    has_entered, may_continue = threading.Event(), threading.Event()
+
+    def job():
+        with grant:
+            has_entered.set()
+            assert may_continue.wait(WAIT_SECONDS)
+            with read.acquire(wait=False):
+                rival.assert_is_excluded()
+
+    rival.wait_to_write()
+    with read.acquire(wait=False):  # the grant is still this thread's
+        rival.assert_is_excluded()
+    in_thread(job)
+    assert has_entered.wait(WAIT_SECONDS)
+    has_passed_the_writer = bool(read.acquire(wait=False))
+    may_continue.set()
+    assert not has_passed_the_writer
+    rival.assert_enters()
+
+
+def test_a_reentrant_lock_is_not_shared_with_the_thread_that_has_entered_its_grant(zk, in_thread):
+    lock = blocking.Lock(zk, PATH, reentrant=True)
+    grant = lock.acquire()
+    join(in_thread(grant.__enter__))
+    assert not lock.acquire(wait=False)
+    grant.release()

@@ -254,7 +254,7 @@ def test_a_producer_waits_for_the_permits_that_it_has_passed_to_workers(
         permit = permits.acquire()
         join(worker)
     permit.release()
-    assert caplog.text.count("will never be granted unless another thread releases it") == 1
+    assert caplog.text.count("will never be granted unless another thread releases it") == (not worker_enters)
 
 
 def test_release_raises_the_loss(world: World, zk: Client) -> None:

@@ -5,7 +5,7 @@ as an asyncio task (`asyncio_side`). This module decides how long trio waits for
 
 - Normally trio waits until the callback ends, because its lock must not be released while it still runs. A
   warning names a callback that takes long.
-- After a second Ctrl-C has interrupted the callback, trio waits only for a short grace period.
+- After a second Ctrl-C has interrupted the callback, trio waits only for `INTERRUPT_GRACE_SECONDS`.
 - When the process exits, trio does not wait at all.
 """
 
@@ -45,8 +45,11 @@ class AwaitedCallback(ABC):
     def stop(self) -> None:
         """Ask the function to stop."""
 
+    def end_grace_period(self) -> None:  # noqa: B027  only a thread gets such a period
+        """Stop the function without delay, because its caller was interrupted."""
+
     def interrupt(self, kind: type[BaseException]) -> None:
-        """Limit the remaining wait to the grace period, or end it if the process is exiting."""
+        """Limit the remaining wait to `INTERRUPT_GRACE_SECONDS`, or end it if the process is exiting."""
         seconds = 0 if self._portal.is_exiting else INTERRUPT_GRACE_SECONDS
         self._stop_wait_scope.deadline = trio.current_time() + seconds
 
@@ -67,6 +70,8 @@ class AwaitedCallback(ABC):
         call = current_call.get()
         if call is not None:
             call.callbacks.add(self)
+            if call.is_cancelled_by_caller:
+                self.end_grace_period()
         try:
             await self.ended.wait()
         except trio.Cancelled as cancelled:

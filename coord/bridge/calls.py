@@ -130,6 +130,7 @@ class TooSlowError(trio.TooSlowError, TimeoutError):
 class Interruptible(Protocol):
     """A user callback that a call is waiting for."""
 
+    def end_grace_period(self) -> None: ...
     def interrupt(self, kind: type[BaseException]) -> None: ...
 
 
@@ -232,6 +233,7 @@ class TaskCall(CancellableCall[T], Generic[T]):
         """The cancel scope around the task. Once the task has started, only the trio thread may use it."""
         self.timed_out = False
         """Whether `timeout` cancelled the call, rather than `deadline` or the caller."""
+        self.is_cancelled_by_caller = False
         self.callbacks: Final[set[Interruptible]] = set()
         """The user callbacks that the call is waiting for. Only the trio thread may use this set."""
         self._portal = portal
@@ -258,6 +260,9 @@ class TaskCall(CancellableCall[T], Generic[T]):
         self._portal.post(self.add_done_callback, log_error)  # so that only the trio thread logs
 
     def cancel_in_trio(self) -> None:
+        self.is_cancelled_by_caller = True
+        for callback in self.callbacks:
+            callback.end_grace_period()
         self._portal.cancel_call(self)
 
     def interrupt(self, kind: type[BaseException]) -> None:

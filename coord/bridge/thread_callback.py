@@ -4,6 +4,8 @@ The recipe in the background trio thread waits for the callback. A thread cannot
 is stopped in stages when it loses its lock or leadership, or when its caller is cancelled:
 
 - It is notified once. Either it sees that `lost` is true, or the coord call in which it blocks is cancelled.
+- While its grant is still held, it may finish its piece of work: its calls share one grace period of
+  `GRACE_SECONDS`. The loss of the grant ends that period, and so does Ctrl-C in the caller.
 - If only another thread has seen that `lost` is true, that thread may or may not have told the callback. The
   callback's calls therefore get `CLEANUP_SECONDS` before one of them is cancelled.
 - A scheduled job should finish during a shutdown. Unless its run is lost, the call in which it blocks is
@@ -33,6 +35,11 @@ from coord.bridge.thread_deadlines import Cancelled
 from coord.internal.callbacks import not_synchronous
 from coord.internal.proxy_markers import is_job_run
 from coord.recipes.base.exit_status import in_job
+from coord.recipes.base.grant import Grant
+
+GRACE_SECONDS: Final = 3.0
+"""How long a function that has to stop, but still holds its grant, may make calls. The time starts at the
+first call that is pending after the request to stop."""
 
 JOB_CALL_SECONDS: Final = 3.0
 """How long a scheduled job's call may block during a shutdown. This is long enough for a leader election."""
@@ -62,11 +69,15 @@ class ThreadCallback(AwaitedCallback):
         self._result: Any = None
         self._error: BaseException | None = None
         self._job_run: Any = None  # set if the function is a scheduled job
+        self._grant: Grant | None = None  # set if the function gets a grace period
+        self._grace_period = trio.CancelScope()  # has a deadline once it has started
         for argument in args:
             if isinstance(argument, Proxy):
                 argument._callback = self
                 if is_job_run(argument._real):
                     self._job_run = argument._real
+                elif isinstance(argument._real, Grant) and not in_job.get():
+                    self._grant = argument._real
 
     # -- in the trio thread ---------------------------------------------------------------------------
 
@@ -89,6 +100,9 @@ class ThreadCallback(AwaitedCallback):
     def stop(self) -> None:
         self.stop_requested.set()
         self._notify()
+
+    def end_grace_period(self) -> None:
+        self._grace_period.cancel()
 
     def interrupt(self, kind: type[BaseException]) -> None:
         """Raise `kind` in the function's thread, and limit the remaining wait for it."""
@@ -117,10 +131,20 @@ class ThreadCallback(AwaitedCallback):
             deadline = self._cleanup_deadline
         if self._job_run is not None and not self._job_run.lost:
             deadline = max(deadline, now + JOB_CALL_SECONDS)
-        if deadline <= now:
+        if self._grant is not None and not (self._grant.lost or self._grace_period.cancel_called):
+            if self._grace_period.deadline == inf:
+                self._grace_period.deadline = now + GRACE_SECONDS
+                trio.lowlevel.spawn_system_task(self._notify_after_grace_period, self._grant)
+        elif deadline <= now:
             self._cancel(call)
         else:
             trio.lowlevel.spawn_system_task(self._cancel_at, deadline, call)
+
+    async def _notify_after_grace_period(self, grant: Grant) -> None:
+        with self._grace_period:
+            await grant.wait_lost()
+        self.end_grace_period()
+        self._notify()
 
     async def _cancel_at(self, deadline: float, call: TaskCall[Any] | EnterFuture[Any]) -> None:
         with trio.move_on_at(deadline):

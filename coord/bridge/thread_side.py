@@ -13,7 +13,7 @@ which needs no trio task.
 - `fail_after` limits the calls of its own thread, but does not interrupt the code between them. A call's own
   `timeout` raises the same error, which is a `TimeoutError`.
 - A user callback, as in `Election.run`, runs in its own thread while trio waits for it. If it has to stop, it
-  is notified once: it sees that `lost` is true, or its current or next blocking call is cancelled.
+  is notified once: it sees that `lost` is true, or one of its calls is cancelled (see `thread_callback`).
 """
 
 from __future__ import annotations

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import time
@@ -30,7 +31,7 @@ from tests.robustness.web_trial.rounds import ELECTION, Rounds
 from tests.robustness.web_trial.visitors import Visitors
 from tests.robustness.web_trial.web_server import serve
 from tests.support.servers import Flavour, ServerProcess
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 from tests.support.workers import ROOT
 
 TIMEOUT_SECONDS: Final = 5
@@ -39,6 +40,12 @@ LONG_TIMEOUT_SECONDS: Final = 30
 SLACK_SECONDS: Final = 25
 """How much longer than that timeout a request may take: it also waits for a thread, or for a new worker."""
 SHORT_SESSIONS: Final = {"tickTime": "500", "maxSessionTimeout": "4000"}
+SLOW_MAIL: Final = Edit(
+    "shop/leader.py",
+    "  # call your mail server here",
+    "\n    threading.Event().wait(1)\n    for _ in range(3):\n        zk.exists('/shop')",
+)
+"""Makes it likely that a leader is stopped in the middle of a piece of work, before further calls."""
 
 Round = Callable[[Rounds], None]
 
@@ -69,6 +76,8 @@ def run_trial(
     or interrupt coord, and only that one keeps the programs' fencing and timeouts."""
     if not with_faults:
         edits = (*edits, *application.without_fencing)
+    if application is DJANGO:
+        edits = (*edits, SLOW_MAIL)
     timeout = TIMEOUT_SECONDS if with_faults else long_timeout
     count = 0
     with _deployment(
@@ -131,6 +140,8 @@ def _deployment(
             statuses = {200, 409, 503} if with_faults else {200}
             visitors = Visitors(server, pool, limit_seconds=timeout + SLACK_SECONDS, statuses=statuses)
             yield Rounds(application, with_faults, coord, zk, database, server, visitors)
+            if application is DJANGO:
+                wait_until(lambda: "mailing report" in server.log(), "the leader's first report")
             # A download that loses its lock ends with a traceback. The shutdown must not print one.
             ignored_length = len(server.log()) if with_faults else 0
 
@@ -138,3 +149,5 @@ def _deployment(
         assert not server.leaders(may_overlap=with_faults), "the leader has exited without stepping down"
         assert not blocking.Election(zk, ELECTION).contenders(), "a worker has exited as a candidate"
         database.check(visitors.confirmed)
+        reports = re.findall(r"mailing report (\d+)", server.log())
+        assert with_faults or len(reports) == len(set(reports)), f"a report was mailed twice: {reports}"

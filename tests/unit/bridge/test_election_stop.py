@@ -66,9 +66,10 @@ WORK = {
 
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize("work", WORK.values(), ids=WORK)
-def test_a_leader_leads_until_it_has_cleaned_up(zk, pool, caplog, work, again):
+def test_a_leader_leads_until_it_has_cleaned_up(world, zk, pool, caplog, work, again):
     election = Election(zk, PATH)
     leading = threading.Event()
+    is_cleaning_up = threading.Event()
     candidates_in_cleanup = []
     Barrier(zk, "/gate").close()
 
@@ -77,12 +78,15 @@ def test_a_leader_leads_until_it_has_cleaned_up(zk, pool, caplog, work, again):
         try:
             work(zk, term)
         finally:
+            is_cleaning_up.set()
             candidates_in_cleanup.append(len(election.contenders()))
         return "a result after the stop"
 
     run = pool.submit(election.run, serve, again=again)
     wait_until(leading.is_set)
     election.stop()
+    if work is WORK["call"]:
+        world.pass_time_until(is_cleaning_up.is_set)  # the grace period
     assert run.result(WAIT_SECONDS) is None
     assert candidates_in_cleanup == [1]
     assert election.contenders() == []

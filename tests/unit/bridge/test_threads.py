@@ -198,6 +198,7 @@ def test_a_call_inside_a_function_is_cancelled_when_that_has_to_stop(
             world.expire(zk)
         else:
             world.pass_time(5)
+            world.pass_time_until(lambda: bool(steps))  # the grace period
         thread.join(10)
         assert steps == [True]
         zk.janitor.idle()
@@ -210,6 +211,7 @@ def test_a_function_whose_call_succeeded_is_notified_by_the_next_one(
 ) -> None:
     began, proceed = threading.Event(), trio.Event()
     steps: list[str] = []
+    callbacks = []
 
     async def uncancellable() -> str:
         began.set()
@@ -218,6 +220,7 @@ def test_a_function_whose_call_succeeded_is_notified_by_the_next_one(
         return "came through"
 
     def lead(term: Grant) -> None:
+        callbacks.append(term._callback)
         steps.append(call(world.portal, uncancellable))
         list(zk.watch_data("/lead"))
 
@@ -228,6 +231,7 @@ def test_a_function_whose_call_succeeded_is_notified_by_the_next_one(
     thread = in_thread(run)
     wait_until(began.is_set)
     world.pass_time(5)
+    world.pass_time_until(lambda: callbacks[0].cancelled_call is not None)  # the grace period
     world.portal.call_sync(proceed.set)
     thread.join(10)
     assert steps == ["came through"]

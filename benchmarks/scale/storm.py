@@ -3,12 +3,14 @@ once.
 
 Each client resumes its session and restores its watches. A client that is rejected or times out retries
 within a second, as the Java client does. Meanwhile a probe process stays connected and measures read latency.
-With ``--writer``, another process keeps `WRITER_DEPTH` transactions in flight.
+With ``--writer``, another process keeps `WRITER_DEPTH` transactions in flight. With ``--members``, each
+session resumes at another member of an ensemble, and reads once.
 
 Synopsis::
 
     python -m benchmarks.scale.storm --clients 10000 --server coord --server zookeeper
     python -m benchmarks.scale.storm --clients 2000 --watches 400 --writer --server coord --server zookeeper
+    python -m benchmarks.scale.storm --clients 2000 --members 3
 """
 
 from __future__ import annotations
@@ -54,19 +56,24 @@ _WRITTEN: Final = "/written"
 
 
 class _Client:
-    __slots__ = ("began", "frames", "session", "socket")
+    __slots__ = ("began", "frames", "member", "session", "socket")
 
-    def __init__(self) -> None:
+    def __init__(self, member: int) -> None:
+        self.member = member  # the index of the server to connect to
         self.socket: socket.socket | None = None
         self.session, self.frames = NEW_SESSION, ReplyParser()
         self.began = 0.0
 
 
 class Storm:
-    def __init__(self, address: tuple[str, int], size: int, watches: SetWatchesRequest) -> None:
-        self._address = address
+    def __init__(self, addresses: list[tuple[str, int]], size: int, watches: SetWatchesRequest) -> None:
+        self._addresses = addresses
         self._restore = frame(Xid.SET_WATCHES, (Op.SET_WATCHES, watches.encode()))
-        self._clients = [_Client() for _ in range(size)]
+        self._last_xid: int = Xid.SET_WATCHES
+        if len(addresses) > 1:
+            self._last_xid = 1
+            self._restore += frame(self._last_xid, exists("/watched"))
+        self._clients = [_Client(number % len(addresses)) for number in range(size)]
         self._selector = selectors.DefaultSelector()
         self._numbers = count()
         self._due: list[tuple[float, int, _Client]] = []  # a heap, by the time of the next attempt
@@ -75,7 +82,7 @@ class Storm:
         self.lost = self.retries = 0
 
     def connect_all(self, concurrency: int) -> float:
-        """Connect all clients, `concurrency` at a time. Return the seconds until all have their watches."""
+        """Connect all clients, `concurrency` at a time. Return the seconds until all have their replies."""
         began = time.monotonic()
         self._due = [(0.0, next(self._numbers), client) for client in self._clients]
         self._served.clear()
@@ -93,14 +100,15 @@ class Storm:
         return time.monotonic() - began
 
     def disconnect_all(self) -> None:
-        """Close all connections without closing the sessions."""
+        """Close all connections without closing the sessions. Each client moves on to the next member."""
         for client in self._clients:
             self._disconnect(client)
+            client.member = (client.member + 1) % len(self._addresses)
 
     def _connect(self, client: _Client) -> None:
         client.socket = sock = socket.socket()
         sock.setblocking(False)
-        sock.connect_ex(self._address)
+        sock.connect_ex(self._addresses[client.member])
         client.frames, client.began = ReplyParser(), time.monotonic()
         self._waiting[client] = None
         self._selector.register(sock, selectors.EVENT_WRITE, client)
@@ -135,7 +143,7 @@ class Storm:
             with suppress(OSError):  # reading shows the error, too
                 client.socket.sendall(self._restore)
             client.socket.setblocking(False)
-        if any(reply.xid == Xid.SET_WATCHES for reply in replies):
+        if any(reply.xid == self._last_xid for reply in replies):
             self._waiting.pop(client, None)
             self._served.add(client)
 
@@ -214,9 +222,13 @@ def _create_znodes(address: tuple[str, int], watches: int) -> SetWatchesRequest:
     return SetWatchesRequest(reply.zxid, paths, [], paths[: watches // 2])
 
 
-def storm(flavour: Flavour, directory: Path, size: int, watches: int, writer: bool) -> Iterable[Figure]:
-    with scale_servers(flavour, 1, directory) as (server,), ExitStack() as stack:
-        clients = Storm(server.address, size, _create_znodes(server.address, watches))
+def storm(
+    flavour: Flavour, directory: Path, size: int, watches: int, writer: bool, members: int
+) -> Iterable[Figure]:
+    with scale_servers(flavour, members, directory) as servers, ExitStack() as stack:
+        server = servers[0]
+        addresses = [member.address for member in servers]
+        clients = Storm(addresses, size, _create_znodes(server.address, watches))
         stack.callback(clients.disconnect_all)
         command = [sys.executable, "-m", "benchmarks.scale.storm", "--probe", str(server.address[1])]
         prober = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
@@ -232,7 +244,7 @@ def storm(flavour: Flavour, directory: Path, size: int, watches: int, writer: bo
         cpu, began = server.cpu_seconds(), time.monotonic()
         yield Figure("until all are back", "s", clients.connect_all(size))
         yield from _latency_figures("meanwhile", _latencies(prober))
-        yield Figure("the server's CPU time", "s", server.cpu_seconds() - cpu)
+        yield Figure("the first server's CPU time", "s", server.cpu_seconds() - cpu)
         if writer:
             rate = (_transactions_written(server.address) - written) / (time.monotonic() - began)
             yield Figure("the writer's transactions meanwhile", "/s", rate)
@@ -264,6 +276,7 @@ def main() -> None:
     )
     parser.add_argument("--clients", type=int, default=10_000)
     parser.add_argument("--watches", type=int, default=1, help="how many watches each client restores")
+    parser.add_argument("--members", type=int, default=1, help="the size of the ensemble")
     parser.add_argument("--writer", action="store_true", help="saturate the server with transactions")
     parser.add_argument("--server", action="append", choices=[flavour.value for flavour in Flavour])
     parser.add_argument("--probe", type=int, help=argparse.SUPPRESS)
@@ -276,7 +289,14 @@ def main() -> None:
         write(options.write_to)
     for name in options.server or ["coord"]:
         with tempfile.TemporaryDirectory() as directory:
-            figures = storm(Flavour(name), Path(directory), options.clients, options.watches, options.writer)
+            figures = storm(
+                Flavour(name),
+                Path(directory),
+                options.clients,
+                options.watches,
+                options.writer,
+                options.members,
+            )
             for figure in figures:
                 print(f"{name:10} {figure.name:40} {figure.value:10.2f} {figure.unit}", flush=True)
 

@@ -14,7 +14,7 @@ Requests take effect, and are answered, in the order of their arrival:
 - A request keeps the identities that the client had when it sent the request. A later auth does not affect
   it.
 - The writes of a session's earlier connection may still be in flight. The connection waits for them with a
-  no-op of its own: at once if this member has submitted them, and before the first sync if another may have.
+  no-op of its own before the first read. Only pings overtake the requests behind that no-op.
 - A watch event enters the outbox while its change is applied, so it precedes any reply that shows the change.
 
 Backpressure: while more than `OUTBOX_BYTES_MAX` are unsent, no requests are served. The session stays alive
@@ -118,6 +118,8 @@ _SASL = int(Op.SASL)
 _SESSION_MOVED = int(ErrorCode.SESSION_MOVED)
 _EXISTS = int(Op.EXISTS)
 _BEFORE_ANNOUNCEMENT = frozenset({_AUTH, _SASL, *SETS_WATCHES})  # a client sends these before its name
+_NO_REPLIES: dict[bytes, bytes] = {}
+_PROBE = PathRequest(ACK_PROBE_PATH).encode()
 _HEADER_BYTES = 8
 _unpack_header = struct.Struct(">ii").unpack_from
 
@@ -131,8 +133,8 @@ class Connection:
     """The opcodes that go through the log for this kind of session."""
     client_name = b""
     """The name that the client has announced, or else its address. It is empty until the first request."""
-    _may_have_moved = False
-    """Whether the session may have writes in flight that another member has submitted."""
+    _needs_noop = False
+    """Whether the first read is still to come, and must wait for the writes of an earlier connection."""
 
     def __init__(
         self,
@@ -317,7 +319,7 @@ class Connection:
         frame = None if stalled else frames.take()
         if frame is None or not (self.session_id in context.sessions.touched or self.kind.touch(self)):
             return
-        cached_reply = context.machine.tree.response_cache.get
+        cached_reply = _NO_REPLIES.get if self._needs_noop else context.machine.tree.response_cache.get
         zxid, now = context.machine.zxid, context.now_ms
         bytes_max = min(bytes_before + REPLY_BYTES_PER_ITERATION, bytes_max)
         writes: Writes = []
@@ -332,7 +334,8 @@ class Connection:
                 recent.received += 1
                 if not self.client_name and op not in _BEFORE_ANNOUNCEMENT:
                     self._name_client(op, frame[8:])
-                if (op in self.logged_ops or (op == _CLOSE_SESSION and pipeline)) and not pipeline.barriers:
+                is_logged = op in self.logged_ops or (op == _CLOSE_SESSION and (pipeline or self._needs_noop))
+                if is_logged and not pipeline.barriers:
                     left -= self._take_write(xid, op, frame, writes)
                 elif not pipeline and context.may_answer and (reply := cached_reply(frame[4:])) is not None:
                     left -= 1
@@ -408,6 +411,8 @@ class Connection:
         self._inspects_writes = None  # an auth may add many identities
         if op == _AUTH and not self.auth.receive_packet(self, xid, frame[8:]):
             return 1
+        if self._needs_noop and _may_show_writes(op, frame[8:]):
+            self._queue_noop()
         cost = estimate_cost(context, self, op, frame[8:]) if op in MAY_BE_LONG else 0
         is_long = cost > CHEAP_COST_MAX or (op == _MULTI_READ and pipeline.largest_write > 0)
         is_barrier = is_long or (op == _SYNC and not self.read_only)
@@ -426,10 +431,12 @@ class Connection:
         return 1 + cost
 
     def _may_overtake(self) -> bool:
-        """Whether a ping may be answered ahead of queued requests. It may if they wait only for this client's
-        long read or for a log entry that is applied in steps; the client would otherwise disconnect."""
-        has_read = self._pipeline.has_long_read
-        return (has_read and self.read_only) or self.context.may_answer_pings(has_long_read=has_read)
+        """Whether a ping may be answered ahead of queued requests, so that the client stays connected. It may
+        if they wait for this client's long read or no-op, or for a log entry that is applied in steps."""
+        has_long_wait = self._pipeline.has_long_read or self._pipeline.has_noop
+        return (has_long_wait and self.read_only) or self.context.may_answer_pings(
+            has_long_wait=has_long_wait
+        )
 
     # -- replies ---------------------------------------------------------------------------------------
 
@@ -455,7 +462,9 @@ class Connection:
         if pipeline.largest_write:
             pipeline.write_answered(size)
         assert request is None, "commits arrive in the order of submission"
-        if op != _NOOP:
+        if op == _NOOP:
+            pipeline.has_noop = False
+        else:
             self.reply(xid, op, zxid, err, reply, received_at)
         if op == _CLOSE_SESSION:
             self.close("")
@@ -480,6 +489,9 @@ class Connection:
         context = self.context
         pipeline = self._pipeline
         self._waits_for_outbox = False
+        if pipeline.has_noop and self._may_overtake():  # pings may have waited for the leader's confirmation
+            for xid, received_at in pipeline.take_pings():
+                self._answer_special(xid, _PING, b"", received_at)
         while pipeline and self.phase is _OPEN and not self._sync_in_flight and self._long_read is None:
             _, op, request, _, _, _, is_barrier = pipeline[0]
             if request is None or not (
@@ -491,11 +503,11 @@ class Connection:
                 return
             if not is_barrier:
                 self._answer_head()
+            elif op == _NOOP:
+                self._submit_noop()
             elif op != _SYNC:
                 self._long_read = LongRead(context, self, op, request[4:])
                 context.scheduler.add_read(self, self._long_read.estimated_cost)
-            elif self._may_have_moved:
-                self._wait_for_earlier_writes()
             elif self._syncs_covered:
                 self._syncs_covered -= 1
                 self._finish_sync()
@@ -506,12 +518,20 @@ class Connection:
         if context.draining and not pipeline and self.phase is ConnectionPhase.OPEN:
             self._finish_draining()
 
-    def _wait_for_earlier_writes(self) -> None:
-        """Put a no-op at the head of the pipeline. Once it is applied, each write of the session's earlier
-        connections has taken effect, or never will."""
-        self._may_have_moved = False
+    def _queue_noop(self) -> None:
+        """Add a no-op to the pipeline. Once it is applied, each write of the session's earlier connections
+        has taken effect, or never will. It is a barrier until it reaches the head and is submitted."""
+        self._needs_noop = False
+        self._pipeline.has_noop = True
+        self._pipeline.add(0, _NOOP, b"", self.context.now_ms, 0, self.identities, is_barrier=True)
+        if len(self._pipeline) == 1:
+            self.answer_pending()
+
+    def _submit_noop(self) -> None:
+        self._pipeline.take()
         self._pipeline.appendleft((0, _NOOP, None, self.context.now_ms, 0, self.identities, False))
         self.kind.submit(self, [(_NOOP, b"")])
+        self._submit_held()
 
     def _finish_draining(self) -> None:
         """Tell the client that all accepted requests are answered, and to send others to another member."""
@@ -675,7 +695,7 @@ class Connection:
 
     def mark_resumed(self) -> None:
         """Record that the client resumes a replicated session, which another member may have served."""
-        self._may_have_moved = self.context.config.is_ensemble
+        self._needs_noop = self.context.config.is_ensemble
 
     def set_session_kind(self, kind: SessionKind[Connection]) -> None:
         self.kind, self.logged_ops = kind, kind.logged_ops
@@ -699,7 +719,7 @@ class Connection:
         reply = ConnectReply(self._protocol_version, timeout_ms, session_id, password, self.read_only)
         self.send(pack_frame(encode_connect_reply(reply, with_read_only=self.sends_read_only)))
         if self.context.listener.has_pending_writes(session_id):
-            self._wait_for_earlier_writes()
+            self._needs_noop = True
         self.receive(b"")
         self.answer_pending()
 
@@ -762,6 +782,15 @@ class Connection:
         if not self.is_dirty:
             self.is_dirty = True
             self.context.dirty.append(self)
+
+
+def _may_show_writes(op: int, body: bytes) -> bool:
+    """Whether a client can conclude from the reply that a write has not taken effect."""
+    if op == _EXISTS:
+        return not read_announcement(body)
+    if op == _SYNC:
+        return body != _PROBE
+    return op != _PING and op not in _BEFORE_ANNOUNCEMENT
 
 
 def _missing_header(frame: bytes) -> ProtocolError:

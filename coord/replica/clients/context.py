@@ -193,10 +193,10 @@ class ConnectionContext(Generic[Client]):
         self._sessions_confirmed = in_contact and not self.sessions.reports.unconfirmed
         self.may_answer = self._is_consistent and self._sessions_confirmed
 
-    def may_answer_pings(self, *, has_long_read: bool) -> bool:
+    def may_answer_pings(self, *, has_long_wait: bool) -> bool:
         """Whether a ping may overtake queued requests. It may if the leader has confirmed this member's
-        sessions, and the delay comes from a long entry or from the client's own long read."""
-        return self._sessions_confirmed and (has_long_read or not self._is_consistent)
+        sessions, and the delay comes from a long entry or from the client's own long read or no-op."""
+        return self._sessions_confirmed and (has_long_wait or not self._is_consistent)
 
     def touch(self, session_id: int, timeout_ms: int) -> bool:
         """Record activity on a replicated session. Return False if it has ended or was idle for too long."""

@@ -31,6 +31,7 @@ class Pipeline(deque[PipelineEntry]):
         self._large_writes: list[int] = []  # the sizes of the pending large writes, in order
         self.barriers = 0
         self.syncs = 0  # how many of the barriers are syncs
+        self.has_noop = False  # whether requests wait for the writes of an earlier connection
 
     @property
     def memory_bytes(self) -> int:
@@ -79,6 +80,19 @@ class Pipeline(deque[PipelineEntry]):
             self.barriers -= 1
             self.syncs -= first[1] == _SYNC
         return first
+
+    def take_pings(self) -> list[tuple[int, int]]:
+        """Remove all pings, and return the xid and the time of arrival of each."""
+        pings = []
+        for _ in range(len(self)):
+            entry = self.popleft()
+            xid, op, _request, received_at, size = entry[:5]
+            if op == Op.PING:
+                self.bytes -= size
+                pings.append((xid, received_at))
+            else:
+                self.append(entry)
+        return pings
 
     def take_writes(self) -> Iterator[tuple[Identities, list[tuple[int, bytes]]]]:
         """Mark the writes ahead of the first barrier as submitted, and yield them, grouped by identities."""

@@ -76,6 +76,15 @@ def set_root(value: bytes) -> bytes:
     return SetDataRequest("/", value, -1).encode()
 
 
+def test_a_first_read_may_miss_only_the_writes_of_its_own_connection() -> None:
+    history = History()
+    history.do(Op.SET_DATA, set_root(b"1"))
+    history.state_checker.check_first_read(SESSION, 1, history.zxid)
+    history.state_checker.check_first_read(SESSION, 0, history.zxid - 1)
+    with pytest.raises(Violation, match="too late"):
+        history.state_checker.check_first_read(SESSION, 1, history.zxid - 1)
+
+
 def test_histories_that_differ_are_noticed() -> None:
     history = History()
     batch = history.do(Op.SET_DATA, set_root(b"1"))

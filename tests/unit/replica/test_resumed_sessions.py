@@ -14,11 +14,22 @@ from coord.replica.members.replica_messages import (
     RevalidateSessions,
     Sync,
     Synced,
+    TouchAck,
     decode,
     encode,
 )
 from coord.wire.peer_messages import Ack, Append, Commit, Payload, Ping, Pong
-from coord.wire.records import GetDataReply, Op, PathRequest, PathWatchRequest, SetDataRequest
+from coord.wire.records import (
+    ACK_PROBE_PATH,
+    AuthPacket,
+    GetDataReply,
+    Op,
+    PathRequest,
+    PathWatchRequest,
+    SetDataRequest,
+    SetWatchesRequest,
+    Xid,
+)
 from tests.unit.replica.member import FakeClient, Member
 from tests.unit.replica.test_early_commits import open_session
 from tests.unit.replica.voter import BOOTSTRAP_ENTRIES, Voter, batch
@@ -111,6 +122,80 @@ def test_a_sync_at_a_follower_waits_for_a_write_from_another_member() -> None:
     xids = send_read(client, with_sync=True)  # only the first sync needs a log entry
     answer_sync(voter, link)
     check_sees_write(client, xids)
+
+
+def moved_client():
+    """Return a follower, its link, and a client that has resumed there with a write in flight."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])
+    first = voter.open_client()
+    send_read(first, with_sync=False)  # fills the response cache
+    session_id = first.connection.session_id
+    write = batch(1, 4, (session_id, 2 << 56 | 1, Op.SET_DATA, WRITE.encode()))
+    client = reconnect(voter, session_id)
+    voter.receive(link, Append(write), Payload(encode(Revalidated((session_id,)))))
+    client.connect_reply()
+    return voter, link, client
+
+
+def xids_and_zxids(client):
+    return [(header.xid, header.zxid) for header, _ in client.receive()]
+
+
+def test_only_the_first_plain_read_waits_and_only_pings_overtake_it():
+    voter, link, client = moved_client()
+    xids = send_read(client, with_sync=False)
+    xids.append(client.send(Op.AUTH, AuthPacket(0, "digest", b"a:b"), Xid.AUTH))
+    client.send(Op.PING, xid=Xid.PING)
+    xids += send_read(client, with_sync=False)
+    assert xids_and_zxids(client) == [(Xid.PING, 0)]
+    voter.commit(link, voter.proposed(link))
+    check_sees_write(client, xids)
+    check_sees_write(client, send_read(client, with_sync=False))
+    client.send(Op.SET_DATA, WRITE)
+    client.send(Op.PING, xid=Xid.PING)
+    assert client.receive() == []
+
+
+def test_the_requests_that_keep_a_session_need_no_log_entry():
+    voter, link, client = moved_client()
+    xids = [
+        client.send(Op.AUTH, AuthPacket(0, "digest", b"a:b"), Xid.AUTH),
+        client.send(Op.SET_WATCHES, SetWatchesRequest(1 << 40, ["/"], [], []), Xid.SET_WATCHES),
+        client.announce(b"host:1"),
+        client.send(Op.PING, xid=Xid.PING),
+        client.send(Op.SYNC, PathRequest(ACK_PROBE_PATH)),
+    ]
+    answer_sync(voter, link)
+    assert [header.xid for header, _ in client.receive()] == xids
+
+
+def test_a_ping_overtakes_once_the_leader_has_confirmed_the_sessions():
+    voter, link, client = moved_client()
+    xids = send_read(client, with_sync=False)
+    context = voter.replica.context
+    session_id = client.connection.session_id
+    context.sessions.follow([session_id], context.now_ms, answers=True)
+    context.sessions.touched.clear()
+    context.now_ms += client.connection.timeout_ms - 1  # the ping is late
+    client.send(Op.PING, xid=Xid.PING)
+    voter.run_iteration()
+    assert client.receive() == []
+    voter.receive(link, Payload(encode(TouchAck(()))))
+    assert xids_and_zxids(client) == [(Xid.PING, 0)]
+    voter.commit(link, voter.proposed(link))
+    check_sees_write(client, xids)
+    assert client.connection.pipeline.bytes == 0
+
+
+def test_the_first_read_keeps_its_place_between_new_writes():
+    voter, link, client = moved_client()
+    for data in (b"1", b"2"):
+        client.send(Op.SET_DATA, SetDataRequest("/", data, -1))
+        send_read(client, with_sync=False)
+    for _ in range(2):
+        voter.commit(link, voter.proposed(link))
+    assert [GetDataReply.from_bytes(body).data for _, body in client.receive()[1::2]] == [b"1", b"2"]
 
 
 def answer_sync(voter: Voter, link) -> None:

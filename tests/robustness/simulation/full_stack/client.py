@@ -7,6 +7,7 @@ every reply is compared with the `StateChecker`'s history:
 - An acknowledged write is in the history at the zxid of its reply, with the reported result.
 - A read returns the state at the zxid of its reply.
 - A linearizable read is no older than what any member had applied when the read began.
+- The first read of a resumed session needs no sync to see each earlier write that ever takes effect.
 
 Reads and writes of the register znodes are also recorded as `Operation`s for a linearizability check.
 """
@@ -103,6 +104,8 @@ class Client(Process):
         self._own: list[str] = []
         self._acknowledged_zxid = 0
         self._session_id = 0
+        self._earlier_writes = 0
+        """How many writes the session sent on earlier connections, or 0 once a read has been answered."""
         self._reset_core()
 
     def _reset_core(self) -> None:
@@ -200,6 +203,13 @@ class Client(Process):
         if self._end is not None and self._end is end:
             self._drop("it wants to go elsewhere")
 
+    def write_and_hang_up(self) -> None:
+        """Send a write, and disconnect soon afterwards, even if the reply has not arrived."""
+        if self.core.connected and self._calls < CALLS_MAX and not (self.silent or self._closing):
+            self.create_sequential()
+            self._send()
+            self._later(self._random.random(), partial(self.hang_up, self._end))
+
     def visit(self, member: int) -> None:
         """Reconnect to `member`, and read as soon as it serves the session."""
         if self.up:
@@ -287,10 +297,13 @@ class Client(Process):
                     self.note("has %s session %#x", "a new" if new else "resumed", self.core.id)
                     self._ensemble.counts["sessions opened" if new else "sessions resumed"] += 1
                     self._session_id = self.core.id
+                    self._earlier_writes = self._state_checker.count_sent(self.core.id)
                     if new:
                         self._acknowledged_zxid = 0
                     if self._preferred_member and not self.silent:
                         self.read()
+                    elif not (new or self.silent or self._closing):
+                        self.read_without_sync()  # as kazoo and Curator do after a lost reply
                     self._preferred_member = 0
                 case SessionEnded():
                     self.note("learns that its session is over")
@@ -401,6 +414,9 @@ class Client(Process):
             "%d reads the past: %s after %s",
             *(self.id, format_zxid(zxid), format_zxid(horizon)),
         )
+        if self._earlier_writes:
+            self._state_checker.check_first_read(self.core.id, self._earlier_writes, zxid)
+            self._earlier_writes = 0
         if watch is not None:
             self._armed(call, path, watch, error)
         self._ensemble.counts["reads"] += 1

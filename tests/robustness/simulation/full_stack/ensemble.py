@@ -159,6 +159,7 @@ class Ensemble(Cluster):
             "strand": self._strand,
             "overtake": self._overtake,
             "pass_through": self._pass_through,
+            "move_during_write": self._move_during_write,
         }
 
     def _some_client(self) -> Client:
@@ -190,6 +191,15 @@ class Ensemble(Cluster):
     def _hang_up(self) -> None:
         client = self._some_client()
         client.hang_up(client.end)
+
+    def _move_during_write(self) -> None:
+        """Pause all disks, so that the clients resume their sessions before their writes are committed."""
+        ticks = self.random.uniform(5, 15)
+        for member in self.full_members:
+            self.note(member.id, "has a disk that pauses for %.1f ticks", ticks)
+            member.stalled_until = max(member.stalled_until, self.now + ticks)
+        for client in self.clients:
+            client.write_and_hang_up()
 
     def _reset_client(self) -> None:
         ends = [client.end for client in self.clients if client.end is not None]

@@ -22,6 +22,7 @@ class ClientFaults:
     strand: float
     overtake: float
     pass_through: float
+    move_during_write: float
 
     @classmethod
     def draw(cls, random: Random) -> ClientFaults:
@@ -36,6 +37,7 @@ class ClientFaults:
             strand=rate(0.01),
             overtake=rate(0.005),
             pass_through=rate(0.005),
+            move_during_write=rate(0.01),
         )
 
     @classmethod

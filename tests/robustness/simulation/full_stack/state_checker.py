@@ -8,6 +8,7 @@ as one of these invariants is broken:
 - Every ephemeral znode belongs to a live session.
 - A session's writes appear in the history at most once and in the order sent, and only if they were sent.
 - No write appears in the history after a later sync of its session was answered, even on another connection.
+- After a session is resumed, each earlier write is visible to its first read, or never takes effect.
 - No write of a session succeeds after its client was told that the session has ended.
 - A session expires only after its client's lease on it has run out.
 """
@@ -79,6 +80,7 @@ class StateChecker:
         self._sessions: dict[int, dict[int, int]] = {0: {}}
         self._sent: dict[int, list[tuple[int, bytes]]] = defaultdict(list)
         self._reached: Counter[int] = Counter()
+        self._write_zxids: dict[int, list[int]] = defaultdict(list)  # by session id
         self._uncompared = 0  # the index in `changes` at which the last batch begins
         self._data: _Versions[State] = _Versions()
         self._children: _Versions[list[str]] = _Versions()
@@ -119,6 +121,16 @@ class StateChecker:
     def synced(self, session_id: int, count: int) -> None:
         """Record the reply to a sync that followed the session's first `count` writes."""
         self._reached[session_id] = max(self._reached[session_id], count)
+
+    def check_first_read(self, session_id: int, count: int, zxid: int) -> None:
+        """Check a connection's first read, which saw the state at `zxid`. The session sent `count` writes on
+        earlier connections. None of them may follow `zxid` in the history, now or later."""
+        zxids, reached = self._write_zxids[session_id], self._reached[session_id]
+        self._reached[session_id] = count
+        for unseen in zxids[bisect_right(zxids, zxid) :]:
+            entry = self.entries[unseen]
+            self._check_order(unseen, session_id, entry.op, entry.body)
+        self._reached[session_id] = max(self._reached[session_id], reached)
 
     def begun(self, member: int, batch: Batch) -> None:
         """Record that a member begins to apply a batch. Its clients may receive events before it finishes."""
@@ -190,6 +202,7 @@ class StateChecker:
             requester = session_id or self.request_sessions.get(number, 0)
             if op in CLIENT_WRITES and number:
                 self._check_order(zxid, requester, op, body)
+                self._write_zxids[requester].append(zxid)
             error, result = self._effect(session_id, op, body)
             late = not error and op in CLIENT_WRITES and zxid > self.over.get(requester, zxid)
             require(not late, "at %s session %#x does something, and is over", format_zxid(zxid), requester)

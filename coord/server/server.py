@@ -168,8 +168,10 @@ class Server:
             begin_sasl=_begin_sasl(config.sasl) if config.sasl else None,
         )
         self._load_member_state(recovered)
-        if config.is_ensemble:
+        # Tags cost a synced write per start. They outlast `archiveDir`, which may be set again later.
+        if config.is_ensemble or config.archive_dir or recovered.has_lineage:
             recovered.peer.update_policy(PeerPolicy(new_epoch_tag=self._new_tag))
+        if config.is_ensemble:
             await self._check_for_move(saved)
         self._recovered = True
         self._disk.has_only_writers = self.replica.clients.has_only_writers

@@ -51,7 +51,8 @@ def claim_directory(first: Path, history: History, segments: Sequence[Path]) -> 
     """Return a directory of the member that belongs to no other history, and record `history` there. `first`
     is the one without a suffix. Raises `StorageFailed` and `UnknownFormat`."""
     further = (first.with_suffix(f".{number}") for number in count(2))
-    candidates = chain(_existing_directories(first), [first], further)
+    existing = sorted(_existing_directories(first), key=lambda path: -_end_of_shared_epochs(path, history))
+    candidates = chain(existing, [first], further)
     return next(directory for directory in candidates if _try_to_claim(directory, history, segments))
 
 
@@ -61,11 +62,20 @@ def _existing_directories(first: Path) -> list[Path]:
     return [path for path in named if path.stem == first.name and MEMBER_DIRECTORY.fullmatch(path.name)]
 
 
+def _end_of_shared_epochs(directory: Path, history: History) -> int:
+    """Return the end of the last epoch of `history` whose tag is recorded in `directory`, or 0. It
+    identifies the server's own directory even if the evidence against another one has been purged."""
+    recorded = load_history(directory)
+    tags = recorded.lineage.tags if recorded else ()
+    epochs = zip(history.lineage.ends, history.lineage.tags, strict=True)
+    return max((end for end, tag in epochs if tag and tag in tags), default=0)
+
+
 def _try_to_claim(directory: Path, history: History, segments: Sequence[Path]) -> bool:
     make_directory(directory)
     with _locked(directory):
         recorded = load_history(directory)
-        if recorded is not None and recorded.conflicts_with(history):
+        if recorded is not None and not history.may_continue(recorded):
             return False
         if any(_begin_differently(path, directory / path.name) for path in segments):
             return False

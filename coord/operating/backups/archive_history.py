@@ -56,6 +56,12 @@ class History(NamedTuple):
             return True
         return self.lacks_commit_of(other) and other.lacks_commit_of(self)
 
+    def may_continue(self, recorded: History) -> bool:
+        """Whether a server with this history may write to the subdirectory that `recorded` describes."""
+        if not self.addresses:  # A standalone server has no leader from which it could catch up.
+            return not self.lacks_commit_of(recorded)
+        return not self.conflicts_with(recorded)
+
 
 def deployment_addresses(config: Config) -> frozenset[str]:
     """Return the addresses that the operator has configured. The other lines of a joined member come from

@@ -95,6 +95,8 @@ class Recovered:
     """The copy of the member list outside the data directory."""
     why_recovering: str = ""
     """What has happened to the disk, if the member has no vote and the reason is known."""
+    has_lineage: bool = False
+    """Whether an earlier run has saved the file `lineage`."""
 
 
 @contextmanager
@@ -148,7 +150,7 @@ def recover(
                 write_owner_files(*directories, owner._replace(ensemble=ensemble))
             reason = why_recovering(coord_dir, epochs, is_empty=is_empty)
             details = ensemble, starts, migration.zookeeper, stats, owner.disk, members, reason
-            yield Recovered(peer, machine, disk, history, directory, *details)
+            yield Recovered(peer, machine, disk, history, directory, *details, has_lineage=bool(lineage.ends))
 
 
 @contextmanager
@@ -295,7 +297,13 @@ def _create_peer(
     epochs = saved._replace(accepted=max(saved.accepted, epoch), current=max(saved.current, epoch))
     if not config.is_ensemble:
         return Peer(
-            STANDALONE_ID, Majority({STANDALONE_ID}), last_zxid=ends[-1], epochs=epochs, ends=ends, base=base
+            STANDALONE_ID,
+            Majority({STANDALONE_ID}),
+            last_zxid=ends[-1],
+            epochs=epochs,
+            ends=ends,
+            base=base,
+            lineage=lineage,
         )
     is_outdated = members is not None and members.disk_is_outdated
     use_disk = machine.members and not is_outdated

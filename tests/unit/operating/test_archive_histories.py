@@ -84,6 +84,22 @@ def test_a_replaced_member_continues_the_directory_of_an_older_version(tmp_path:
     assert replay(find_files(top))[0].zxid == 9
 
 
+def test_a_standalone_server_that_is_behind_the_archive_gets_its_own_directory(tmp_path: Path) -> None:
+    ahead, behind = Disk(tmp_path / "ahead"), Disk(tmp_path / "behind")
+    first = tmp_path / "archive/0"
+    assert update(first, ahead, ahead.write(2), tag=0) == "0"
+    assert update(first, behind, behind.write(1), tag=0) == "0.2"
+
+
+def test_a_copy_keeps_its_directory_after_it_has_purged_the_evidence(
+    disks: tuple[Disk, Disk], tmp_path: Path
+) -> None:
+    (original, copy), first = disks, tmp_path / "archive/0"
+    update(first, original, original.write(1), tag=0)
+    assert update(first, copy, copy.write(1)) == "0.2"
+    assert update(first, copy, copy.write(1)[1:], reached=3) == "0.2"
+
+
 def test_older_versions_have_mixed_two_histories(disks: tuple[Disk, Disk], tmp_path: Path) -> None:
     (original, copy), top = disks, tmp_path / "archive"
     archive(top / "1", original.snapshots, original.write(1), 0)

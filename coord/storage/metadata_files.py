@@ -162,14 +162,15 @@ def _prepare_epochs(directory: Path, epochs: SavedEpochs, *, seeded: bool) -> st
 _EXTENT_FORMAT = re.compile(r"upto=([0-9a-f]{16}) epoch=(\d+)")
 
 
-def load_extent(directory: Path) -> int | None:
+def load_extent(directory: Path, *, check_epochs: bool = True) -> int | None:
     """Return the zxid that the snapshot and the log must reach, or None if it is unknown.
 
     The file is ignored if an older version of coord has begun a later epoch, because version 0.1.0 may then
-    have truncated the log without lowering the extent.
+    have truncated the log without lowering the extent. That check reads `epochs`, unless `check_epochs` is
+    false.
     """
     match = load_line(directory / "extent", _EXTENT_FORMAT, "a zxid and an epoch")
-    if match is None or int(match[2]) < _epoch_of_older_version(directory):
+    if match is None or (check_epochs and int(match[2]) < _epoch_of_older_version(directory)):
         return None
     return int(match[1], 16)
 

@@ -23,9 +23,10 @@ from coord.replica.audit import digest_names, names_of
 from coord.replica.request_parts import parts_of
 from coord.state.snapshot_codec import SnapshotScanner
 from coord.storage import backup_file, metadata_files, snapshots
-from coord.storage.files import FileGone, StorageDamaged, total_size
-from coord.storage.metadata_files import add_version_hint
+from coord.storage.files import FileGone, StorageDamaged, total_size, wrap_os_errors
+from coord.storage.metadata_files import LOG_DIR, SNAPSHOT_DIR, add_version_hint
 from coord.storage.segments import first_zxid_of, read_valid_prefix, scan_segment
+from coord.storage.unfinished import is_unfinished
 from coord.wire.log_entry import Batch
 from coord.wire.paths import ROOT
 from coord.wire.records import Op, in_hex
@@ -135,6 +136,12 @@ class Inspector:
         """Describe and verify a file or a directory. Raises `CoordError` for damage that prevents this."""
         if path.is_dir():
             self._attempt(self._highest_token, coord_directory_in(path))
+            if _has_only_metadata(coord_directory_in(path)):
+                note = (
+                    f"{path} has no snapshot and no log; to verify the data, inspect the server's dataLogDir"
+                )
+                self._report(note, {"file": str(path), "kind": "note", "note": note})
+                return
             files = find_files(path)
             for snapshot in reversed(files.snapshots):
                 self._attempt(self._snapshot, snapshot)
@@ -268,6 +275,14 @@ class Inspector:
                 # readable has been printed.
                 index = segments.index(gap.file) if gap.file in segments and not gap.offset else len(segments)
                 segments = segments[index or 1 :]
+
+
+def _has_only_metadata(coord_dir: Path) -> bool:
+    """Whether the directory looks like that of a server with a separate dataLogDir and no snapshot yet."""
+    with wrap_os_errors(coord_dir):
+        if not (coord_dir / "epochs").exists() or (coord_dir / LOG_DIR).exists():
+            return False
+    return not is_unfinished(coord_dir) and not snapshots.paths_after(coord_dir / SNAPSHOT_DIR, 0)
 
 
 def _format_request(request: LoggedRequest) -> tuple[str, dict[str, Any]]:

@@ -15,7 +15,8 @@ import argparse
 import re
 import secrets
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
@@ -25,7 +26,7 @@ from coord.config.membership import Membership
 from coord.errors import CoordError
 from coord.operating.backups.archive_reader import DataNotFound
 from coord.operating.backups.new_ensemble import coord_directories_of, roll_back
-from coord.operating.backups.rollback_epoch import add_raise_option
+from coord.operating.backups.rollback_epoch import RAISE_OPTION, add_raise_option
 from coord.operating.commands.restore import INIT_HINT, read_offline_config
 from coord.operating.joining.member_disk import FENCE_FILE, MEMBERS_FILE, drop_records, saved_membership_in
 from coord.server.disk.disk_owner import claim_disk, lock_directories, require_log_volume, write_owner_files
@@ -38,6 +39,7 @@ from coord.storage.files import (
     UNFINISHED_DIR,
     StorageDamaged,
     StorageFailed,
+    UnknownFormat,
     delete_files,
     make_directory,
     rename_durably,
@@ -72,13 +74,23 @@ class SalvagedState:
     machine: Machine
     lost: list[str]
     """Descriptions of the data that is or may be lost."""
+    accepted_epoch: int = 0
+    """The epoch that the disk had accepted, or 0 if it is unknown."""
 
 
 def read_disk(config: Config) -> SalvagedState:
-    """Read the intact data, and list any damage in the result. Raises `StorageFailed`."""
+    """Read the intact data, and list any damage in the result. Raises `StorageFailed` and `UnknownFormat`."""
     coord_dir, coord_log_dir = coord_directories_of(config)
     if is_unfinished(coord_dir):
-        return _read_unfinished(coord_dir / UNFINISHED_DIR)
+        salvaged = _read_unfinished(coord_dir / UNFINISHED_DIR)
+    else:
+        salvaged = _read_snapshot_and_log(coord_dir, coord_log_dir)
+    with add_version_hint(coord_dir):
+        _read_metadata(salvaged, coord_dir, coord_log_dir)
+    return salvaged
+
+
+def _read_snapshot_and_log(coord_dir: Path, coord_log_dir: Path) -> SalvagedState:
     salvaged = SalvagedState(load_newest_snapshot(coord_dir / SNAPSHOT_DIR), [])
     for path in snapshots.paths_after(coord_dir / SNAPSHOT_DIR, salvaged.machine.zxid):
         salvaged.lost.append(f"{path} is damaged")
@@ -90,12 +102,36 @@ def read_disk(config: Config) -> SalvagedState:
                 salvaged.machine.replay(Batch.decode(payload))
     except StorageDamaged as damage:
         salvaged.lost.append(f"{damage}: all later writes")
+    return salvaged
+
+
+def _read_metadata(salvaged: SalvagedState, coord_dir: Path, coord_log_dir: Path) -> None:
+    """Add the accepted epoch to `salvaged`, and the losses that the metadata files reveal."""
+    epochs = None
+    with _report_damage(salvaged, f"the highest fencing token, so pass that with {RAISE_OPTION}"):
+        epochs = metadata_files.load_epochs(coord_dir)
+    salvaged.accepted_epoch = epochs.accepted if epochs else 0
+    with _report_damage(salvaged, "the zxid at which the data was migrated from ZooKeeper"):
+        metadata_files.load_takeover(coord_dir)
+    if is_unfinished(coord_dir):
+        return  # The remaining files do not describe the snapshot of the interrupted run.
     if why := restore_evidence(coord_dir, coord_log_dir):  # The disk was restored from a copy.
         salvaged.lost.append(f"any later writes: {why}")
-    needed = metadata_files.load_extent(coord_dir)  # the last zxid that was known to be durable
-    if needed is not None and needed > salvaged.machine.zxid:
-        salvaged.lost.append(f"the disk once held all writes up to at least zxid 0x{needed:x}")
-    return salvaged
+    with _report_damage(salvaged, "the last durable zxid, which would show whether later writes are missing"):
+        needed = metadata_files.load_extent(coord_dir, check_epochs=epochs is not None)
+        if needed is not None and needed > salvaged.machine.zxid:
+            salvaged.lost.append(f"the disk once held all writes up to at least zxid 0x{needed:x}")
+
+
+@contextmanager
+def _report_damage(salvaged: SalvagedState, contents: str) -> Iterator[None]:
+    """List a metadata file as lost if the block finds it corrupt. A later version's file remains an error."""
+    try:
+        yield
+    except UnknownFormat:
+        raise
+    except StorageDamaged as damage:
+        salvaged.lost.append(f"{damage.file} is damaged; it recorded {contents}")
 
 
 def _read_unfinished(directory: Path) -> SalvagedState:
@@ -151,7 +187,6 @@ def write(config: Config, salvaged: SalvagedState, highest_token: int | None = N
     Raises `StorageFailed`."""
     coord_dir, coord_log_dir = coord_directories_of(config)
     machine = salvaged.machine
-    epochs = metadata_files.load_epochs(coord_dir)
     zxids = count((epoch_of(machine.zxid) + 1 << 32) + 1)
     for session_id in sorted(machine.sessions.timeouts):
         machine.apply(next(zxids), 0, session_id, Op.CLOSE_SESSION, (), b"")
@@ -164,6 +199,7 @@ def write(config: Config, salvaged: SalvagedState, highest_token: int | None = N
 
     def leave_old_ensemble() -> None:
         _move_old_files(coord_dir, coord_log_dir, old_files.name)
+        _move_damaged_takeover_point(coord_dir, old_files)
         if (coord_dir / FENCE_FILE).exists():
             delete_files([coord_dir / FENCE_FILE])  # It blocks serving, but the operator chose this member.
         if config.is_ensemble:
@@ -171,13 +207,12 @@ def write(config: Config, salvaged: SalvagedState, highest_token: int | None = N
         elif _is_joined(config):
             _forget_membership(coord_dir, coord_log_dir)
 
-    accepted = epochs.accepted if epochs else 0
     epoch = roll_back(
         config,
         machine,
         secrets.token_hex(),
         members=members,
-        accepted_before=accepted,
+        accepted_before=salvaged.accepted_epoch,
         highest_token=highest_token,
         prepare=leave_old_ensemble,
     )
@@ -213,6 +248,14 @@ def _move_old_files(coord_dir: Path, coord_log_dir: Path, name: str) -> None:
         if has_files:
             make_directory(directory.parent / name)
             rename_durably(directory, directory.parent / name / directory.name)
+
+
+def _move_damaged_takeover_point(coord_dir: Path, old_files: Path) -> None:
+    """A rollback does not rewrite the file `zookeeper`, and a server refuses to start if it is corrupt."""
+    try:
+        metadata_files.load_takeover(coord_dir)
+    except StorageDamaged as damage:
+        rename_durably(damage.file, old_files / damage.file.name)
 
 
 def _replace_saved_membership(config: Config, machine: Machine) -> None:
@@ -280,9 +323,10 @@ def _salvage(config: Config, *, should_write: bool, highest_token: int | None) -
             print("Nothing was changed. Run again with --write to apply this.")
             return 1 if salvaged.lost else 0
         _require_files(*coord_directories_of(config))
-        if is_joined:
-            config = _with_own_line(config, machine)
-        old_files = write(config, salvaged, highest_token)
+        with add_version_hint(coord_directories_of(config)[0]):
+            if is_joined:
+                config = _with_own_line(config, machine)
+            old_files = write(config, salvaged, highest_token)
         if is_joined and not config.is_ensemble:
             print(INIT_HINT)
         print(f"The old files are in {old_files}. Start the server.")

@@ -59,3 +59,10 @@ async def test_a_serving_ensemble_imports_the_data(directory: Path, tmp_path: Pa
         has_run, token = await run_program(ensemble.connect_string)
     assert not has_run
     assert token > last_token
+
+
+async def test_a_refused_raise_says_how_to_give_a_local_server_a_superuser(directory: Path) -> None:
+    line = [sys.executable, "-m", "coord", "--server", f"local:{directory}", "raise-tokens", "--above", "5"]
+    done = await trio.run_process(line, capture_stderr=True, check=False)
+    assert done.returncode == 4
+    assert f"create a zoo.cfg with dataDir={directory}" in done.stderr.decode()

@@ -130,6 +130,17 @@ class Drill:
         for name in names:
             self.type(f"coord --server {name} get /orders", orders)
 
+    def check_fault_tolerance(self) -> None:
+        """Stop the leader of each ensemble, and write. If only one member votes, it is the leader."""
+        for names in ((*PRODUCTION, "zk4"), STAGING):
+            if running := [name for name in names if self.site.machines[name].process is not None]:
+                for name in running:
+                    wait_until(self.site.machines[name].is_ready, f"{name} is ready")
+                servers = ",".join(running)
+                members = self.type(f"coord --server {servers} members", "…  leader  …")
+                self.site.machines[re.search(r"(\w+):2181 +leader", members)[1]].stop(signal.SIGKILL)
+                self.type(f"coord --server {servers} set /orders 19")
+
     def next_token(self) -> int:
         """Write, and return the zxid, which a lock would have granted as its token."""
         self.type("coord --server zk1 set / token")
@@ -297,3 +308,24 @@ def test_a_procedure_works_as_written(section: str, deployment: str, tmp_path: P
             wait_until(curators_servers, "Curator is connected")
             DRILLS[section](drill)
             wait_until(lambda: len(curators_servers()) == 3, "Curator reads, and still knows three servers")
+            drill.check_fault_tolerance()
+
+
+@pytest.mark.nightly
+def test_a_split_brain_ends_with_three_voters_if_a_salvaged_side_is_kept(tmp_path: Path) -> None:
+    with Site(tmp_path) as site:
+        drill = Drill(site, "systemd/zoo.cfg")
+        for machine in drill.production:
+            machine.stop()
+        for machine in (drill.zk1, drill.zk2):
+            drill.type("coord salvage /etc/coord/zoo.cfg --write", on=machine)
+        drill.type("rm -r /var/lib/coord/coord /var/lib/coord-members/list", on=drill.zk3)
+        drill.zk2.start()
+        drill.zk3.start()
+        drill.type(f'{RECONFIG.replace("zk1", "zk2")} --add "server.3=zk3:2888:3888"')
+        drill.type("coord --server zk2 --timeout 60 create /invoices 5")
+        drill.zk1.start()
+        drill.type("coord --server zk1 --timeout 60 create /refunds 3")
+        drill.follow("Split brain")
+        drill.check_healthy(PRODUCTION, "17")
+        drill.check_fault_tolerance()

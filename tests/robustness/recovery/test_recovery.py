@@ -91,6 +91,8 @@ async def check_cell(history: History, fault: Fault, order: str, cluster: Cluste
     assert fault.needs_operator or not operator.steps_taken, f"needed an operator: {operator.steps_taken}"
     assert len(cluster.running) >= 3
     await check_tokens(cluster, history)
+    await cluster.running[0].kill()
+    await check_tokens(cluster, history)  # The remaining members still accept writes.
 
 
 async def check_tokens(cluster: Cluster, history: History) -> None:

@@ -91,3 +91,18 @@ def test_the_log_continues_after_an_unreadable_file(
     assert [int(line["zxid"], 16) for line in lines if "zxid" in line] == [
         zxid for zxid in range(1, 10) if (zxid - 1) // 3 != number
     ]
+
+
+async def test_a_data_directory_needs_no_snapshot_if_its_log_is_elsewhere(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async with (
+        embedded_server(data_dir=tmp_path / "data", data_log_dir=tmp_path / "logs") as server,
+        coord.connect(server.connect_string) as zk,
+    ):
+        await zk.create("/orders")
+        code, lines = inspect(capsys, tmp_path / "data")
+        assert (code, [line["kind"] for line in lines]) == (0, ["epochs", "note"])
+        assert "dataLogDir" in text(capsys, tmp_path / "data")
+        (tmp_path / "data/coord/log").mkdir()  # An empty log directory means that the log is lost.
+        assert inspect(capsys, tmp_path / "data")[0] == 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from coord.__main__ import main
 from coord.config.loading import load_config
 from coord.server.disk.recovery import recover
 from coord.server.disk.writer import WriteTask, write_task
+from coord.storage import metadata_files
 from coord.storage.files import StorageDamaged
 from coord.storage.log import Log
 from coord.wire.peer_messages import Proposal
@@ -112,3 +114,53 @@ def test_a_stale_disk_votes_although_the_saved_configuration_is_newer(tmp_path: 
     with recover(load_config(file)) as recovered:
         assert recovered.peer.quorum.voters == {2}
         assert recovered.peer._core.may_lead
+
+
+REQUIRED_FILES = ("epochs", "extent", "zookeeper")
+OTHER_FILES = (
+    *("owner", "starts", "met", "lineage", "committed", "version", "newest", "former", "recovering"),
+    *("ages", "members", "join", "stopped", "snapshots/prepared", "../coord-migrated"),
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("configure", [alone, second_of_three])
+@pytest.mark.parametrize("name", [*REQUIRED_FILES, *OTHER_FILES])
+def test_a_damaged_metadata_file_costs_no_data(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], configure: Callable[[Path], Path], name: str
+) -> None:
+    file = configure(tmp_path)
+    write_segments(tmp_path, zxids(1, 1, 3))
+    damaged = tmp_path / "data" / "coord" / name
+    damaged.parent.mkdir(exist_ok=True)
+    damaged.write_bytes(b"\0\xff" * 20)
+    assert main(["salvage", str(file), "--write", f"--raise-tokens-above={1 << 62}"]) == 0
+    assert capsys.readouterr().out.count(f"lost: {damaged} is damaged") == (name in REQUIRED_FILES)
+    with recover(load_config(file)) as recovered:
+        assert "/100000003" in recovered.machine.tree.nodes
+        assert recovered.peer.epochs.accepted >= 1 << 30
+        assert recovered.peer._core.may_lead
+
+
+def test_damaged_epochs_do_not_hide_missing_writes(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_segments(tmp_path, zxids(1, 1, 3))
+    metadata_files.save_extent(tmp_path / "data/coord", 0x100000009)
+    (tmp_path / "data/coord/epochs").write_bytes(b"")
+    assert main(["salvage", str(alone(tmp_path))]) == 1
+    report = capsys.readouterr().out
+    assert "at least zxid 0x100000009" in report
+    assert "--raise-tokens-above" in report
+
+
+@pytest.mark.parametrize("name", [*REQUIRED_FILES, "owner", "starts"])
+def test_metadata_of_a_later_version_is_refused_with_a_remedy(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
+) -> None:
+    [segment] = write_segments(tmp_path, zxids(1, 1, 3))
+    metadata_files.save_version(tmp_path / "data/coord", "99.0")
+    metadata_files.save_line(tmp_path / "data/coord" / name, "a later format")
+    assert main(["salvage", str(alone(tmp_path)), "--write"]) == 1
+    assert capsys.readouterr().err.count("coord 99.0 wrote this data: run that version") == 1
+    assert segment.exists()

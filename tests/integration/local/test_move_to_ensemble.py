@@ -46,8 +46,10 @@ async def test_a_new_ensemble_continues_from_a_backup(directory: Path, tmp_path:
         await command("restore", tmp_path / "app.backup", zoo_cfg(tmp_path, member), *options)
     async with embedded_ensemble(data_dir=tmp_path) as ensemble:
         has_run, token = await run_program(ensemble.connect_string)
+        await ensemble.kill_leader()
+        _, next_token = await run_program(ensemble.connect_string)
     assert not has_run
-    assert token > last_token
+    assert next_token > token > last_token
 
 
 async def test_a_serving_ensemble_imports_the_data(directory: Path, tmp_path: Path) -> None:
@@ -57,8 +59,10 @@ async def test_a_serving_ensemble_imports_the_data(directory: Path, tmp_path: Pa
         await command("--server", ensemble.connect_string, "import", tmp_path / "app.json")
         await command("--server", ensemble.connect_string, "raise-tokens", "--above", highest)
         has_run, token = await run_program(ensemble.connect_string)
+        await ensemble.kill_leader()
+        _, next_token = await run_program(ensemble.connect_string)
     assert not has_run
-    assert token > last_token
+    assert next_token > token > last_token
 
 
 async def test_a_refused_raise_says_how_to_give_a_local_server_a_superuser(directory: Path) -> None:

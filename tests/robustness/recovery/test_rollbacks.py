@@ -340,6 +340,8 @@ def test_a_member_that_is_restored_after_the_others_have_started_joins(
             await cluster.write_until(cluster.all_serve, "the restored members serve")
             await site.check_next_token()
         await site.wait_until_healthy()
+        await site.second.kill()
+        await site.check_next_token()
 
     run_cluster(scenario, tmp_path, joined=False)
 

@@ -96,6 +96,7 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.base.contender_names import CURATOR, CURATOR_LATCH, KAZOO, KAZOO_SHALLOW, Kind, Layout
     from coord.recipes.base.contender_queue import Contender
     from coord.recipes.base.grant import Grant
+    from coord.recipes.base.participants import Participant
     from coord.recipes.caches.cache import Cache, CachedTree, CacheEvents
     from coord.recipes.caches.tree import Added, Removed, Updated
     from coord.recipes.config import LiveConfig, watch_config
@@ -208,6 +209,7 @@ __all__ = [
     "NotLeader",
     "Once",
     "OutcomeUnknown",
+    "Participant",
     "PartitionGrant",
     "PartitionReport",
     "PartitionState",

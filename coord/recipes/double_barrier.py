@@ -40,6 +40,7 @@ import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from operator import index
 from typing import Final, NamedTuple, SupportsIndex
 from uuid import uuid4
@@ -60,7 +61,7 @@ from coord import (
     Stat,
     WatchEvent,
 )
-from coord.client.compound_operations import get_many, read_many, read_or_watch
+from coord.client.compound_operations import filter_persistent, get_many, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import holds_grant, returns_grant
@@ -70,6 +71,13 @@ from coord.recipes.base.acquire import SharedContextManager, acquire_method
 from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant
 from coord.recipes.base.names import checked_name, stripped_path
+from coord.recipes.base.participants import (
+    Participant,
+    describe_participants,
+    is_coord_member,
+    member_name,
+    read_participants,
+)
 from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BarrierLost, MemberNameTaken
@@ -79,7 +87,6 @@ READY: Final = "ready"
 # This prefix sorts after kazoo's names. kazoo expects the first member by name to stay until all others have
 # left, and coord's members do not.
 _PREFIX: Final = "member-"
-_NAMED: Final = re.compile(r"member-[0-9a-f]{32}-(.+)", re.DOTALL)
 _KAZOO: Final = re.compile(r"[0-9a-f]{32}\Z")
 
 SAMPLE_SIZE: Final = 5
@@ -138,7 +145,7 @@ class _MemberNode(EphemeralNode):
         if self.path.rpartition("/")[2] in names:  # an attempt whose reply was lost has succeeded
             return await super()._create_znode()
         listing = _Listing(frozenset(names), stat, zk.session.id)
-        paths = [self._barrier._below + child for child in names if name and _member_name(child) == name]
+        paths = [self._barrier._below + child for child in names if name and member_name(child) == name]
         if paths and self._is_returning:
             raise MemberNameTaken("a newer member has entered under this name", path=paths[0])
         was_absent = before and (self._is_returning or before.session_id != listing.session_id)
@@ -230,9 +237,15 @@ class DoubleBarrier(SharedContextManager[Grant]):
         ):
             raise RuntimeError(f"this task is already inside {self!r}")
         claim.check_deadlock(is_bounded=False)
+        own_paths: set[str] = set()
+        reason = partial(self._describe_arrivals, own_paths)
         with claim:
-            async with limit.enforce(self._zk, self.path, f"did not reach {self.count} members"):
-                own_znode, horizon = await self._enter(bytes_of(self.data if data is None else data))
+            async with limit.enforce(
+                self._zk, self.path, f"did not reach {self.count} members", reason=reason
+            ):
+                own_znode, horizon = await self._enter(
+                    bytes_of(self.data if data is None else data), own_paths
+                )
             what = f"place in the double barrier {self.path}"
             async with hold_grant(
                 self._zk,
@@ -249,15 +262,24 @@ class DoubleBarrier(SharedContextManager[Grant]):
                 horizon = await self._before_leaving(own_znode, horizon)
             await self._wait_for_others(horizon)
 
+    async def participants(self) -> list[Participant]:
+        """Return the members that are waiting to enter or are inside their blocks, in order of arrival."""
+        return await read_participants(self._zk, self.path, sorted(await self._children() - {READY}))
+
     def _new_block(self) -> AbstractAsyncContextManager[Grant]:
         return self.enter()
 
     # -- entering -----------------------------------------------------------------------------------
 
-    async def _enter(self, data: bytes) -> tuple[OwnZnode, int]:
-        """Wait until we are in a round. Returns our znode and the round's horizon."""
-        node, long_wait = _MemberNode(self, data), LongWait(self._describe_arrivals)
+    async def _enter(self, data: bytes, own_paths: set[str]) -> tuple[OwnZnode, int]:
+        """Wait until we are in a round. Returns our znode and the round's horizon.
+
+        The path of each znode that we try to create is added to `own_paths`.
+        """
+        node = _MemberNode(self, data)
+        long_wait = LongWait(partial(self._describe_wait, own_paths))
         while True:
+            own_paths.add(node.path)
             try:
                 own_znode = await node.create()
                 if (admitted := await self._wait_while_present(own_znode, long_wait)) is not None:
@@ -268,9 +290,18 @@ class DoubleBarrier(SharedContextManager[Grant]):
             await node.delete()
             node = _MemberNode(self, data, node.before)
 
-    async def _describe_arrivals(self) -> str:
-        arrived = len(await self._children() - {READY})
-        return f"{self.count} members at the double barrier {self.path}; {arrived} arrived"
+    async def _describe_arrivals(self, own_paths: set[str]) -> str:
+        """Count and name the members. The caller counts once, even if a timeout has deleted its znode."""
+        others = {name for name in await self._children() - {READY} if self._below + name not in own_paths}
+        ambiguous = sorted(name for name in others if not is_coord_member(name))
+        others -= await filter_persistent(self._zk, self.path, ambiguous)
+        caller = "this member" if self._name is None else f"this member {self._name!r}"
+        items = [caller, *await describe_participants(self._zk, self.path, others)]
+        return f"{len(others) + 1} arrived ({'; '.join(items)})"
+
+    async def _describe_wait(self, own_paths: set[str]) -> str:
+        arrivals = await self._describe_arrivals(own_paths)
+        return f"{self.count} members at the double barrier {self.path}; {arrivals}"
 
     async def _wait_while_present(
         self, own_znode: OwnZnode, long_wait: LongWait
@@ -322,7 +353,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
             older = [
                 name for name, stat in await self._stats(names) if 0 < _arrival_zxid(stat) < own_znode.czxid
             ]
-            by_name = {_member_name(name) or f"/{name}": name for name in [*older, own_znode.name]}
+            by_name = {member_name(name) or f"/{name}": name for name in [*older, own_znode.name]}
             others = [name for name in by_name.values() if name != own_znode.name]
             if own_znode.name not in names or len(others) < self.count - 1:
                 return None
@@ -368,7 +399,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
     async def _wait_for_others(self, horizon: int) -> None:
         """Wait until no member is left whose znode is older than `horizon`, and delete a leftover `ready`."""
         newcomers: set[str] = set()
-        long_wait = LongWait(f"the other members to leave the double barrier {self.path}")
+        long_wait = LongWait(partial(self._describe_remaining, horizon))
         while True:
             with Retry(BadVersion):
                 names = await self._children()
@@ -379,6 +410,15 @@ class DoubleBarrier(SharedContextManager[Grant]):
                         with suppress(NoNode):
                             await self._delete_ready(current)
                     return
+
+    async def _describe_remaining(self, horizon: int) -> str:
+        text = f"the other members to leave the double barrier {self.path}"
+        with suppress(CoordError):  # the warning is also useful without the names
+            stats = await self._stats(sorted(await self._children() - {READY}))
+            if remaining := [name for name, stat in stats if _delays_leaving(name, stat, horizon)]:
+                items = await describe_participants(self._zk, self.path, remaining)
+                text += f"; {len(remaining)} remaining ({'; '.join(items)})"
+        return text
 
     async def _wait_for_any_member(
         self, names: list[str], horizon: int, newcomers: set[str], long_wait: LongWait
@@ -395,9 +435,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
                 except NoNode:
                     count_conflict(self._below + name)
                     return True  # others may have left, too: list them again
-                if 0 < _arrival_zxid(stat) < horizon or (
-                    _member_name(name) and stat.version
-                ):  # see `_take_over`
+                if _delays_leaving(name, stat, horizon):
                     await long_wait.wait(watch.wait)
                     return True
                 newcomers.add(name)
@@ -467,11 +505,12 @@ class DoubleBarrier(SharedContextManager[Grant]):
                 transaction.delete(path)
 
 
+def _delays_leaving(znode: str, stat: Stat, horizon: int) -> bool:
+    """Whether a member that leaves the round with this `horizon` must wait for `znode`."""
+    is_inherited = bool(member_name(znode) and stat.version)  # see `_take_over`
+    return is_inherited or 0 < _arrival_zxid(stat) < horizon
+
+
 def _arrival_zxid(stat: Stat) -> int:
     """Return the zxid at which a member arrived, or 0 for a persistent znode, which is not a member."""
     return stat.czxid if stat.ephemeral_owner else 0
-
-
-def _member_name(znode: str) -> str | None:
-    match = _NAMED.fullmatch(znode)
-    return match[1] if match else None

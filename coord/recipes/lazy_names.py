@@ -14,6 +14,7 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.barrier": "Barrier",
     "coord.recipes.base.contender_names": "CURATOR CURATOR_LATCH KAZOO KAZOO_SHALLOW Kind Layout",
     "coord.recipes.base.contender_queue": "Contender",
+    "coord.recipes.base.participants": "Participant",
     "coord.recipes.base.grant": "Grant",
     "coord.recipes.caches.cache": "Cache CachedTree CacheEvents",
     "coord.recipes.caches.tree": "Added Removed Updated",

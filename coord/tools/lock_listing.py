@@ -28,12 +28,12 @@ HIDDEN_PATHS_SHOWN = 3
 
 async def locks(zk: Client, out: Output, path: str, *, watch: bool = False) -> int:
     """Print the holders and waiters of the lock at `path`, and of the locks below it. With `watch`, print
-    only those at `path`, after each change."""
+    only those at `path`, after each change. If `path` is a double barrier, print its participants."""
     if watch:
-        return await _print_changes(zk, out, path, lambda status: status)
+        return await _print_changes(zk, out, path, lambda status: status, with_participants=True)
     below: list[LockStatus] = []
     with out.progress("searching") as advance:
-        status = await read_lock_status(zk, path)
+        status = await read_lock_status(zk, path, with_participants=True)
         search = LockSearch(zk, path, depth_first=True)
         reported = 0
         while not search.is_done:
@@ -71,15 +71,20 @@ def _print(out: Output, status: LockStatus) -> int:
 
 
 async def _print_changes(
-    zk: Client, out: Output, path: str, relabel: Callable[[LockStatus], LockStatus]
+    zk: Client,
+    out: Output,
+    path: str,
+    relabel: Callable[[LockStatus], LockStatus],
+    *,
+    with_participants: bool = False,
 ) -> int:
     """Print the status now and after each change. `relabel` adapts the wording of the status."""
 
     async def read(next_watch: Watch) -> LockStatus:
-        return await read_lock_status(zk, path, next_watch)
+        return await read_lock_status(zk, path, next_watch, with_participants=with_participants)
 
-    # `States` calls `read` after each watch event, and yields only if the contenders have changed.
-    async with States(zk.watch(), read, lambda status: status.contenders) as states:
+    # `States` calls `read` after each watch event, and yields only if the listed clients have changed.
+    async with States(zk.watch(), read, lambda status: (status.contenders, status.participants)) as states:
         async for status in states:
             out(replace(relabel(status), live=True))
             await out.drain()

@@ -12,12 +12,14 @@ import re
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from coord import Client, CoordError, NoAuth, NoNode, Watch
 from coord.client.compound_operations import filter_persistent, get_many, owner_names, read_or_watch
 from coord.recipes import CURATOR, KAZOO, Kind
 from coord.recipes.base.contender_names import ambiguous_names, parse_contenders
+from coord.recipes.base.participants import is_coord_member
 from coord.recipes.semaphore.layout import semaphore_paths
 from coord.tools.lock_status import (
     ContenderStatus,
@@ -133,8 +135,11 @@ async def _exists(zk: Client, path: str) -> bool:
         return True
 
 
-async def read_lock_status(zk: Client, path: str, watch: Watch | None = None) -> LockStatus:
-    """Return the holders and waiters at `path`. `watch` fires when they may have changed."""
+async def read_lock_status(
+    zk: Client, path: str, watch: Watch | None = None, *, with_participants: bool = False
+) -> LockStatus:
+    """Return the holders and waiters at `path`, and optionally the participants of a double barrier there.
+    `watch` fires when they may have changed."""
     names = await _children(zk, path, watch)
     paths = lock_paths(path, names)
     if paths.permits is not None and not paths.mixed and not await _is_curator_semaphore(zk, path, watch):
@@ -153,7 +158,21 @@ async def read_lock_status(zk: Client, path: str, watch: Watch | None = None) ->
         (contender.name, contender.kind, is_first and paths.permits is None) for contender, is_first in queue
     ]
     queued = await _read_contenders(zk, paths.queue, entries)
-    return LockStatus(path, (*permit_holders, *queued), round(time.time() * 1000))
+    participants = await _read_participants(zk, path, names) if with_participants else ()
+    return LockStatus(path, (*permit_holders, *queued), round(time.time() * 1000), participants=participants)
+
+
+async def _read_participants(zk: Client, path: str, names: Sequence[str]) -> tuple[ContenderStatus, ...]:
+    """Return the participants of a double barrier, the oldest first. At least one must be a coord client,
+    because kazoo and Curator name their znodes with plain GUIDs, as other recipes do."""
+    if not any(map(is_coord_member, names)):
+        return ()
+    try:
+        children = await _read_contenders(zk, path, [(name, Kind.UNKNOWN, False) for name in names])
+    except NoAuth:
+        return ()  # unreadable participants must not change the exit code
+    participants = [replace(child, kind="barrier") for child in children if child.stat.ephemeral_owner]
+    return tuple(sorted(participants, key=lambda participant: participant.stat.czxid))
 
 
 async def _is_curator_semaphore(zk: Client, path: str, watch: Watch | None = None) -> bool:

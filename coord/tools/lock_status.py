@@ -26,6 +26,7 @@ from coord.recipes.base.contender_names import (
     parse_contenders,
 )
 from coord.recipes.base.grant import REVOKE
+from coord.recipes.base.participants import member_name
 from coord.recipes.semaphore.layout import semaphore_paths
 from coord.tools.formats import format_age, format_time, printable
 from coord.tools.results import data_json, long_json
@@ -132,6 +133,16 @@ class ContenderStatus:
         )
 
 
+def _participant_line(participant: ContenderStatus, now_ms: int) -> str:
+    line = participant.line(now_ms, ("", "arrived"))
+    name = member_name(participant.name)
+    return line if name is None else f"{line}  name {printable(name)}"
+
+
+def _participant_json(participant: ContenderStatus) -> dict[str, Any]:
+    return {"name": member_name(participant.name), **participant.json()}
+
+
 @dataclass(frozen=True)
 class LockStatus:
     """The result that lists all contenders, holders first, as of the Unix time `now_ms`."""
@@ -147,6 +158,8 @@ class LockStatus:
     """The locks below `path`, or None if they were not searched."""
     hidden: tuple[str, ...] = ()
     """The paths below `path` that the search was not allowed to read."""
+    participants: tuple[ContenderStatus, ...] = ()
+    """The participants in order of arrival, if `path` is a double barrier."""
 
     @property
     def holders(self) -> list[ContenderStatus]:
@@ -154,7 +167,11 @@ class LockStatus:
 
     def text(self) -> str:
         head = [f"-- {format_time(self.now_ms)}"] if self.live else []
-        head += [] if self.holders else [f"{self.no_holder_text} {self.path}"]
+        if self.participants:
+            head.append(f"double barrier {self.path}: {len(self.participants)} arrived")
+            head += [_participant_line(participant, self.now_ms) for participant in self.participants]
+        elif not self.holders:
+            head.append(f"{self.no_holder_text} {self.path}")
         lines = [*head, *self._contender_lines()]
         if self.below:
             lines.append(f"locks below {self.path}:")
@@ -164,16 +181,25 @@ class LockStatus:
         return "\n".join(lines)
 
     def _contender_lines(self) -> list[str]:
-        return [contender.line(self.now_ms, self.verbs) for contender in self.contenders]
+        # A participant whose znode's name ends in ten digits also looks like a contender.
+        shown = {participant.path for participant in self.participants}
+        return [
+            contender.line(self.now_ms, self.verbs)
+            for contender in self.contenders
+            if contender.path not in shown
+        ]
 
     def json(self) -> dict[str, Any]:
         below = {} if self.below is None else {"below": [lock.json() for lock in self.below]}
         hidden = {"hidden": list(self.hidden)} if self.hidden else {}
+        participants = [_participant_json(participant) for participant in self.participants]
+        barrier = {"participants": participants} if participants else {}
         return {
             "path": self.path,
             "time_ms": self.now_ms,
             "holders": [contender.json() for contender in self.contenders if contender.holds],
             "waiting": [contender.json() for contender in self.contenders if not contender.holds],
+            **barrier,
             **below,
             **hidden,
         }

@@ -20,7 +20,8 @@ NOT_RECIPES = {
         LiveConfig Membership PartitionGrant PartyChanges Registration Run ServiceChanges ServiceMember
         Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
-        Member PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
+        Member Participant
+        PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
         ClusterReport Move PartitionReport Retry TopicsView Updated ReplicaRemoval assign znode_name""",
     "decorators, which use a recipe that is checked": "with_lock with_semaphore",
 }

@@ -43,6 +43,7 @@ OBSERVERS = {
     "ContenderQueue": [("contenders",)],
     "Counter": [("value",)],
     "Discovery": [("names",), ("instances", "web")],
+    "DoubleBarrier": [("participants",)],
     "Election": [("contenders",)],
     "Lease": [("current",)],
     "Lock": [("contenders",), ("locked",)],

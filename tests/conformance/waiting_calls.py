@@ -200,7 +200,8 @@ OTHER_CALLS = {
     "It waits only for the server.": """
         Barrier.close Barrier.closed Barrier.open BrokerRegistry.brokers CollectedWrites.commit
         Consumption.commit ContenderQueue.contenders Counter.add Counter.compare_and_set Counter.set
-        Counter.update Counter.value Discovery.instances Discovery.names Election.contenders
+        Counter.update Counter.value Discovery.instances Discovery.names DoubleBarrier.participants
+        Election.contenders
         Election.request_release EphemeralNode.update FencedTransaction.commit Grant.verify Item.set_aside
         Item.verify Lease.current Lock.contenders Lock.locked Lock.request_release Membership.update
         MultiLease.holders Party.members Queue.aside Queue.put Queue.put_all Queue.put_back Queue.size

@@ -29,6 +29,8 @@ watch_option = click.option("--watch", is_flag=True, help="Print again after eac
 def locks(path: str, watch: bool) -> Job:
     """List the holders and waiters of the locks in a subtree.
 
+    If PATH is a double barrier, the command shows its participants, which do not count as holders.
+
     Examples: coord locks /jobs/nightly, or coord locks /
 
     Works with the locks, read/write locks and semaphores of coord, kazoo and Curator. Each line shows when

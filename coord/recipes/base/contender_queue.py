@@ -362,14 +362,20 @@ async def describe_holders(zk: Client, holders: Sequence[Contender], *, with_zno
     if not holders:
         return ""
     first = holders[0]
-    text = f"held by session {in_hex(first.session_id)} with the data {first.data[:100]!r}"
-    if with_znode:
-        text += f" ({first.path})"
     (owner,) = await owner_names(zk, [first.path])
-    if owner:
-        text += f", owner {owner}"
+    text = "held by " + describe_client(first.session_id, first.data, owner, first.path if with_znode else "")
     if len(holders) > 1:
         text += f" and {len(holders) - 1} more"
+    return text
+
+
+def describe_client(session_id: int, data: bytes, owner: str, path: str = "") -> str:
+    """Describe the client that owns an ephemeral znode. An empty `owner` or `path` is omitted."""
+    text = f"session {in_hex(session_id)} with the data {data[:100]!r}"
+    if path:
+        text += f" ({path})"
+    if owner:
+        text += f", owner {owner}"
     return text
 
 

@@ -131,6 +131,7 @@ async def lock(c: Any, zk: Any) -> None:
         assert grant.token > 0
         assert not grant.lost
         grant.ensure()
+        grant.renew()
         await grant.verify()
         assert [contender.data for contender in await mine.contenders()] == [b"me"]
         async with grant.transaction() as writes:
@@ -241,8 +242,9 @@ async def barrier(c: Any, zk: Any) -> None:
 async def double_barrier(c: Any, zk: Any) -> None:
     async with c.DoubleBarrier(zk, "/phase", 1) as place:
         assert not place.lost
-    async with c.DoubleBarrier(zk, "/phase", 1).enter(timeout=5):
-        pass
+    async with c.DoubleBarrier(zk, "/phase", 1, b"host", name="a").enter(timeout=5):
+        (participant,) = await c.DoubleBarrier(zk, "/phase", 1).participants()
+        assert (participant.name, participant.data) == ("a", b"host")
 
 
 async def queue(c: Any, zk: Any) -> None:

@@ -138,7 +138,7 @@ HELD = f"{PATH} was not granted within 5 s: {HOLDER}"
         (lambda zk: Queue(zk, "/queue").take(timeout=5), "^/queue had no item within 5 s$"),
         (
             lambda zk: DoubleBarrier(zk, "/two", 2).enter(timeout=5),
-            "^/two did not reach 2 members within 5 s$",
+            r"^/two did not reach 2 members within 5 s: 1 arrived \(this member\)$",
         ),
     ],
     ids=["lock", "several", "election", "semaphore", "queue", "barrier"],

@@ -1,0 +1,76 @@
+"""A double barrier reports its participants through its method, its messages and `coord locks`."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+import trio
+
+from coord.tools.lock_listing import locks
+from recipes import DoubleBarrier
+from tests.integration.cli.recorder import Recorder
+from tests.unit.recipes.faults import open_world
+from tests.unit.recipes.test_double_barrier import PATH, Member, until_members
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+
+async def test_participants_are_listed_in_order_of_arrival() -> None:
+    async with open_world(0) as world, trio.open_nursery() as nursery:
+        barrier = DoubleBarrier(world.zk, PATH, 3)
+        assert await barrier.participants() == []
+        await world.zk.ensure_path(f"{PATH}/notes")
+        names = ["b", None, "a"]
+        for name in names:
+            Member(world.zk, nursery, 3, name=name)
+            await world.settle()
+        found = [(participant.name, participant.data) for participant in await barrier.participants()]
+        assert found == [(name, b"somebody") for name in names]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("timeout", [0, 5])
+async def test_a_timeout_names_a_bounded_number_of_participants(timeout: int) -> None:
+    async with open_world(0) as world, trio.open_nursery() as nursery:
+        for name in ["a", *[None] * 12]:
+            Member(world.zk, nursery, 64, name=name)
+        await until_members(world.zk, 13)
+        await world.zk.create(f"{PATH}/notes")
+        expected = r"14 arrived \(this member 'b'; 'a'; (session [^;]*b'somebody'[^;]*; ){9}3 not shown\)$"
+        with trio.fail_after(timeout + 0.5), pytest.raises(trio.TooSlowError, match=expected):
+            async with DoubleBarrier(world.zk, PATH, 64, name="b").enter(timeout=timeout):
+                pass
+        nursery.cancel_scope.cancel()
+
+
+async def test_warnings_name_the_participants(caplog: pytest.LogCaptureFixture) -> None:
+    async with open_world(0) as world, trio.open_nursery() as nursery:
+        for name in "ab":
+            Member(world.zk, nursery, 3, name=name, finish=True)
+        await trio.sleep(61)
+        assert "2 arrived (this member 'a'; 'b')" in caplog.text
+        Member(world.zk, nursery, 3, name="slow")
+        await trio.sleep(10)
+        Member(world.zk, nursery, 3, name="late")
+        await trio.sleep(61)
+        assert "1 remaining ('slow')" in caplog.text
+        nursery.cancel_scope.cancel()
+
+
+async def test_coord_locks_shows_participants_but_no_holders() -> None:
+    async with open_world(0) as world, trio.open_nursery() as nursery:
+        once, live = Recorder(), Recorder()
+        nursery.start_soon(partial(locks, world.zk, live, PATH, watch=True))
+        await world.settle()
+        Member(world.zk, nursery, name="a")
+        await world.settle()
+        assert await locks(world.zk, once, PATH) == 1
+        for status in (once.results[-1], live.results[-1]):
+            *_, head, line = status.text().splitlines()
+            assert head == f"double barrier {PATH}: 1 arrived"
+            assert line.endswith("name a")
+            fields = status.json()
+            assert fields["holders"] == fields["waiting"] == []
+            assert [participant["name"] for participant in fields["participants"]] == ["a"]
+        nursery.cancel_scope.cancel()

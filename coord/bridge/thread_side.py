@@ -75,6 +75,7 @@ from coord.recipes.base.attempts import CONTENTION_SECONDS, contention_of, one_a
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.reentrancy import runs_event_loop
 from coord.recipes.base.timeouts import timeout_seconds
+from coord.recipes.errors import GrantLost
 
 T = TypeVar("T")
 
@@ -513,6 +514,18 @@ class StoppableGrant(Proxy):
         self._factory.call_in_trio(self._portal, self._real.ensure)  # first, for the more precise error
         if stopped and not even_if_ending:
             raise self._factory.call_in_trio(self._portal, self._real.loss, "the function was asked to stop")
+
+    def renew(self) -> None:
+        """Restart the grant's `hold_at_most` from now. Call this whenever the work has made progress.
+
+        Raises the grant's error if the grant is really lost or its block has ended, but not if the function
+        was only asked to stop. It sends no request and does not extend the session.
+        """
+        try:
+            self._factory.call_in_trio(self._portal, self._real.renew)
+        except GrantLost:
+            self._record_notification(True)  # so that the calls of its cleanup are not cancelled
+            raise
 
     def verify(self, *, even_if_ending: bool = False, timeout: Duration | None = None) -> None:
         """Like `ensure`, but also ask the server whether the grant's znode still exists and is ours."""

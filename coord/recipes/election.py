@@ -127,6 +127,7 @@ class Election:
         timeout: Duration | None = math.inf,
         data: bytes | str | None = None,
         on_loss: OnLoss = "raise",
+        hold_at_most: Duration = math.inf,
     ) -> AbstractAsyncContextManager[Grant]:
         """Wait until this candidate is elected, and lead during the block. If the term ends first, the block
         is cancelled and raises `LeadershipLost`.
@@ -135,13 +136,23 @@ class Election:
         and raises `trio.TooSlowError`. If `wait` is false and there is a leader, this raises
         `trio.WouldBlock`. `data` overrides the election's data for this term. If `on_loss` is "move_on", a
         lost term ends the block without an error, and `Grant.lost` is true.
+
+        `hold_at_most` protects against a leader that hangs while its session stays alive: after that many
+        seconds without `Grant.renew`, the term is lost, and the next candidate is soon elected.
         """
-        return self._candidacy.acquire(wait=wait, timeout=timeout, data=data, on_loss=on_loss)
+        return self._candidacy.acquire(
+            wait=wait, timeout=timeout, data=data, on_loss=on_loss, hold_at_most=hold_at_most
+        )
 
     @allows_attempts()
     @async_callbacks("fn")
     async def run(
-        self, fn: Callable[[Grant], Awaitable[T]], *, pause: Duration = PAUSE_SECONDS, again: bool = False
+        self,
+        fn: Callable[[Grant], Awaitable[T]],
+        *,
+        pause: Duration = PAUSE_SECONDS,
+        again: bool = False,
+        hold_at_most: Duration = math.inf,
     ) -> T | None:
         """Call `fn(term)` when elected and return its result; campaign again if the term is lost. Returns
         None if `stop` ends the call.
@@ -153,6 +164,9 @@ class Election:
         - `LeadershipLost` or `SessionExpired`, if the term was lost.
         - With `again`: `ConnectionLost` or `SessionExpired`, even if the term was not lost.
         - With `again`: the loss of a lock or similar recipe that `fn` held, if the term was also lost.
+
+        `hold_at_most` applies to each term, as in `lead`. If `fn` hangs, another candidate is elected, but
+        this one campaigns again only after `fn` has ended.
         """
         fn, pause = AsyncFunction(fn, "Election.run"), seconds_of(pause)
         if not 0 <= pause < math.inf:
@@ -162,7 +176,9 @@ class Election:
             self._run_scopes.add(scope)
             try:
                 if not self._is_stopped:
-                    return await self._campaign(fn, timeout=timeout, pause=pause, again=again)
+                    return await self._campaign(
+                        fn, timeout=timeout, pause=pause, again=again, hold_at_most=hold_at_most
+                    )
                 await trio.lowlevel.checkpoint()
             finally:
                 self._run_scopes.remove(scope)
@@ -179,16 +195,24 @@ class Election:
             scope.cancel(reason="the election was stopped")
 
     async def _campaign(
-        self, fn: Callable[[Grant], Awaitable[T]], *, timeout: float | None, pause: float, again: bool
+        self,
+        fn: Callable[[Grant], Awaitable[T]],
+        *,
+        timeout: float | None,
+        pause: float,
+        again: bool,
+        hold_at_most: Duration,
     ) -> T:
         while True:
             term: Grant | None = None
             try:
-                async with self.lead(timeout=timeout) as term:
+                async with self.lead(timeout=timeout, hold_at_most=hold_at_most) as term:
                     return await fn(term)
             except (CoordError, ExceptionGroup) as failure:
-                # In a thread, `term.ensure()` reports a stop as a loss.
-                is_lost = term is not None and (term.lost or self._is_stopped)
+                if term is None:  # the hold limit can pass while the client confirms its session
+                    is_lost = isinstance(failure, LeadershipLost)
+                else:  # in a thread, `term.ensure()` reports a stop as a loss
+                    is_lost = term.lost or self._is_stopped
                 if not _ends_only_term(failure, lost=is_lost, again=again):
                     raise
             await trio.sleep(random.uniform(0, pause))

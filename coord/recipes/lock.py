@@ -218,7 +218,7 @@ class Lock(QueuedRecipe):
         is not free, and `ConnectionLost` if no server answers within the session timeout. If `on_loss` is
         "move_on", a lost lock ends the block without an error, and `Grant.lost` is true. `hold_at_most`
         protects against a holder that hangs while its session stays alive: after that many seconds, the lock
-        is lost and soon passes to the next contender.
+        is lost and soon passes to the next contender. `Grant.renew` restarts that limit.
 
         Raises `LayoutConflict`, RuntimeError if the task would wait for itself forever, and `NoAuth` at the
         end of the block if the server does not let us delete our znode.

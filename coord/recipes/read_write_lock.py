@@ -150,7 +150,8 @@ class ReadWriteLock:
 
         Waiting readers can then enter, but writers cannot. The write lock ends, and `grant` becomes invalid.
         Nothing is held after this block ends, or if entering it fails or is cancelled. The new grant keeps
-        the writer's token, which is lower than that of any later holder.
+        the writer's token, which is lower than that of any later holder. It also takes over the writer's
+        `hold_at_most`, which restarts.
 
         Raises ValueError if `grant` does not belong to this write lock, and `LockLost` if it was lost.
         """
@@ -160,7 +161,8 @@ class ReadWriteLock:
             raise ValueError(f"{grant!r} is not a grant of {self.write!r}")
         path = f"{parent}/{downgraded_name(self._layout, uuid4(), name)}"
         claim = Claim(self.read, self._zk, self.path, Kind.READ)
-        return self.read._hold(claim, lambda _: self._swap(grant, path), NO_LIMIT, on_loss, inf)
+        hold_at_most = inf if grant._hold_limit is None else grant._hold_limit.seconds
+        return self.read._hold(claim, lambda _: self._swap(grant, path), NO_LIMIT, on_loss, hold_at_most)
 
     async def _swap(self, grant: Grant, path: str) -> list[OwnZnode]:
         """Replace the writer's znode by a reader's at `path`."""
@@ -178,6 +180,8 @@ class ReadWriteLock:
                     refused = True  # or an earlier attempt was applied, and its reply lost
                 stat = await self._zk.exists(path, linearizable=True)
                 if stat is not None and stat.ephemeral_owner == self._zk.session.id == grant.session_id:
+                    if grant._hold_limit is not None:
+                        grant._hold_limit.remove()  # it would cancel a reader that renews its own
                     return [OwnZnode(path, stat.czxid, stat.ephemeral_owner, token=grant.token)]
                 if refused:
                     raise grant.loss("its znode is gone")

@@ -123,6 +123,7 @@ class Guard:
         self._on_lost: Callable[[], object] | None = None
         self._session_id = session.id
         self._timer = session._timer
+        self._session_deadline = deadline  # set by `push`
         self._hard_deadline = inf  # set by `end_at`
         self._hard_deadline_reason = ""
         self._changed = trio.Event()
@@ -195,22 +196,29 @@ class Guard:
             self.reason = reason
 
     def end_at(self, time: float, why: str) -> None:
-        """Make the guard lost at `time`, with the reason `why`, even if the session is still alive."""
-        self._hard_deadline, self._hard_deadline_reason = time, why
-        self.push(self.scope.deadline)
+        """Make the guard lost at `time`, with the reason `why`, even if the session is still alive. A later
+        call replaces that time, unless the guard is already lost."""
+        self._hard_deadline_reason = why
+        self._set_deadlines(self._session_deadline, time)
 
     def push(self, deadline: float) -> None:
-        """Move the deadline. A guard that is already lost stays lost."""
-        if call_locked(self._lock, self._move_deadline, min(deadline, self._hard_deadline)):
+        """Move the session's deadline. A guard that is already lost stays lost."""
+        self._set_deadlines(deadline, self._hard_deadline)
+
+    def _set_deadlines(self, session_deadline: float, hard_deadline: float) -> None:
+        if call_locked(self._lock, self._move_deadline, session_deadline, hard_deadline):
             self._changed.set()
             self._changed = trio.Event()
             self._timer.check_by(self.scope.deadline)
 
-    def _move_deadline(self, deadline: float) -> bool:
+    def _move_deadline(self, session_deadline: float, hard_deadline: float) -> bool:
         """Set the deadline unless the guard is lost, and return whether it has moved earlier."""
         if self.lost:
             self.scope.cancel(reason=self.reason)  # a thread may have marked it as lost
             return False
+        self._session_deadline = session_deadline
+        self._hard_deadline = hard_deadline
+        deadline = min(session_deadline, hard_deadline)
         is_earlier = deadline < self.scope.deadline
         self.scope.deadline = deadline
         return is_earlier

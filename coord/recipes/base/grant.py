@@ -25,7 +25,6 @@ import logging
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import (
-    AbstractAsyncContextManager,
     AbstractContextManager,
     asynccontextmanager,
     contextmanager,
@@ -42,9 +41,10 @@ from coord import Client, CoordError, Guard, Loss, NoAuth, NoNode, SessionExpire
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.observer import Acquisition
 from coord.internal.proxy_markers import can_be_lost, internal_members
-from coord.internal.tasks import background_task, leaf_exceptions
+from coord.internal.tasks import leaf_exceptions
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
+from coord.recipes.base.hold_limit import HoldLimit
 from coord.recipes.base.nested_guard import NestedGuard
 from coord.recipes.base.timeouts import NO_LIMIT, WaitLimit
 from coord.recipes.errors import GrantLost
@@ -150,6 +150,7 @@ class Grant:
         self._czxid = standing.czxid
         self._deletion_watches: list[DeletionWatch] = []
         self._give_up_reason = ""
+        self._hold_limit: HoldLimit | None = None
         self.unbound = False
         """Whether a thread acquired the grant outside a ``with`` block, so another thread may release it."""
         if client.session.id != standing.session_id:
@@ -176,6 +177,17 @@ class Grant:
             raise self.loss(self._give_up_reason)
         if self._guard.over:
             raise self.loss("its block has ended")
+
+    def renew(self) -> None:
+        """Restart the grant's `hold_at_most` from now. Call this whenever the work has made progress.
+
+        Raises the grant's error if the grant is lost, as it is once the limit has passed, or if its block has
+        ended. Without a limit, it only makes that check. It sends no request and does not extend the session.
+        """
+        self.ensure()
+        if self._hold_limit is not None:
+            self._hold_limit.renew()
+            self.ensure()
 
     async def verify(self) -> None:
         """Ask the server whether our znode still exists and is ours. If not, the grant is lost, and its error
@@ -319,19 +331,21 @@ async def hold_grant(
     """Hold a grant during the block, and release it afterwards. `limit` also applies to the session check.
 
     A loss raises `error` if `raise_loss` is true or the block has not begun. The grant is also lost if one of
-    `backing_znodes` is deleted, and after `at_most` seconds, soon after which the znode is deleted even if
-    the block still runs. `release` replaces `release_znode`, and must give the same guarantees.
+    `backing_znodes` is deleted, and after `at_most` seconds without a renewal (see `HoldLimit`).
+    `release` replaces `release_znode`, and must give the same guarantees.
     """
     grant: Grant | None = None
     cause: BaseException | None = None
-    task, deadline = trio.lowlevel.current_task(), trio.current_time() + at_most
+    task = trio.lowlevel.current_task()
+    hold_limit = HoldLimit(at_most) if at_most < inf else None
     own_release = release or (lambda: _release_unless_given_up(client, own_znode, grant))
     try:
-        async with _overdue_timer(client, deadline, own_release):
+        async with nullcontext() if hold_limit is None else hold_limit.enforce(client, own_release):
             with await _confirm_within(limit, client, policy, what) as guard:
                 grant = Grant(client, own_znode, guard, error, what)
-                if at_most < inf:
-                    guard.end_at(deadline, f"it reached its maximum hold time of {at_most:g} seconds")
+                if hold_limit is not None:
+                    hold_limit.apply_to(guard)
+                    grant._hold_limit = hold_limit
                 grant.watch_over(backing_znodes)
                 if grant.lost:
                     raise_loss = True  # a context manager can skip its block only by raising
@@ -356,18 +370,6 @@ async def hold_grant(
 
 async def _release_unless_given_up(client: Client, own_znode: OwnZnode, grant: Grant | None) -> NoAuth | None:
     return None if grant is not None and grant.given_up else await release_znode(client, own_znode)
-
-
-def _overdue_timer(
-    client: Client, deadline: float, release: Callable[[], Awaitable[object]]
-) -> AbstractAsyncContextManager[object]:
-    """Return a context manager that calls `release` if its block still runs soon after `deadline`."""
-
-    async def release_overdue() -> None:
-        await trio.sleep_until(deadline + client.session.timeout / 6)  # the grace period after any loss
-        await release()
-
-    return nullcontext() if deadline == inf else background_task(release_overdue)
 
 
 def _log_refused_release(what: str, own_znode: OwnZnode, refusal: NoAuth) -> None:

@@ -9,7 +9,15 @@ from contextlib import nullcontext
 import pytest
 from trio.testing import wait_all_tasks_blocked
 
-from coord.blocking import Barrier, BrokerRegistry, Election, Partitioner, connect, move_on_after
+from coord.blocking import (
+    Barrier,
+    BrokerRegistry,
+    Election,
+    LeadershipLost,
+    Partitioner,
+    connect,
+    move_on_after,
+)
 from coord.bridge.thread_callback import GRACE_SECONDS, thread_state
 from tests.support.waiting import wait_until
 
@@ -103,3 +111,22 @@ def test_a_pending_call_is_cancelled_when_the_period_ends(world, zk, in_thread, 
     with pytest.raises(KeyboardInterrupt) if "Ctrl-C" in end else nullcontext():
         election.run(serve)
     assert has_ended.is_set()
+
+
+def test_a_renewal_fails_after_the_limit_but_not_after_a_stop(world, zk):
+    election = Election(zk, PATH)
+
+    def serve(term):
+        election.stop()
+        wait_for_stop()
+        term.renew()
+        world.pass_time(1)
+        try:
+            term.renew()
+        except LeadershipLost:
+            for _ in range(5):  # it has been notified, so no call is cancelled
+                zk.get("/")
+            zk.create("/cleaned")
+
+    election.run(serve, hold_at_most=1)
+    assert zk.exists("/cleaned")

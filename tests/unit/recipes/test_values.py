@@ -154,6 +154,10 @@ DURATIONS = {
         hang(semaphore(zk).acquire(hold_at_most=d)), recipes.PermitLost
     ),
     "Election.lead(timeout)": lambda zk, d: held(lock(zk), recipes.Election(zk, "/p").lead(timeout=d)),
+    "Election.lead(hold_at_most)": lambda zk, d: times_out(
+        hang(recipes.Election(zk, "/p").lead(hold_at_most=d)), recipes.LeadershipLost
+    ),
+    "Election.run(hold_at_most)": lambda zk, d: recipes.Election(zk, "/p").run(idle, hold_at_most=d),
     "Election.run(pause)": lambda zk, d: recipes.Election(zk, "/p").run(idle, pause=d),
     "DoubleBarrier.enter(timeout)": lambda zk, d: times_out(
         recipes.DoubleBarrier(zk, "/p", 2).enter(timeout=d)

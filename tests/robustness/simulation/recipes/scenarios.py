@@ -74,6 +74,42 @@ async def election(work: Workload) -> None:
     await work.contend(attempt)
 
 
+async def hold_limits(work: Workload) -> None:
+    """Holders renew their limits, and some then hang. No two grants are valid at the same time."""
+    seconds = 1.0
+    holders: list[Grant] = []
+
+    def check(grant: Grant) -> None:
+        grant.renew()
+        assert [holder for holder in holders if not holder.lost] == [grant], "two grants are valid"
+
+    async def hold(zk: Client, grant: Grant) -> None:
+        check(grant)
+        if len(holders) > 1:
+            work.done["replaced hung holders"] += 1
+        await work.write_exclusively(zk, grant)
+        for _ in range(work.random.randrange(3)):
+            check(grant)
+            await trio.sleep(0.7 * seconds)
+            work.done["renewals"] += 1
+        if work.random.random() < 0.3:
+            with trio.CancelScope(shield=True):
+                await trio.sleep(seconds + zk.session.timeout / 6 + 1)
+            grant.renew()
+            raise AssertionError("a grant was renewed after its limit")
+
+    async def attempt(zk: Client) -> None:
+        acquire = work.random.choice([Lock(zk, PATH).acquire, Election(zk, PATH).lead])
+        async with acquire(hold_at_most=seconds) as grant:
+            holders.append(grant)
+            try:
+                await hold(zk, grant)
+            finally:
+                holders.remove(grant)
+
+    await work.contend(attempt, times=3)
+
+
 async def read_write_lock(work: Workload) -> None:
     async def attempt(zk: Client) -> None:
         both = ReadWriteLock(zk, PATH)
@@ -378,4 +414,5 @@ SCENARIOS: Final[dict[str, Callable[[Workload], Awaitable[None]]]] = {
     "resumed session": resumed_session,
     "partition leaders": partition_leaders,
     "lock per key": lock_per_key,
+    "hold limits": hold_limits,
 }

@@ -41,6 +41,7 @@ def test_every_recipe_keeps_its_guarantee():
     faults = ["lag", "move after an event", "move after a reply", "move after a request", "isolated leader"]
     results = ["exclusive grants", "shared grants", "permits", "transactions", "resumed sessions"]
     events = [*faults, *results, "barrier passages", "double barrier passages", "leader writes"]
+    events += ["renewals", "replaced hung holders"]
     run_until_seen(events, run_batch, at_most=10)
 
 

@@ -1,5 +1,14 @@
 """Kafka-style cluster coordination in the znodes of Kafka 0.8 to 3.x: brokers, topics and a controller.
 
-Start with `brokers`, and then read `controller`. `records` has the stored format, and `partition_rules` the
-algorithms for replica assignment and leader election. `topic_cache` follows the topics for every reader.
+Start with `brokers`, and then read `controller`. The modules serve four kinds of reader:
+
+- A broker: `brokers` registers it, and `cluster_id` checks its cluster. `leadership`, `partition_grant` and
+  `isr_changes` let it lead partitions, and `cleanup` lets it discard replicas. `views` and `topic_views` are
+  what it watches.
+- The controller: `controller_term` elects it, and `controller` is its loop, which works on a `topic_cache`.
+  `partition_rules` has its algorithms. `partition_leaders`, `reassignments`, `topic_deletion` and
+  `controller_requests` do its work, in `batches`. `refusals`, `decision_log` and `partition_counts` report.
+- An operator: `topics` and `operations` are the API. `inspection` makes the `reports`, `move_plans` and
+  `plan_execution` move replicas, and `unclean_election` repairs a partition.
+- The stored format: `records` and `removals` define it, `size_limits` bounds it, and `damage` checks it.
 """

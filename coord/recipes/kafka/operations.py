@@ -6,35 +6,29 @@
 
 from __future__ import annotations
 
-import random
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 
 import trio
 
-from coord import Client, NoNode
+from coord import Client
 from coord.internal.retry import idempotent
 from coord.internal.values import Duration
 from coord.recipes.base.timeouts import WaitLimit
 from coord.recipes.kafka import move_plans, unclean_election, views
-from coord.recipes.kafka.batches import REQUEST_BYTES
 from coord.recipes.kafka.inspection import Inspector, targets_of
 from coord.recipes.kafka.move_plans import Move
-from coord.recipes.kafka.partition_rules import assign
 from coord.recipes.kafka.plan_execution import PlanExecution
 from coord.recipes.kafka.records import (
     PartitionState,
     Replicas,
     TopicPartition,
-    TopicRecord,
     check_int,
     check_topic,
     checked_replicas,
-    topic_path,
 )
 from coord.recipes.kafka.reports import ClusterReport
-from coord.recipes.kafka.size_limits import check_topic_size
 
 
 class TopicOperations(ABC):
@@ -42,13 +36,7 @@ class TopicOperations(ABC):
     chroot: str
 
     @abstractmethod
-    async def add_partitions(self, topic: str, assignment: Mapping[int, Sequence[int]]) -> None: ...
-
-    @abstractmethod
     async def reassign(self, targets: Mapping[TopicPartition, Sequence[int]]) -> None: ...
-
-    @abstractmethod
-    async def _record(self, topic: str) -> tuple[TopicRecord, int] | None: ...
 
     @abstractmethod
     async def _kafka_is_controller(self) -> bool: ...
@@ -74,32 +62,6 @@ class TopicOperations(ABC):
             check_topic(topic)
         await self.zk.sync()
         return await self._inspector.report(topics)
-
-    async def extend(self, topic: str, *, partitions: int) -> None:
-        """Increase the topic's number of partitions to `partitions`, and spread the new ones over the
-        registered brokers and their racks. Does nothing if the topic has that many.
-
-        Raises `NoNode` if there is no such topic, and ValueError if it has more partitions.
-        """
-        check_topic(topic)
-        check_int("the number of partitions", partitions, 1, REQUEST_BYTES)
-        if (stored := await self._record(topic)) is None or not stored[0].replicas:
-            raise NoNode(f"there is no topic {topic}", path=self.chroot + topic_path(topic))
-        record = stored[0]
-        count = len(record.replicas)
-        if partitions < count:
-            raise ValueError(f"the topic {topic} has {count} partitions and cannot shrink, got {partitions}")
-        if partitions == count:
-            return
-        racks, replication = await self._racks(), len(record.target(min(record.replicas)))
-        await check_topic_size(
-            self.zk, self.chroot + topic_path(topic), partitions, min(replication, len(racks))
-        )
-        compute = partial(assign, racks, racks=racks, replication=replication, start=random.getrandbits(32))
-        added = await trio.to_thread.run_sync(
-            partial(compute, partitions=partitions - count, first=count), abandon_on_cancel=True
-        )
-        await self.add_partitions(topic, added)
 
     # -- plans ----------------------------------------------------------------------------------------
 

@@ -90,7 +90,7 @@ from coord.recipes.kafka.records import (
 )
 from coord.recipes.kafka.size_limits import check_size, check_topic_size, explain_size, topic_too_large
 from coord.recipes.kafka.topic_views import read_view, watch_views
-from coord.recipes.kafka.views import BrokerView, TopicsView
+from coord.recipes.kafka.views import TopicsView
 
 T = TypeVar("T")
 
@@ -137,7 +137,7 @@ class Topics(TopicOperations):
         path = self.chroot + topic_path(topic)
         if assignment is None and partitions is not None and replication is not None:
             check_int("the number of partitions", partitions, 1)
-            racks = BrokerView(await self._read_synced(views.read_brokers)).racks
+            racks = await self._racks()
             if 1 <= replication <= len(racks):  # otherwise `assign` raises ValueError
                 await check_topic_size(self.zk, path, partitions, replication)
             assignment = await _assign_randomly(racks, partitions, replication)
@@ -156,6 +156,29 @@ class Topics(TopicOperations):
                     with explain_size(topic_too_large(len(record.replicas))):
                         await self.zk.create(path, encode_topic(record), make_parents=True)
                 return
+
+    async def extend(self, topic: str, *, partitions: int) -> None:
+        """Increase the topic's number of partitions to `partitions`, and spread the new ones over the
+        registered brokers and their racks. Does nothing if the topic has that many.
+
+        Raises `NoNode` if there is no such topic, and ValueError if it has more partitions.
+        """
+        check_topic(topic)
+        check_int("the number of partitions", partitions, 1, REQUEST_BYTES)
+        if (stored := await self._record(topic)) is None or not stored[0].replicas:
+            raise NoNode(f"there is no topic {topic}", path=self.chroot + topic_path(topic))
+        record = stored[0]
+        count = len(record.replicas)
+        if partitions < count:
+            raise ValueError(f"the topic {topic} has {count} partitions and cannot shrink, got {partitions}")
+        if partitions == count:
+            return
+        racks = await self._racks()
+        replication = len(record.target(min(record.replicas)))
+        path = self.chroot + topic_path(topic)
+        await check_topic_size(self.zk, path, partitions, min(replication, len(racks)))
+        added = await _assign_randomly(racks, partitions - count, replication, first=count)
+        await self.add_partitions(topic, added)
 
     async def _check_name_is_free(self, topic: str) -> None:
         if await self._node(deletion_marker_path(topic)) is not None:
@@ -531,10 +554,12 @@ class Topics(TopicOperations):
 
 
 async def _assign_randomly(
-    racks: Mapping[int, str | None], partitions: int, replication: int
+    racks: Mapping[int, str | None], partitions: int, replication: int, *, first: int = 0
 ) -> dict[int, Replicas]:
     start = random.getrandbits(32)
-    compute = partial(assign, racks, partitions=partitions, replication=replication, racks=racks, start=start)
+    compute = partial(
+        assign, racks, partitions=partitions, replication=replication, racks=racks, start=start, first=first
+    )
     if partitions * len(racks) <= _INLINE_ASSIGNMENT_MAX:
         return compute()
     return await trio.to_thread.run_sync(compute, abandon_on_cancel=True)

@@ -7,7 +7,7 @@ from typing import Final
 
 import trio
 
-from coord import Client, NoNode
+from coord import Client, NodeExists, NoNode
 from coord.cli.job import ExitWith
 from coord.cli.topics.results import (
     MoveLine,
@@ -21,9 +21,12 @@ from coord.cli.topics.results import (
 )
 from coord.recipes import BrokerRegistry, ClusterReport, Move, TopicPartition, Topics, WrongCluster
 from coord.recipes.base.names import stripped_path
+from coord.recipes.base.timeouts import NO_LIMIT, WaitLimit
 from coord.recipes.kafka.inspection import Inspector
-from coord.recipes.kafka.records import Replicas
+from coord.recipes.kafka.plan_execution import PlanExecution
+from coord.recipes.kafka.records import Replicas, check_topic, deletion_marker_path
 from coord.recipes.kafka.reports import name_brokers
+from coord.recipes.kafka.unclean_election import UncleanElection
 from coord.tools.command_io import Output
 from coord.tools.results import Note
 
@@ -34,6 +37,22 @@ async def check_cluster(zk: Client, chroot: str) -> None:
     root = stripped_path(chroot or "/")
     if await zk.exists(root + "/brokers") is None:
         raise ExitWith(FAILED, f"there is no broker cluster below {root or '/'}: check --chroot")
+
+
+def _inspector(topics: Topics) -> Inspector:
+    return Inspector(topics.zk, topics.chroot)
+
+
+async def _warn_of_unknown_brokers(topics: Topics, out: Output, brokers: Collection[int]) -> None:
+    for broker in await _inspector(topics).unknown_brokers(brokers):
+        out(Note(f"warning: broker {broker} is not registered and has no replicas: check its ID"))
+
+
+async def _warn_of_unknown_partitions(
+    topics: Topics, out: Output, partitions: Collection[TopicPartition] | None
+) -> None:
+    for key in await _inspector(topics).unknown_partitions(partitions or ()):
+        out(Note(f"warning: there is no partition {key}: check its name"))
 
 
 async def list_topics(zk: Client, out: Output, chroot: str) -> None:
@@ -73,7 +92,16 @@ async def create(
     partitions: int | None,
     replication: int | None,
 ) -> None:
-    await Topics(zk, chroot).create(topic, assignment, partitions=partitions, replication=replication)
+    topics = Topics(zk, chroot)
+    check_topic(topic)
+    if assignment is not None:
+        await _warn_of_unknown_brokers(topics, out, set().union(*assignment.values()))
+    try:
+        await topics.create(topic, assignment, partitions=partitions, replication=replication)
+    except NodeExists as error:
+        is_marked = await zk.exists(topics.chroot + deletion_marker_path(topic)) is not None
+        condition = "is being deleted" if is_marked else "already exists"
+        raise NodeExists(f"the topic {topic} {condition}", path=error.path) from error
     out(Outcome(f"created the topic {topic}", {"created": topic}))
 
 
@@ -84,7 +112,10 @@ async def extend(zk: Client, out: Output, chroot: str, topic: str, partitions: i
 
 
 async def delete(zk: Client, out: Output, chroot: str, topic: str) -> None:
-    await Topics(zk, chroot).delete(topic)
+    try:
+        await Topics(zk, chroot).delete(topic)
+    except NoNode as error:
+        raise NoNode(f"there is no topic {topic}", path=error.path) from error
     out(Outcome(f"marked the topic {topic} for deletion", {"deleting": topic}))
 
 
@@ -94,7 +125,9 @@ async def move(zk: Client, out: Output, chroot: str, key: TopicPartition, target
 
 
 async def cancel(zk: Client, out: Output, chroot: str, partitions: Collection[TopicPartition] | None) -> None:
-    cancelled = await Topics(zk, chroot).cancel_reassignment(partitions)
+    topics = Topics(zk, chroot)
+    await _warn_of_unknown_partitions(topics, out, partitions)
+    cancelled = await topics.cancel_reassignment(partitions)
     if not cancelled:
         raise ExitWith(FAILED, "there is no move to cancel")
     for key in cancelled:
@@ -107,24 +140,27 @@ async def plan(
     chroot: str,
     drain: Collection[int],
     fill: Collection[int],
+    topic: str | None,
+    replication: int | None,
     *,
     execute: bool,
     batch_size: int,
 ) -> int:
     topics = Topics(zk, chroot)
-    moves = await topics.plan_moves(drain=drain, fill=fill)
+    moves = await topics.plan_moves(drain=drain, fill=fill, topic=topic, replication=replication)
+    await _warn_of_unknown_brokers(topics, out, drain)
     for planned in moves:
         out(MoveLine(planned))
         await out.drain()
-    _warn_of_dead_targets(out, moves, await BrokerRegistry(zk, chroot).brokers())
-    damaged = await Inspector(zk, topics.chroot).damaged_topics(await topics.records())
-    for topic, why in damaged.items():
-        out(ProblemLine(topic, f"the plan omits it, because its record is damaged: {why}"))
+    _warn_of_dead_targets(out, moves, await BrokerRegistry(zk, chroot).brokers(), can_drain=topic is None)
+    damaged = await _inspector(topics).damaged_topics(await topics.records()) if topic is None else {}
+    for name, why in damaged.items():
+        out(ProblemLine(name, f"the plan omits it, because its record is damaged: {why}"))
     if not execute or not moves:
         hint = ": add --execute to submit the plan" if moves else ""
         out(Outcome(f"planned {counted(len(moves), 'move')}{hint}", {"moves": len(moves), "submitted": 0}))
         return FAILED if damaged else 0
-    skipped = await topics.execute_plan(moves, batch_size=batch_size)
+    skipped = await _execute(topics, out, moves, batch_size)
     for planned in skipped:
         out(MoveLine(planned, is_skipped=True))
     submitted = len(moves) - len(skipped)
@@ -132,12 +168,28 @@ async def plan(
     return FAILED if skipped or damaged else 0
 
 
-def _warn_of_dead_targets(out: Output, moves: Sequence[Move], live: Collection[int]) -> None:
+async def _execute(topics: Topics, out: Output, moves: Sequence[Move], batch_size: int) -> list[Move]:
+    # `out.progress` would end the command during an outage of the servers, which a long plan must survive.
+    execution = PlanExecution(
+        topics.zk, _inspector(topics), topics.reassign, moves, batch_size, lambda text: out(Note(text))
+    )
+    try:
+        return await execution.run(NO_LIMIT)
+    except trio.Cancelled:
+        advice = "Run the command again for the rest, or stop them with `coord topics cancel`."
+        out(Note(f"{execution.progress}. The pending moves continue. {advice}"))
+        raise
+
+
+def _warn_of_dead_targets(
+    out: Output, moves: Sequence[Move], live: Collection[int], *, can_drain: bool
+) -> None:
     if dead := sorted({broker for planned in moves for broker in planned.target}.difference(live)):
+        advice = "Add" if can_drain else "Make a plan with"
         out(
             Note(
                 f"warning: some of these moves cannot end until the dead {name_brokers(dead)} can catch up. "
-                f"Add --drain {id_list(dead)} if that will not happen."
+                f"{advice} --drain {id_list(dead)} if that will not happen."
             )
         )
 
@@ -155,17 +207,43 @@ async def elect(
     topics = Topics(zk, chroot)
     who = "the new leader" if broker is None else f"broker {broker}"
     warning = f"{key} loses every write that {who} lacks, even if it was acknowledged"
+    if broker is not None and leader_epoch is not None:  # any other election refuses an unknown broker
+        await _warn_of_unknown_brokers(topics, out, [broker])
     if not force:
-        report = await topics.describe([key.topic])
-        _print_problems(out, report)
-        if (partition := report.partitions.get(key)) is None:
-            raise NoNode(f"there is no partition {key}")
-        out(PartitionLine(key, partition))
+        await _preview_election(topics, out, UncleanElection(key, broker, leader_epoch))
         raise ExitWith(FAILED, f"in this election, {warning}: add --force to accept that")
     out(Note(f"warning: in this election, {warning}"))
     state = await topics.elect_unclean(key, broker, leader_epoch=leader_epoch)
     fields = {**key._asdict(), "leader": state.leader, "leader_epoch": state.leader_epoch}
     out(Outcome(f"broker {state.leader} leads {key} in epoch {state.leader_epoch}", fields))
+
+
+async def _preview_election(topics: Topics, out: Output, election: UncleanElection) -> None:
+    """Print the partition, and fail with the reason if its condition does not allow the election."""
+    key = election.which
+    report = await topics.describe([key.topic])
+    _print_problems(out, report)
+    if (partition := report.partitions.get(key)) is None:
+        record = report.view.topics.get(key.topic)
+        if record is None or not election.applies_to(record):
+            raise NoNode(f"there is no partition {key}")
+        out(Note(f"this election appends the partition {key} to its topic"))
+        return
+    out(PartitionLine(key, partition))
+    try:
+        election.decide(partition.replicas, partition.state, await _inspector(topics).live_brokers())
+    except ValueError as error:
+        raise ExitWith(FAILED, str(error)) from None
+
+
+async def _wait_for_deletion(topics: Topics, topic: str, timeout: float | None) -> None:
+    check_topic(topic)
+    if not await _inspector(topics).wait_for_deletion(topic, WaitLimit.start(timeout), only_pending=True):
+        raise ExitWith(
+            FAILED,
+            f"the topic {topic} exists, and no deletion is pending: run `coord topics delete`, and check "
+            "delete.topic.enable if the controller is Kafka's",
+        )
 
 
 async def wait(
@@ -183,8 +261,9 @@ async def wait(
         if leaders is not None:
             await topics.wait_for_leaders(leaders, timeout=timeout)
         elif deletion is not None:
-            await topics.wait_for_deletion(deletion, timeout=timeout)
+            await _wait_for_deletion(topics, deletion, timeout)
         else:
+            await _warn_of_unknown_partitions(topics, out, moves)
             await topics.wait_for_moves(moves, timeout=timeout)
     except trio.TooSlowError as error:
         raise ExitWith(FAILED, str(error)) from None
@@ -204,6 +283,7 @@ async def cluster_id(zk: Client, out: Output, chroot: str, new: str | None, *, f
 
 
 async def retire(zk: Client, out: Output, chroot: str, broker: int) -> None:
+    await _warn_of_unknown_brokers(Topics(zk, chroot), out, [broker])
     dropped = await BrokerRegistry(zk, chroot).retire(broker)
     sentence = f"retired broker {broker}, and dropped {counted(dropped, 'removal')}"
     out(Outcome(sentence, {"retired": broker, "removals": dropped}))

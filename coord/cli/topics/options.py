@@ -191,6 +191,8 @@ def cancel(partitions: tuple[str, ...], cancels_all: bool) -> Job:
 @topics.command()
 @click.option("--drain", multiple=True, metavar="1,2", help="Brokers to empty, dead or alive.")
 @click.option("--fill", multiple=True, metavar="5,6", help="New brokers that are to get their share.")
+@click.option("--topic", metavar="NAME", help="Topic whose replication factor is to change.")
+@click.option("--replication-factor", "replication", type=COUNT, metavar="N", help="New replication factor.")
 @click.option("--execute", is_flag=True, help="Submit the moves after printing them.")
 @click.option(
     "--batch-size",
@@ -198,10 +200,17 @@ def cancel(partitions: tuple[str, ...], cancels_all: bool) -> Job:
     default=1000,
     show_default=True,
     metavar="N",
-    help="Maximum number of pending moves.",
+    help="Maximum number of pending moves, except those without a leader or with a dead target.",
 )
-def plan(drain: tuple[str, ...], fill: tuple[str, ...], execute: bool, batch_size: int) -> Job:
-    """Plan the moves that drain or fill brokers.
+def plan(
+    drain: tuple[str, ...],
+    fill: tuple[str, ...],
+    topic: str | None,
+    replication: int | None,
+    execute: bool,
+    batch_size: int,
+) -> Job:
+    """Drain or fill brokers, or change replication.
 
     Example: coord topics plan --drain 1 --execute
 
@@ -209,10 +218,12 @@ def plan(drain: tuple[str, ...], fill: tuple[str, ...], execute: bool, batch_siz
     it, the submitted moves continue; run it again for the rest. The exit code is 1 if a move was skipped
     because its partition changed in the meantime, or if a topic's record is damaged.
     """
-    if not drain and not fill:
-        raise click.UsageError("expected --drain, --fill or both")
+    if (topic is None) != (replication is None) or bool(drain or fill) == (topic is not None):
+        raise click.UsageError("expected --drain, --fill or both, or else --topic with --replication-factor")
     drained, filled = ([broker for ids in lists for broker in parse_brokers(ids)] for lists in (drain, fill))
-    job = _in_cluster(commands.plan, drained, filled, execute=execute, batch_size=batch_size)
+    job = _in_cluster(
+        commands.plan, drained, filled, topic, replication, execute=execute, batch_size=batch_size
+    )
     return long_running(job)
 
 
@@ -223,7 +234,8 @@ def plan(drain: tuple[str, ...], fill: tuple[str, ...], execute: bool, batch_siz
     type=NUMBER,
     metavar="N",
     help="Elect --broker in this epoch, even if the partition has a leader or has lost its state, and even "
-    "if the broker is stopped or is not a replica. This is for use after a restore.",
+    "if the broker is stopped or is not a replica. The topic's next partition is appended if it is named. "
+    "This is for use after a restore.",
 )
 @click.option("--force", is_flag=True, help="Accept the loss of writes, and elect the leader.")
 @click.argument("partition")
@@ -243,7 +255,9 @@ def elect(partition: str, broker: int | None, leader_epoch: int | None, force: b
 @click.option(
     "--moves", is_flag=True, help="Wait until the partitions, or all if none is given, stop moving."
 )
-@click.option("--deletion", metavar="TOPIC", help="Wait until the topic is deleted.")
+@click.option(
+    "--deletion", metavar="TOPIC", help="Wait until the topic is deleted. Fail if no deletion is pending."
+)
 @click.option(
     "--timeout",
     type=click.FloatRange(min=0),
@@ -287,6 +301,8 @@ def cluster_id(new: str | None, force: bool) -> Job:
     """
     if force and new is None:
         raise click.UsageError("--force needs an ID")
+    if force:
+        return _in_cluster(commands.cluster_id, new, force=True)
     return with_client(commands.cluster_id, _chroot(), new, force=force)
 
 

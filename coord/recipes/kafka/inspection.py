@@ -18,6 +18,7 @@ from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import views
 from coord.recipes.kafka.batches import READ_BATCH, split
+from coord.recipes.kafka.damage import read_znodes
 from coord.recipes.kafka.records import (
     BROKERS,
     CONTROLLER,
@@ -30,6 +31,8 @@ from coord.recipes.kafka.records import (
     decode_controller,
     decode_reassignment,
     deletion_marker_path,
+    is_valid_topic,
+    removals_path,
     state_path,
     topic_path,
 )
@@ -88,7 +91,9 @@ class Inspector:
         view = await read_view(self._zk, self._chroot, topics)
         if unknown := sorted(set(topics or ()).difference(view.topics, view.damaged_topics)):
             raise NoNode(f"there is no topic {unknown[0]}", path=self._chroot + topic_path(unknown[0]))
-        live = await self._live()  # read last, so that a leader that has just registered is not called dead
+        live = (
+            await self.live_brokers()
+        )  # read last, so that a leader that has just registered is not called dead
         partitions = {}
         for keys in split(list(views.assignments_of(view.topics)), READ_BATCH):
             await trio.lowlevel.checkpoint()
@@ -104,9 +109,32 @@ class Inspector:
         others = set(names).difference(valid)
         return (await read_view(self._zk, self._chroot, others)).damaged_topics if others else {}
 
-    async def _live(self, watch: Watch | None = None) -> frozenset[int]:
+    async def live_brokers(self, watch: Watch | None = None) -> frozenset[int]:
         names = await read_or_watch(self._zk, self._zk.children, self._chroot + BROKERS, watch) or []
         return frozenset(int(name) for name in names if name.isdecimal())
+
+    async def unknown_brokers(self, brokers: Iterable[int]) -> list[int]:
+        """Those of `brokers` that are not registered, have no replica and have not subscribed to removals."""
+        unknown = set(brokers) - await self.live_brokers()
+        if unknown:
+            for record in (await self.records(None)).values():
+                unknown.difference_update(*record.replicas.values())
+        ids = sorted(unknown)
+        nodes = await read_znodes(self._zk, [self._chroot + removals_path(broker) for broker in ids])
+        return [broker for broker, node in zip(ids, nodes, strict=True) if node is None]
+
+    async def unknown_partitions(self, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
+        records = await self.records({key.topic for key in partitions if is_valid_topic(key.topic)})
+        return sorted(set(partitions).difference(views.assignments_of(records)))
+
+    async def blocked_moves(
+        self, targets: Mapping[TopicPartition, Replicas], live: frozenset[int]
+    ) -> set[TopicPartition]:
+        """The moves that have a dead target, or no live in-sync replica that leads or is about to lead."""
+        possible = [key for key, ids in targets.items() if live.issuperset(ids) and is_valid_topic(key.topic)]
+        states = await views.read_states(self._zk, self._chroot, possible)
+        led = {key for key, (state, _) in states.items() if state and not live.isdisjoint(state.isr)}
+        return targets.keys() - led
 
     async def explain_move(self, key: TopicPartition) -> str:
         """Say what the partition's move is waiting for, or return "" if the partition is not moving."""
@@ -118,7 +146,7 @@ class Inspector:
             return ""
         state, _ = (await views.read_states(self._zk, self._chroot, [key])).get(key, (None, None))
         report = report_partition(
-            records[key.topic], key.partition, state, await self._live(), requested.get(key)
+            records[key.topic], key.partition, state, await self.live_brokers(), requested.get(key)
         )
         return f"{key} is waiting for {report.waiting_for}" if report.is_moving else ""
 
@@ -143,7 +171,7 @@ class Inspector:
                     if watched is not None:
                         await self._zk.exists(self._chroot + state_path(*watched), watch=watch)
                     await self._zk.exists(self._chroot + topic_path(topic), watch=watch)
-                    await self._live(watch)
+                    await self.live_brokers(watch)
                     report = await self.report([topic])
                     if topic in report.view.damaged_topics:
                         raise BadRecord(report.view.damaged_topics[topic])
@@ -181,7 +209,8 @@ class Inspector:
         recorded = (TopicPartition(topic, n) for topic, record in records.items() for n in record.reassigning)
         return [key for key in recorded if selected is None or key in selected]
 
-    async def wait_for_deletion(self, topic: str, limit: WaitLimit) -> None:
+    async def wait_for_deletion(self, topic: str, limit: WaitLimit, *, only_pending: bool = False) -> bool:
+        """Return whether the topic is gone. With `only_pending`, the wait also ends without a marker."""
         marker = self._chroot + deletion_marker_path(topic)
 
         async def reason() -> str:
@@ -195,9 +224,10 @@ class Inspector:
                 with Retry(), self._zk.watch() as watch:
                     await self._zk.sync()
                     # The name can be used again only when both znodes are gone.
-                    paths = (marker, self._chroot + topic_path(topic))
-                    if not any([await self._zk.exists(path, watch=watch) for path in paths]):
-                        return
+                    is_marked = await self._zk.exists(marker, watch=watch) is not None
+                    is_gone = await self._zk.exists(self._chroot + topic_path(topic), watch=watch) is None
+                    if not is_marked and (is_gone or only_pending):
+                        return is_gone
                     await long_wait.wait(watch.wait)
 
 

@@ -1,4 +1,4 @@
-"""Plans the moves that drain brokers or fill new ones. Sans-I/O.
+"""Plans the moves that drain brokers, fill new ones or change a replication factor. Sans-I/O.
 
 docs/design/topic_operations.md has the rules. A broker's *load* is the number of its replicas. Equal
 arguments give equal plans, so a plan that was printed can be computed again to execute it.
@@ -12,6 +12,7 @@ from functools import partial
 from itertools import chain, tee
 from typing import Final, NamedTuple
 
+from coord.recipes.kafka.leader_balance import LeaderBalance
 from coord.recipes.kafka.records import Replicas, TopicPartition
 
 _GOLDEN_RATIO: Final = (1 + 5**0.5) / 2
@@ -45,6 +46,19 @@ def plan_moves(
     planner.drain()
     if fill:
         planner.fill(frozenset(fill))
+        planner.balance_leaders()
+    return planner.moves()
+
+
+def plan_replication(
+    targets: Mapping[TopicPartition, Replicas],
+    racks: Mapping[int, str | None],
+    in_sync: Mapping[TopicPartition, Replicas],
+    replication: int,
+) -> list[Move]:
+    """Like `plan_moves`, but give `replication` replicas to each partition whose ISR is in `in_sync`."""
+    planner = _Planner(targets, racks, frozenset())
+    planner.set_replication(in_sync, replication)
     return planner.moves()
 
 
@@ -94,9 +108,9 @@ class _Planner:
             if broker in self._drained
         )
         for _, _, index, broker in departures:
-            self._replace(index, broker, self._best_destination(index))
+            self._replace(index, broker, self._best_destination(index, len(self._planned[index])))
 
-    def _best_destination(self, index: int) -> int:
+    def _best_destination(self, index: int, replication: int) -> int:
         """The broker with the lowest load, in the racks that have the fewest replicas of the partition."""
         replicas = self._planned[index]
         used = [self._rack[broker] for broker in replicas if broker not in self._drained]
@@ -107,10 +121,38 @@ class _Planner:
         free = [broker for broker in self._destinations if broker not in replicas]
         if not free:
             raise ValueError(
-                f"{self._keys[index]} needs {len(replicas)} replicas, but the only registered brokers that "
+                f"{self._keys[index]} needs {replication} replicas, but the only registered brokers that "
                 f"are not drained are {sorted(self._destinations)}: start another broker first"
             )
         return min(free, key=lambda broker: used.count(self._rack[broker]))
+
+    # -- changing the replication factor ----------------------------------------------------------------
+
+    def set_replication(self, in_sync: Mapping[TopicPartition, Replicas], replication: int) -> None:
+        for index, key in enumerate(self._keys):
+            if key not in in_sync:
+                continue
+            while len(self._planned[index]) < replication:
+                new = self._best_destination(index, replication)
+                self._planned[index] += (new,)
+                self._load[new] += 1
+            while len(self._planned[index]) > replication:
+                old = self._replica_to_drop(self._planned[index], in_sync[key])
+                self._planned[index] = tuple(broker for broker in self._planned[index] if broker != old)
+                self._load[old] -= 1
+
+    def _replica_to_drop(self, replicas: Replicas, isr: Replicas) -> int:
+        used = [self._rack[broker] for broker in replicas]
+        return max(
+            replicas,
+            key=lambda broker: (
+                broker not in isr,
+                broker not in self._destinations,
+                used.count(self._rack[broker]),
+                broker != replicas[0],
+                self._load[broker],
+            ),
+        )
 
     # -- filling ----------------------------------------------------------------------------------------
 
@@ -121,6 +163,12 @@ class _Planner:
             new = min(untried, key=self._load.__getitem__)
             if not self._take_replica(new, untried[new]):
                 del untried[new]
+
+    def balance_leaders(self) -> None:
+        movable = {index: self._planned[index] for index in self._movable_indexes()}
+        counts = Counter(replicas[0] for replicas in self._planned if replicas)
+        for index, replicas in LeaderBalance(movable, counts).balanced().items():
+            self._planned[index] = replicas
 
     def _candidates(self, filled: frozenset[int]) -> dict[int, dict[int, Iterator[int]]]:
         """For each filled broker, the partitions that it might take from each other broker. The brokers of
@@ -135,14 +183,19 @@ class _Planner:
                     candidates[new][old] = copy
         return candidates
 
-    def _movable_partitions(self) -> dict[int, list[int]]:
-        """The partitions of each broker, except those whose move would wait for an unregistered broker."""
+    def _movable_indexes(self) -> Iterator[int]:
+        """All partitions except those whose move would wait for an unregistered broker."""
         registered = frozenset(self._destinations)
-        partitions = defaultdict(list)
         for index in sorted(range(len(self._planned)), key=_scattered):
-            if registered.issuperset(self._planned[index]):
-                for broker in self._planned[index]:
-                    partitions[broker].append(index)
+            if self._planned[index] and registered.issuperset(self._planned[index]):
+                yield index
+
+    def _movable_partitions(self) -> dict[int, list[int]]:
+        """The movable partitions of each broker."""
+        partitions = defaultdict(list)
+        for index in self._movable_indexes():
+            for broker in self._planned[index]:
+                partitions[broker].append(index)
         return partitions
 
     def _take_replica(self, new: int, untried: dict[int, Iterator[int]]) -> bool:

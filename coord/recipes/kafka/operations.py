@@ -12,10 +12,11 @@ from functools import partial
 
 import trio
 
-from coord import Client
+from coord import Client, NoNode
 from coord.internal.retry import idempotent
 from coord.internal.values import Duration
 from coord.recipes.base.timeouts import WaitLimit
+from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import move_plans, unclean_election, views
 from coord.recipes.kafka.inspection import Inspector, targets_of
 from coord.recipes.kafka.move_plans import Move
@@ -27,6 +28,7 @@ from coord.recipes.kafka.records import (
     check_int,
     check_topic,
     checked_replicas,
+    topic_path,
 )
 from coord.recipes.kafka.reports import ClusterReport
 
@@ -65,19 +67,45 @@ class TopicOperations(ABC):
 
     # -- plans ----------------------------------------------------------------------------------------
 
-    async def plan_moves(self, *, drain: Collection[int] = (), fill: Collection[int] = ()) -> list[Move]:
+    async def plan_moves(
+        self,
+        *,
+        drain: Collection[int] = (),
+        fill: Collection[int] = (),
+        topic: str | None = None,
+        replication: int | None = None,
+    ) -> list[Move]:
         """Plan the moves that take all replicas off the brokers in `drain`, which may be dead, and that give
-        the brokers in `fill` their share. Nothing is written: pass the result to `execute_plan`.
+        the brokers in `fill` their share of the replicas and preferred leaders. Alternatively, plan the moves
+        that give `topic` the replication factor `replication`. Nothing is written: see `execute_plan`.
 
-        A plan keeps each partition's replication factor, spreads its replicas over racks, and starts from
-        the targets of pending moves. It omits topics that are being deleted or have a damaged record. Raises
-        ValueError if too few brokers are registered.
+        A plan spreads each partition's replicas over racks, and starts from the targets of pending moves.
+        Draining and filling keep the replication factors, and omit topics that are being deleted or have a
+        damaged record. Raises ValueError if too few brokers are registered or the record of `topic` is
+        damaged, and `NoNode` if `topic` does not exist or is being deleted.
         """
         for broker in (*drain, *fill):
             check_int("a broker id", broker)
         racks = await self._racks()
-        compute = partial(move_plans.plan_moves, await self._targets(), racks, drain, fill)
+        if topic is None and replication is None:
+            compute = partial(move_plans.plan_moves, await self._targets(), racks, drain, fill)
+        elif topic is None or replication is None or drain or fill:
+            raise TypeError(
+                "plan_moves() needs topic= and replication= together, and without drain= or fill="
+            )
+        else:
+            check_int("the replication factor", replication, 1)
+            in_sync = await self._in_sync_replicas(topic)
+            compute = partial(move_plans.plan_replication, await self._targets(), racks, in_sync, replication)
         return await trio.to_thread.run_sync(compute, abandon_on_cancel=True)  # a large plan takes seconds
+
+    async def _in_sync_replicas(self, topic: str) -> dict[TopicPartition, Replicas]:
+        report = await self.describe([topic])
+        if topic in report.view.damaged_topics:
+            raise BadRecord(report.view.damaged_topics[topic])
+        if topic in report.deleting:
+            raise NoNode(f"the topic {topic} is being deleted", path=self.chroot + topic_path(topic))
+        return {key: entry.state.isr if entry.state else () for key, entry in report.partitions.items()}
 
     @idempotent()
     async def _targets(self) -> dict[TopicPartition, Replicas]:
@@ -88,8 +116,9 @@ class TopicOperations(ABC):
     async def execute_plan(
         self, moves: Iterable[Move], *, batch_size: int = 1000, timeout: Duration | None = None
     ) -> list[Move]:
-        """Submit the moves of a plan, so that at most `batch_size` of them are pending at a time, or fewer if
+        """Submit the moves of a plan, so that at most `batch_size` moves are pending at a time, or fewer if
         they do not fit into a znode. Returns when the last one is submitted; see `wait_for_moves`.
+        Earlier moves count, too. Moves without a leader, or with a dead target, go last and do not count.
 
         A move is skipped if its partition has been deleted or given other replicas since the plan was made.
         The result lists these moves. If the call is interrupted, the submitted moves continue, and a new plan
@@ -113,10 +142,11 @@ class TopicOperations(ABC):
 
         With `leader_epoch`, `broker` leads in that epoch, even if the partition has a leader or has lost its
         state. The broker need not be registered, and becomes a replica if it is none. Use this after a
-        restore, with an epoch that is greater than any that a replica has seen.
+        restore, with an epoch that is greater than any that a replica has seen. If `partition` is the
+        topic's next partition, it is appended to the topic.
 
-        Raises `NoNode` for an unknown partition. Raises ValueError if the election is not needed or not
-        possible, or if the controller is a real Kafka broker.
+        Raises `NoNode` for any other unknown partition. Raises ValueError if the election is not needed or
+        not possible, or if the controller is a real Kafka broker.
         """
         which = _checked_partition(partition)
         if broker is not None:

@@ -1,7 +1,7 @@
 """Submits the moves of a plan in batches, for `Topics.execute_plan`.
 
-At most a *window* of the plan's moves is pending at a time. Further moves are submitted as earlier ones end,
-so a move that waits for a dead broker occupies one place, but does not delay the others.
+Further moves are submitted as pending ones end. A *blocked* move, which has no leader or a dead target, may
+never end, so it is submitted last and does not count. See docs/design/topic_operations.md.
 """
 
 from __future__ import annotations
@@ -20,22 +20,38 @@ Targets = Mapping[TopicPartition, Replicas]
 
 
 class PlanExecution:
+    """`notify` receives messages for the operator while the plan waits."""
+
     def __init__(
         self,
         zk: Client,
         inspector: Inspector,
         reassign: Callable[[Targets], Awaitable[None]],
         moves: Iterable[Move],
-        window: int,
+        batch_size: int,
+        notify: Callable[[str], object] = lambda _: None,
     ) -> None:
         self._zk = zk
         self._inspector = inspector
         self._reassign = reassign
         self._remaining = {move.partition: move for move in moves}
-        self._window = window
+        self._total = len(self._remaining)
+        self._batch_size = batch_size
+        self._capacity = self._total  # how many of the plan's moves may fit into the request
+        self._notify = notify
+        self._reported_percent: int | None = None
+        self._live: frozenset[int] | None = None
+        self._deferred: set[TopicPartition] = set()  # the blocked moves of the plan
+        self._blocked: set[TopicPartition] = set()  # the blocked moves of the request
+        self._is_refused = False
+        self._obstacle = ""
         self._requested: Targets = {}
         self._submitted: set[TopicPartition] = set()
         self._skipped: list[Move] = []
+
+    @property
+    def progress(self) -> str:
+        return f"submitted {len(self._submitted)} of {self._total} moves"
 
     async def run(self, limit: WaitLimit) -> list[Move]:
         """Submit all moves, and return those that were skipped."""
@@ -47,19 +63,70 @@ class PlanExecution:
                 with Retry(NoNode), self._zk.watch() as watch:  # `NoNode`: a topic has just been deleted
                     await self._zk.sync()
                     self._requested = await self._inspector.requested_moves(watch)
-                    if not await self._advance():
+                    await self._find_blocked(await self._inspector.live_brokers(watch))
+                    if await self._advance():
+                        continue
+                    self._report_progress()
+                    if await self._update_obstacle():
+                        self._notify(f"warning: the plan is waiting for {self._obstacle}")
+                        await LongWait(self._obstacle, 0).wait(watch.wait)
+                    else:
                         await long_wait.wait(watch.wait)
         return self._skipped
 
+    def _report_progress(self) -> None:
+        percent = 100 * len(self._submitted) // self._total
+        if percent != self._reported_percent:
+            self._reported_percent = percent
+            self._notify(f"{self.progress}; waiting for pending moves to end")
+
+    async def _update_obstacle(self) -> bool:
+        """Return whether a blocked move that has not been reported prevents further requests."""
+        previous, self._obstacle = self._obstacle, ""
+        if self._blocked and self._is_refused:
+            self._obstacle = (
+                f"the move of {min(self._blocked)}, which has no leader or a dead target. It blocks the "
+                "pending request, which cannot be extended: start the missing broker, or cancel the move "
+                "(with kafka-reassign-partitions.sh if the controller is Kafka's)"
+            )
+        elif self._blocked and self._blocked == self._requested.keys():
+            self._obstacle = (
+                f"moves without a leader or with a dead target, such as that of {min(self._blocked)}, "
+                "because the request has no room for more: start the missing brokers, or cancel these moves"
+            )
+        return self._obstacle not in ("", previous)
+
     async def _reason(self) -> str:
         left = f"{len(self._remaining)} of its moves are left"
-        why = await self._inspector.explain_move(min(self._requested)) if self._requested else ""
+        if self._obstacle:
+            return f"{left}, and it is waiting for {self._obstacle}"
+        active = self._requested.keys() - self._blocked
+        why = await self._inspector.explain_move(min(active)) if active else ""
         return f"{left}, and {why}" if why else left
 
+    async def _find_blocked(self, live: frozenset[int]) -> None:
+        """The states of the whole plan are reread only if the brokers change or all moves are blocked."""
+        self._blocked = await self._inspector.blocked_moves(self._requested, live)
+        if live != self._live or self._remaining.keys() <= self._deferred:
+            targets = {key: move.target for key, move in self._remaining.items()}
+            self._deferred = await self._inspector.blocked_moves(targets, live)
+            self._live = live
+
+    def _next_partitions(self) -> Iterable[TopicPartition]:
+        """The partitions whose moves the batch size allows now."""
+        if self._remaining.keys() <= self._deferred:
+            return self._remaining
+        active = self._requested.keys() - self._blocked
+        replacements = sorted((self._remaining.keys() & active) - self._deferred)
+        new = (key for key in self._remaining if key not in self._deferred and key not in active)
+        return [*replacements, *islice(new, max(0, self._batch_size - len(active)))]
+
     async def _advance(self) -> bool:
-        """Try to submit a batch. Return False if nothing can be done until the request changes."""
+        """Try to submit a batch. Return False if the request or the brokers must change first."""
+        self._is_refused = False
         pending = len(self._submitted.intersection(self._requested))
-        batch = list(islice(self._remaining.values(), max(0, self._window - pending)))
+        room = max(0, self._capacity - pending)
+        batch = [self._remaining[key] for key in islice(self._next_partitions(), room)]
         if not batch:
             return False
         targets = await self._still_needed(batch)
@@ -67,11 +134,12 @@ class PlanExecution:
             if targets:
                 await self._reassign(targets)
         except NodeExists:  # the pending request cannot be extended
+            self._is_refused = True
             return False
         except RequestTooLarge:
             if len(targets) == 1 and not self._requested:
                 raise
-            self._window = max(1, pending + len(targets) // 2)
+            self._capacity = max(1, pending + len(targets) // 2)
             return len(targets) > 1
         self._submitted.update(targets)
         for key in targets:

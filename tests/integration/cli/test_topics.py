@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import signal
+import subprocess
 from contextlib import ExitStack, suppress
 from threading import Thread
 from uuid import uuid4
@@ -171,9 +173,66 @@ def test_a_plan_is_printed_and_submitted_only_on_request(cluster):
 
 def test_a_plan_fills_a_broker_and_warns_of_other_dead_ones(cluster):
     cluster.create("orders", "1:2,1:2,1:2")
-    assert cluster.json("plan --fill 3")[-1] == {"moves": 2, "submitted": 0}
+    *moves, summary = cluster.json("plan --fill 3")
+    assert summary == {"moves": 3, "submitted": 0}
+    assert sum(3 in move["target"] for move in moves) == 2
+    assert sorted(move["target"][0] for move in moves) == [1, 2, 3]
     cluster.stop(1, 2)
     assert "Add --drain 2 " in cluster.run("plan --drain 1").err
+
+
+def test_a_plan_changes_the_replication_factor(cluster):
+    cluster.create("orders", "1:2")
+    plan = "plan --topic orders --replication-factor"
+    assert cluster.lines(f"{plan} 3")[0] == "orders-0  1,2 -> 1,2,3"
+    assert "orders-0 needs 4 replicas" in cluster.run(f"{plan} 4").err
+    cluster.lines(f"{plan} 1 --execute")
+    cluster.lines("wait --moves")
+    assert cluster.json("describe")[0]["replicas"] == [1]
+
+
+def test_an_interrupted_plan_says_what_continues(cluster, command, tmp_path):
+    cluster.create("orders", "1,1,1")
+    words = f"topics plan --drain 1 --execute --batch-size 2 --chroot {cluster.chroot}".split()
+    log = tmp_path / "stderr"
+    with log.open("w") as stderr, subprocess.Popen([*command, *words], stderr=stderr) as process:
+        try:
+            wait_until(lambda: "submitted 2 of 3 moves; waiting" in log.read_text(), log.read_text)
+            process.send_signal(signal.SIGINT)
+            assert process.wait(WAIT_SECONDS) == 130
+        finally:
+            process.kill()
+    assert "submitted 2 of 3 moves. The pending moves continue." in log.read_text()
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "message"),
+    [
+        ("plan --drain 22 --execute", 0, "warning: broker 22 is not registered"),
+        ("retire 77", 0, "warning: broker 77 is not registered"),
+        ("create other --replica-assignment 77", 0, "warning: broker 77 is not registered"),
+        ("wait --moves ordrs-1", 0, "warning: there is no partition ordrs-1"),
+        ("cancel orders-1", 1, "warning: there is no partition orders-1"),
+        ("create orders --replica-assignment 1", 1, "the topic orders already exists"),
+        ("wait --deletion orders --timeout 5", 1, "the topic orders exists, and no deletion is pending"),
+        ("elect orders-0", 1, "orders-0 is not offline"),
+        ("elect orders-0 --broker 77 --leader-epoch 9", 1, "warning: broker 77 is not registered"),
+        ("elect orders-1 --broker 1 --leader-epoch 9", 1, "appends the partition orders-1"),
+        ("elect orders-2 --broker 1 --leader-epoch 9", 1, "there is no partition orders-2"),
+    ],
+)
+def test_a_likely_mistake_is_reported(cluster, line, code, message):
+    cluster.create("orders", "1:2")
+    ran = cluster.run(line)
+    assert ran.code == code
+    assert message in ran.err
+
+
+def test_known_brokers_and_partitions_get_no_warning(cluster, ok):
+    cluster.create("orders", "1:2")
+    cluster.stop(2)
+    for line in ("plan --drain 2", "plan --drain 3", "wait --moves orders-0", "retire 2"):
+        ok(f"topics {line} --chroot {cluster.chroot}")
 
 
 def test_an_unclean_election_needs_force(cluster):
@@ -182,6 +241,7 @@ def test_an_unclean_election_needs_force(cluster):
     cluster.stop(1)
     cluster.start(2)
     cluster.until_shown("leader none")
+    assert cluster.run("elect orders-0 --broker 77").err.endswith("replicas [2], got 77\n")
     warned = cluster.run("elect orders-0")
     assert (warned.code, warned.out.split()[-1]) == (1, "offline")
     assert "loses every write that the new leader lacks" in warned.err
@@ -247,7 +307,10 @@ def test_only_a_stopped_broker_is_retired(cluster):
         ("create orders --replica-assignment 1:x", 2, "expected broker IDs such as 1:2, got '1:x'"),
         ("create a/b --replica-assignment 1", 2, "a topic name must have"),
         ("describe payments", 1, "there is no topic payments"),
-        ("delete payments", 1, "/brokers/topics/payments"),
+        ("delete payments", 1, "/brokers/topics/payments: there is no topic payments"),
+        ("plan --topic orders", 2, "--topic with --replication-factor"),
+        ("plan --topic orders --replication-factor 2 --drain 1", 2, "or else --topic"),
+        ("plan --topic orders --replication-factor 2", 1, "there is no topic orders"),
         ("move orders 1,2", 2, "expected a partition such as orders-0, got 'orders'"),
         ("move orders-0 1,2", 1, "there is no partition orders-0"),
         ("cancel", 2, "expected either partitions or --all"),
@@ -265,7 +328,10 @@ def test_bad_input_is_explained(refused, empty_cluster, line, code, message):
     assert message in text
 
 
-@pytest.mark.parametrize("line", ["list", "describe --offline", "plan --drain 1", "wait --moves", "retire 1"])
+@pytest.mark.parametrize(
+    "line",
+    ["list", "describe --offline", "plan --drain 1", "wait --moves", "retire 1", "cluster-id new --force"],
+)
 def test_a_wrong_chroot_does_not_look_like_a_healthy_cluster(refused, line):
     assert refused(f"topics {line} --chroot /typo") == (
         1,

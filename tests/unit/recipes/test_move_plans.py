@@ -8,7 +8,7 @@ from itertools import chain, combinations
 
 import pytest
 
-from coord.recipes.kafka.move_plans import plan_moves
+from coord.recipes.kafka.move_plans import plan_moves, plan_replication
 from recipes import Move, TopicPartition, assign
 from tests.support.extent import extent
 
@@ -68,6 +68,7 @@ def test_every_plan_is_valid():
             assert current == targets[key] != target, seed
             assert len(set(target)) == len(target) == len(current), seed
             assert all(broker in racks for broker in set(target) - set(current)), seed
+        for _, current, target in plan_moves(targets, racks, drain):  # only filling reorders replicas
             assert all(old == new or old not in target for old, new in zip(current, target, strict=True)), (
                 seed
             )
@@ -117,7 +118,7 @@ def test_new_brokers_get_a_share_of_every_topic_and_of_the_leaders():
     shares = Counter((key.topic, broker) for key, replicas in result.items() for broker in replicas)
     assert 20 <= min(shares.values()) <= max(shares.values()) <= 40
     leaders = Counter(replicas[0] for replicas in result.values())
-    assert 25 <= min(leaders.values()) <= max(leaders.values()) <= 55
+    assert set(leaders.values()) == {40}
     assert plan_moves(result, dict.fromkeys(range(6)), fill=[3, 4, 5]) == []
 
 
@@ -148,3 +149,30 @@ def test_two_dead_brokers_are_replaced_in_one_move():
 def test_an_impossible_plan_is_refused(drain, fill, message):
     with pytest.raises(ValueError, match=message):
         plan_moves({ORDERS: (1, 2)}, dict.fromkeys([1, 2, 3]), drain, fill)
+
+
+@pytest.mark.parametrize(
+    ("assignment", "counts"),
+    [([(2, 1), (1, 2)] * 4, [2, 3, 3]), ([(1, 2), (1,), (2, 3), (3,), (1,), (2,)], [2, 2, 2])],
+)
+def test_filling_balances_the_preferred_leaders(assignment, counts):
+    targets = {TopicPartition("orders", number): ids for number, ids in enumerate(assignment)}
+    result = after(targets, plan_moves(targets, dict.fromkeys([1, 2, 3]), fill=[3]))
+    assert sorted(Counter(ids[0] for ids in result.values()).values()) == counts
+
+
+@pytest.mark.parametrize(
+    ("current", "isr", "target"),
+    [
+        ((1,), (1,), (1, 3)),
+        ((1, 3, 2), (1, 2, 3), (1, 3)),
+        ((1, 2, 3), (1, 2), (1, 2)),
+        ((1, 2, 3), (2, 3), (2, 3)),
+        ((9, 1), (9, 1), (1,)),
+        ((1, 9), (9,), (9,)),
+    ],
+)
+def test_a_new_replication_factor_respects_the_isr_and_then_the_racks(current, isr, target):
+    targets = {ORDERS: current, TopicPartition("other", 0): (3,)}
+    moves = plan_replication(targets, {1: "a", 2: "a", 3: "b"}, {ORDERS: isr}, len(target))
+    assert moves == [Move(ORDERS, current, target)]

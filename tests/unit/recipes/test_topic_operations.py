@@ -153,15 +153,42 @@ async def test_a_plan_is_submitted_as_its_moves_end_and_passes_one_that_is_stuck
         await until_led(topics, 1, *orders(3))
         plan = [Move(key, replicas, (2,)) for key, replicas in (await topics.assignments()).items()]
         await set_state(zk, -1, (9,))
-        with pytest.raises(trio.TooSlowError, match="2 of its moves are left, and orders-0 is waiting"):
-            await topics.execute_plan(plan, batch_size=2, timeout=0)
-        nursery.start_soon(lambda: topics.execute_plan(plan, batch_size=2))
-        for key in orders(1, 2, 3):
-            await until_requested(zk, [ORDERS, key])
+        with pytest.raises(trio.TooSlowError, match="3 of its moves are left, and orders-1 is waiting"):
+            await topics.execute_plan(plan, batch_size=1, timeout=0)
+        nursery.start_soon(lambda: topics.execute_plan(plan, batch_size=1))
+        for key, pending in zip(orders(1, 2, 3), (orders(1), orders(2), orders(0, 3)), strict=True):
+            await until_requested(zk, pending)
             await until_view(topics, lambda view, key=key: key.partition in view.topics["orders"].reassigning)
             await topics.change_isr(key, leader=1, leader_epoch=0, add=[2])
         await topics.wait_for_moves(orders(1, 2, 3), timeout=SECONDS)
         assert (await topics.describe()).moving == [ORDERS]
+
+
+async def test_earlier_moves_count_unless_they_are_blocked_or_replaced(zk):
+    topics = Topics(zk)
+    async with brokers(zk, 1, 3), trio.open_nursery() as nursery:
+        await topics.create("orders", {0: [1], 1: [1], 2: [1]})
+        for key in orders(0, 1, 2):
+            await set_state(zk, 1, (1,), key)
+        plan = [Move(*orders(2), (1,), (3,))]
+        async with broker(zk, 2):
+            await topics.reassign(dict.fromkeys(orders(0, 1), (2,)))
+            with pytest.raises(trio.TooSlowError, match="1 of its moves"):
+                await topics.execute_plan(plan, batch_size=2, timeout=0)
+            nursery.start_soon(partial(topics.execute_plan, plan, batch_size=2))
+            await topics.execute_plan([Move(ORDERS, (2,), (3,))], batch_size=2, timeout=0)
+        await until_requested(zk, orders(0, 1, 2))
+
+
+async def test_a_move_that_blocks_kafkas_request_is_named(zk, caplog):
+    topics = Topics(zk)
+    async with broker(zk, 2), trio.open_nursery() as nursery:
+        await zk.create("/controller", KAFKAS_CONTROLLER)
+        await topics.create("orders", {0: [1], 1: [1]})
+        await topics.reassign({ORDERS: [2]})
+        nursery.start_soon(topics.execute_plan, await topics.plan_moves(drain=[1]))
+        await until(lambda: "the move of orders-0, which has no leader" in caplog.text)
+        await zk.delete(REQUEST)
 
 
 async def test_an_old_plan_does_not_undo_later_changes(zk):

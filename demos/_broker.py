@@ -45,7 +45,12 @@ class BrokerProcess:
         info = BrokerInfo(self._id, [("PLAINTEXT", HOST, port)], self._rack)
         async with coord.connect(self._server, timeout=self._session_seconds) as self._zk:
             registry = BrokerRegistry(self._zk)
-            async with registry.register(info) as registration, trio.open_nursery() as nursery:
+            self._controller = Controller(self._zk)
+            async with (
+                registry.register(info) as registration,
+                self._controller.standby(),
+                trio.open_nursery() as nursery,
+            ):
                 broker = LogBroker(self._zk, registration, send, logs={})
                 nursery.start_soon(broker.run)
                 nursery.start_soon(trio.serve_listeners, partial(answer, broker.handle), listeners)
@@ -72,7 +77,7 @@ class BrokerProcess:
         """Control the cluster until the term ends."""
         try:
             await self._write_as_controller(term)
-            await Controller(self._zk).run(term)
+            await self._controller.run(term)
         finally:
             if term.lost:
                 await self._write_late(term)

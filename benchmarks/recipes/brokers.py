@@ -39,7 +39,7 @@ from coord.recipes import (
 BROKERS: Final = 50
 PARTITIONS_PER_TOPIC: Final = 100
 REPLICATION: Final = 3
-STRIDE: Final = 5
+STRIDE: Final = 4
 """The distance between the brokers that stop, which exceeds `REPLICATION`."""
 SIZES: Final = (10_000, 100_000)
 ROUNDS: Final = 3
@@ -74,6 +74,23 @@ class Cluster:
     async def fail_with_controller(self, broker_id: int) -> None:
         await self.replace_controller()
         await self.fail(broker_id)
+
+    def start_standby(self) -> trio.CancelScope:
+        scope = trio.CancelScope()
+        self._nursery.start_soon(self._run_standby, scope)
+        return scope
+
+    async def fail_over_to(self, standby: trio.CancelScope, broker_id: int) -> None:
+        self._controller_scope.cancel()
+        self._controller_scope = standby
+        await self.fail(broker_id)
+
+    async def _run_standby(self, scope: trio.CancelScope) -> None:
+        with scope:
+            async with coord.connect(self._controller_zk.hosts, timeout=SESSION_SECONDS) as zk:
+                controller = Controller(zk)
+                async with controller.standby():
+                    await BrokerRegistry(zk).run_controller(1, controller.run)
 
     async def _run_broker(self, broker_id: int, task_status: trio.TaskStatus[None]) -> None:
         info = BrokerInfo(broker_id, [("PLAINTEXT", "127.0.0.1", 9000 + broker_id)])
@@ -127,7 +144,7 @@ def _leads_nothing(broker_id: int, view: TopicsView) -> bool:
 async def _time_round(cluster: Cluster, topics: Topics, stopwatch: Stopwatch, number: int) -> None:
     """Time each action once. Only brokers whose ids are multiples of `STRIDE` stop."""
     await stopwatch.time(COMPLETE_READ, topics.view, lambda _: True)
-    failing, leaving, last = (STRIDE * (3 * number + offset) for offset in range(3))
+    failing, leaving, cold, warm = (STRIDE * (4 * number + offset) for offset in range(4))
     await stopwatch.time(
         "plan to drain a broker", partial(topics.plan_moves, drain=[failing]), lambda _: True
     )
@@ -137,8 +154,10 @@ async def _time_round(cluster: Cluster, topics: Topics, stopwatch: Stopwatch, nu
     await stopwatch.time("a broker fails", partial(cluster.fail, failing), partial(_leads_nothing, failing))
     leave = partial(cluster.registry.leave, cluster.registrations[leaving])
     await stopwatch.time("controlled shutdown", leave, partial(_leads_nothing, leaving))
-    failover = partial(cluster.fail_with_controller, last)
-    await stopwatch.time("controller failover", failover, partial(_leads_nothing, last))
+    failover = partial(cluster.fail_with_controller, cold)
+    await stopwatch.time("controller failover", failover, partial(_leads_nothing, cold))
+    failover = partial(cluster.fail_over_to, cluster.start_standby(), warm)
+    await stopwatch.time("standby failover", failover, partial(_leads_nothing, warm))
 
 
 def _untouched_partition(view: TopicsView) -> tuple[TopicPartition, PartitionState]:

@@ -213,7 +213,7 @@ OTHER_CALLS = {
         Topics.elect_preferred Topics.reassign Topics.records Topics.settle Topics.state Topics.states
         Topics.describe Topics.elect_unclean Topics.extend Topics.plan_moves
         BrokerRegistry.cluster_id BrokerRegistry.retire BrokerRegistry.set_cluster_id
-        PartitionGrant.change_isr PartitionGrant.verify
+        Controller.standby PartitionGrant.change_isr PartitionGrant.verify
         Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
         BrokerRegistry.watch Topics.watch CacheEvents.aclose PartyChanges.aclose ServiceChanges.aclose""",
     "It has no timeout. It waits for a former owner of its name for a limited time.": """

@@ -6,6 +6,7 @@ Start with `brokers`, and then read `controller`. The modules serve four kinds o
   `isr_changes` let it lead partitions, and `cleanup` lets it discard replicas. `views` and `topic_views` are
   what it watches.
 - The controller: `controller_term` elects it, and `controller` is its loop, which works on a `topic_cache`.
+  `standby` keeps that cache between terms.
   `partition_rules` has its algorithms. `partition_leaders`, `reassignments`, `topic_deletion` and
   `controller_requests` do its work, in `batches`. `refusals`, `decision_log` and `partition_counts` report.
 - An operator: `topics` and `operations` are the API. `inspection` makes the `reports`, `move_plans` and

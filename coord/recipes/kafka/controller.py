@@ -24,8 +24,10 @@ Synopsis::
 from __future__ import annotations
 
 from collections import deque
-from contextlib import closing
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Final, NoReturn, Protocol
 
 import trio
@@ -36,6 +38,7 @@ from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.names import stripped_path
+from coord.recipes.kafka.batches import READ_BATCH
 from coord.recipes.kafka.controller_requests import IsrNotifications, PreferredElection, Shutdowns
 from coord.recipes.kafka.controller_term import Term, check_chroot
 from coord.recipes.kafka.partition_counts import PartitionCounts
@@ -50,9 +53,11 @@ from coord.recipes.kafka.records import (
     REASSIGN_PARTITIONS,
     SHUTDOWNS,
     TOPICS,
+    TopicPartition,
     decode_shutdown,
 )
 from coord.recipes.kafka.refusals import Refusals
+from coord.recipes.kafka.standby import Standby
 from coord.recipes.kafka.topic_cache import TopicCache, watch_topics
 from coord.recipes.kafka.topic_deletion import TopicDeletions
 from coord.recipes.kafka.views import decode_or_none, read_all_registrations
@@ -94,15 +99,41 @@ class Controller:
         self._zk = zk
         self._chroot = stripped_path(chroot or "/")
         self._options = _Options(unclean, rebalance, assume_in_sync)
+        self._standby: Standby | None = None
+
+    @asynccontextmanager
+    async def standby(self) -> AsyncIterator[None]:
+        """Keep a copy of all topics and partition states during the block, so that `run` need not read them
+        after an election. Entering the block does not wait until the copy is loaded.
+
+        Raises `NoAuth` if the topics cannot be listed, and RuntimeError inside another such block.
+        """
+        async with watch_topics(self._zk, self._chroot) as cache:
+            if self._standby is not None:
+                raise RuntimeError("this controller is already a standby: enter standby() only once")
+            self._standby = Standby(cache)
+            try:
+                async with background_task(self._standby.follow):
+                    yield
+            finally:
+                self._standby = None
 
     async def run(self, term: Term) -> NoReturn:
         """Act as the controller until cancelled. Raises `ControllerMoved` if another one has taken over,
         and ValueError if `term` belongs to another chroot."""
         check_chroot(term, self._chroot)
         inputs = _OutdatedInputs(self._chroot)
+        if self._standby is not None:
+            with suppress(trio.ClosedResourceError):  # the block of `standby` has ended before the term
+                async with self._standby.lend(inputs.note_event) as cache:
+                    await self._control(cache, term, inputs)
+            inputs.add_all()
         async with watch_topics(self._zk, self._chroot, inputs.note_event) as cache:
-            with self._zk.watch() as watch, closing(PartitionCounts(cache)) as counts:
-                await _ControlLoop(cache, term, watch, inputs, self._options, counts).run()
+            await self._control(cache, term, inputs)
+
+    async def _control(self, cache: TopicCache, term: Term, inputs: _OutdatedInputs) -> NoReturn:
+        with self._zk.watch() as watch, closing(PartitionCounts(cache)) as counts:
+            await _ControlLoop(cache, term, watch, inputs, self._options, counts).run()
 
 
 class _OutdatedInputs:
@@ -156,6 +187,8 @@ class _ControlLoop:
         self._watch = watch
         self._outdated = outdated
         self._options = options
+        self._knows_brokers = False
+        self._unexamined_topics = list(cache.topics)  # a standby has read these before the term
         refusals = self._refusals = Refusals(term)
         self._deletions = TopicDeletions(cache, term, refusals, self._resume_topic)
         doomed = self._deletions.topics
@@ -185,20 +218,40 @@ class _ControlLoop:
         await self._take_events()
         self._retry_refused()
         await self._read_inputs()
-        changed = await self._cache.refresh()
-        self._counts.update(changed, self._elector.cluster.live)
-        self._elector.enqueue(changed)
-        self._reassignments.note_changes(changed)
+        self._examine(await self._cache.refresh())
         self._reassignments.note_topics(self._cache.changed_topics)
         await self._take_events()
         if BROKERS in self._outdated:
             return  # the states may name a broker that we do not know yet
-        if (task := self._next_task()) is not None:
+        if self._unexamined_topics and not self._elector.has_urgent_work:
+            self._examine_next_topics()
+        elif (task := self._next_task()) is not None:
             await task.step()
         elif not any(path in self._outdated for path in _INPUTS):
             self._refusals.forget_resolved()
             if not self._refusals.has_work:
                 await self._wait()
+
+    def _examine(self, keys: Collection[TopicPartition]) -> None:
+        self._counts.update(keys, self._elector.cluster.live)
+        self._elector.enqueue(keys)
+        self._reassignments.note_changes(keys)
+
+    def _examine_next_topics(self) -> None:
+        keys: list[TopicPartition] = []
+        while self._unexamined_topics and len(keys) < READ_BATCH:
+            keys += self._cache.partitions(self._unexamined_topics.pop())
+        self._examine(keys)
+
+    def _enqueue_failed_leaders(self, cluster: ClusterState) -> None:
+        """Start the elector with only the partitions whose leaders have failed or restarted. Queueing all of
+        a standby's partitions would take longer than these elections."""
+        self._elector.cluster = cluster
+        self._elector.enqueue(
+            key
+            for key, stored in self._cache.states.items()
+            if stored.state is not None and cluster.epochs.get(stored.state.leader, inf) > stored.mzxid
+        )
 
     def _retry_refused(self) -> None:
         for subject in self._refusals.take_due():
@@ -268,6 +321,9 @@ class _ControlLoop:
         cluster = ClusterState(
             epochs.keys(), caught_up, leaving, options.unclean, epochs, options.assume_in_sync
         )
+        if not self._knows_brokers:
+            self._knows_brokers = True
+            self._enqueue_failed_leaders(cluster)
         affected = self._elector.set_cluster(cluster, registrations)
         self._reassignments.note_changes(affected)
         self._counts.update(affected, cluster.live)

@@ -63,6 +63,10 @@ RECONCILIATIONS_MAX: Final = 10
 Observer = Callable[[WatchEvent | Resynced], None]
 
 
+def ignore_event(_event: WatchEvent | Resynced) -> None:
+    """The observer of a cache whose consumer needs no other events."""
+
+
 class StoredTopic(NamedTuple):
     record: TopicRecord
     version: int
@@ -93,7 +97,7 @@ class TopicCache:
         zk: Client,
         chroot: str,
         events: Events | None = None,
-        observe: Observer = lambda event: None,
+        observe: Observer = ignore_event,
         identity: ClusterIdentity | None = None,
     ) -> None:
         self.zk: Final = zk
@@ -107,7 +111,7 @@ class TopicCache:
         """The topics whose records the last refresh reported as changed."""
         self.session_id = 0
         """The session in which the cache was last known to be current."""
-        self._observe = observe
+        self.observe = observe
         self._identity = identity
         self._is_identity_outdated = True
         self._prefix = f"{chroot}{TOPICS}/"
@@ -131,6 +135,12 @@ class TopicCache:
     def partitions(self, topic: str) -> list[TopicPartition]:
         stored = self.topics.get(topic)
         return [] if stored is None else [TopicPartition(topic, number) for number in stored.record.replicas]
+
+    def clear(self) -> None:
+        """Forget everything that was read, so that the next refresh trusts no zxid."""
+        for topic in [*self.topics, *self.damaged_topics]:
+            self._remove_topic(topic, None)
+        self._is_all_outdated = True
 
     def load_only(self, topics: Iterable[str]) -> None:
         """Make the first refresh of a cache without events read these topics instead of all."""
@@ -206,14 +216,14 @@ class TopicCache:
     def _note_event(self, event: WatchEvent | Resynced) -> None:
         if isinstance(event, Resynced):
             self._is_all_outdated = self._is_identity_outdated = self._must_repeat = True
-            self._observe(event)
+            self.observe(event)
             return
         self._reread_timer.note_event(event)
         self._quiet_since = trio.current_time()
         if not event.path.startswith(self._prefix):
             # A broker gives the cluster an ID just before it registers.
             self._is_identity_outdated |= self._identity is not None and self._identity.id is None
-            self._observe(event)
+            self.observe(event)
             return
         match event.path.removeprefix(self._prefix).split("/"):
             case [topic]:
@@ -236,7 +246,7 @@ class TopicCache:
         began = trio.current_time()
         names = await read_or_watch(self.zk, self.zk.children, self.chroot + TOPICS, None) or []
         self._is_all_outdated = False
-        self._outdated_topics.update(names, self.topics)
+        self._outdated_topics.update(names, self.topics, self.damaged_topics)
         for topic in self.topics:
             self.invalidate_states(self.partitions(topic))
         await self._read_outdated()
@@ -400,7 +410,7 @@ def _changed_partitions(old: TopicRecord, new: TopicRecord) -> list[int]:
 
 @asynccontextmanager
 async def watch_topics(
-    zk: Client, chroot: str, observe: Observer = lambda event: None, identity: ClusterIdentity | None = None
+    zk: Client, chroot: str, observe: Observer = ignore_event, identity: ClusterIdentity | None = None
 ) -> AsyncIterator[TopicCache]:
     """Yield a cache that follows the topics during the block. It is empty until its first refresh."""
     async with AsyncExitStack() as stack:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -50,6 +51,37 @@ def test_a_controller_manages_brokers_and_topics(world: World) -> None:
                 running.cancel()
 
     asyncio.run(main())
+
+
+def test_a_standby_controller_takes_over_in_asyncio(world: World) -> None:
+    async def main() -> None:
+        async with aio.connect(world.hosts) as zk:
+            registry, topics, controller = aio.BrokerRegistry(zk), aio.Topics(zk), aio.Controller(zk)
+            async with (
+                registry.register(aio.BrokerInfo(1)),
+                controller.standby(),
+                asyncio.TaskGroup() as group,
+            ):
+                await topics.create("orders", {0: [1]})
+                running = group.create_task(registry.run_controller(1, controller.run))
+                await topics.wait_for_leaders("orders")
+                assert running.cancel()
+
+    asyncio.run(main())
+
+
+def test_a_standby_controller_takes_over_in_a_thread(world: World) -> None:
+    with ThreadPoolExecutor() as pool, blocking.connect(world.hosts) as zk:
+        registry, topics, controller = (
+            blocking.BrokerRegistry(zk),
+            blocking.Topics(zk),
+            blocking.Controller(zk),
+        )
+        with registry.register(blocking.BrokerInfo(1)), controller.standby():
+            topics.create("orders", {0: [1]})
+            running = pool.submit(registry.run_controller, 1, controller.run)
+            topics.wait_for_leaders("orders")
+    assert isinstance(running.exception(), blocking.ClientClosed)
 
 
 def test_every_recipe_and_every_method_of_the_client_is_in_a_scenario() -> None:

@@ -253,7 +253,13 @@ async def test_test_servers_accept_a_timedelta(autojump_clock):
 async def test_every_data_parameter_is_annotated_to_accept_text():
     parameters = public_parameters([coord, recipes], PROXIED_CLASSES)
     only_bytes = {name for name, text in parameters if name.endswith("(data)") and "str" not in text}
-    assert only_bytes <= {"RunRecord.decode(data)", "Contender(data)", "Member(data)", "Membership(data)"}
+    assert only_bytes <= {
+        "RunRecord.decode(data)",
+        "Contender(data)",
+        "Member(data)",
+        "Membership(data)",
+        "Participant(data)",
+    }
 
 
 async def test_text_is_stored_as_utf8(zk):

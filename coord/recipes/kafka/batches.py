@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final, TypeVar
+
+from coord import ConnectionLost
 
 T = TypeVar("T")
 
@@ -37,3 +40,23 @@ def first_batch(items: Iterable[T], path_bytes: Callable[[T], int], bytes_max: i
             break
         batch.append(item)
     return batch
+
+
+class BatchLimit:
+    """How many items the next transaction may have.
+
+    A server does not announce its size limit, and closes the connection if a request exceeds it.
+    """
+
+    def __init__(self) -> None:
+        self.items = WRITE_BATCH
+
+    @contextmanager
+    def attempt(self, items: int) -> Iterator[None]:
+        """Halve the batch if the block loses the connection, and let it grow slowly after a success."""
+        try:
+            yield
+        except ConnectionLost:
+            self.items = max(1, items // 2)
+            raise
+        self.items = min(self.items + self.items // 8 + 1, WRITE_BATCH)

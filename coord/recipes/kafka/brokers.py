@@ -235,7 +235,8 @@ class BrokerRegistry:
         reason. With 0, the controller has one second to answer. A timeout or a cancellation withdraws the
         request.
 
-        A partition whose replicas all shut down together does not delay the call, and goes offline.
+        A partition whose replicas all shut down together does not delay the call, and goes offline. If
+        several brokers leave and none stays, no partition delays them.
         """
         me.request = await _request_shutdown(
             self._zk, self.chroot, me.id, me.epochs, WaitLimit.start(timeout)

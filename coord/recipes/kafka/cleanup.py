@@ -11,7 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import trio
 
@@ -134,7 +134,7 @@ class Cleanup:
             logger.warning("broker %d cannot process %s, and will try again: %s", self._me.id, path, error)
 
     async def _report_unassigned(self, watch: Watch) -> None:
-        stored = {(topic_id, TopicPartition(*key)) for topic_id, key in await self._stored()}
+        stored = {_checked_replica(replica) for replica in await self._stored()}
         names = filter(is_valid_topic, {key.topic for _, key in stored})
         await self._zk.sync()
         records = await read_topics(self._zk, self._chroot, only=names)
@@ -151,3 +151,13 @@ class Cleanup:
             text = "broker %d keeps replicas that are neither assigned to it nor known to be removed (%d): %s"
             logger.warning(text, self._me.id, len(unassigned), ", ".join(shown))
         self._reported = unassigned
+
+
+def _checked_replica(replica: Any) -> StoredReplica:
+    match replica:
+        case (topic_id, (str(topic), number)):
+            return topic_id, TopicPartition(topic, number)
+    raise TypeError(
+        "the stored() function of run_cleanup() must return pairs such as "
+        f"(topic_id, TopicPartition('orders', 0)), got {replica!r}"
+    )

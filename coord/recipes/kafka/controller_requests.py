@@ -134,6 +134,8 @@ class Shutdowns:
         stored, replicas = self._cache.states.get(key), self._cache.replicas(key) or ()
         if stored is None or stored.state is None or broker not in stored.state.isr or len(replicas) < 2:
             return False
+        if not self._staying and len(self._current) > 1:
+            return False  # the whole cluster is shutting down
         is_together = path in self._last_to_leave or not self._companions[path].isdisjoint(replicas)
         return not (is_together and self._staying.isdisjoint(replicas))
 
@@ -176,6 +178,7 @@ class IsrNotifications:
         self._parent = chroot + ISR_CHANGES
         self._term = term
         self._paths: list[str] = []
+        self._limit = batches.BatchLimit()
 
     def add(self, names: list[str]) -> None:
         self._paths += [f"{self._parent}/{name}" for name in names]
@@ -185,9 +188,9 @@ class IsrNotifications:
         return bool(self._paths)
 
     async def step(self) -> None:
-        batch = batches.first_batch(reversed(self._paths), len)
+        batch = batches.first_batch(reversed(self._paths[-self._limit.items :]), len)
         del self._paths[-len(batch) :]  # if the write fails, the controller lists them again
-        with suppress(*REFUSALS):  # the notifications only take up space
+        with suppress(*REFUSALS), self._limit.attempt(len(batch)):  # the notifications only take up space
             async with self._term.transaction() as transaction:
                 for path in batch:
                     transaction.delete(path)

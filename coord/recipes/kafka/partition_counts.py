@@ -1,6 +1,7 @@
 """Counts the controller's offline, under-replicated and moving partitions for the client's `Observer`.
 
 Only the partitions that have changed are examined, and none if the client has no observer.
+The partitions of a damaged topic are offline. If their number is unknown, the topic counts as one partition.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ class PartitionCounts:
         self._cache = cache
         self._notifier = notifier_of(cache.zk)
         self._partitions: dict[str, set[TopicPartition]] = {condition: set() for condition in CONDITIONS}
+        self._damaged: dict[str, set[int]] = {}  # the last known partitions of each damaged topic
         self._reported: dict[str, int] = {}
 
     def update(self, keys: Iterable[TopicPartition], live: Collection[int]) -> None:
@@ -28,7 +30,10 @@ class PartitionCounts:
         if self._notifier is None:
             return
         brokers = frozenset(live)
+        self._damaged = {topic: self._damaged.get(topic, set()) for topic in self._cache.damaged_topics}
         for key in keys:
+            if key.topic in self._damaged:
+                self._damaged[key.topic].add(key.partition)
             for partitions, applies in zip(
                 self._partitions.values(), self._conditions(key, brokers), strict=True
             ):
@@ -42,6 +47,7 @@ class PartitionCounts:
         """Report zeros at the end of a term, so that the sum over all brokers stays right."""
         for partitions in self._partitions.values():
             partitions.clear()
+        self._damaged.clear()
         self._report()
 
     def _conditions(self, key: TopicPartition, live: frozenset[int]) -> tuple[bool, bool, bool]:
@@ -56,6 +62,8 @@ class PartitionCounts:
             return
         for condition, partitions in self._partitions.items():
             before, count = self._reported.get(condition), len(partitions)
+            if condition == "offline":
+                count += sum(max(1, len(numbers)) for numbers in self._damaged.values())
             if count != before:
                 self._reported[condition] = count
                 chroot, change = self._cache.chroot or "/", count - (before or 0)

@@ -5,7 +5,8 @@
 - Every write is fenced by the controller's `Term`: it fails once another controller is elected. It also fails
   if a broker has registered since the epochs were read.
 - States are written with compare-and-set. After a conflict or a lost reply, they are read and decided again.
-- A state that a later controller has written is never overwritten, and ends our term with `ControllerMoved`.
+- A state with a later controller epoch is never overwritten. It is reported as damaged if the server confirms
+  our term, which otherwise ends with `ControllerMoved`.
 - A partition whose state is damaged or lost gets no new state. An operator has to elect its leader.
 - If the server refuses a batch, its other topics are queued again. The caller retries the refused one.
 - A broker that has registered again is first removed as if it had failed. A second write may elect it again.
@@ -23,6 +24,7 @@ from coord import BadVersion, Client, CoordError, NodeExists, NoNode, NotEmpty, 
 from coord.client.compound_operations import get_many
 from coord.internal.retry import Retry
 from coord.recipes.base.fence import FencedTransaction
+from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller_term import Term
 from coord.recipes.kafka.decision_log import Decision, log_decisions, log_offline
@@ -158,6 +160,7 @@ class LeaderElector:
         self._term.ensure()
         queue = next(queue for queue in self._queues if queue)
         keys = batches.first_batch(islice(queue, self._batch), self._path_bytes)
+        await self._report_impossible_epochs(keys)
         self._confirm_earlier_writes(keys)
         decisions: list[Decision] = []
         interim: set[TopicPartition] = set()
@@ -183,6 +186,12 @@ class LeaderElector:
             self._bounced.pop(key, None)
         self.preferred.difference_update(key for key in keys if key not in interim)
 
+    def has_later_epoch(self, key: TopicPartition) -> bool:
+        """Whether the partition's state has a higher controller epoch than our term."""
+        stored = self._cache.states.get(key)
+        state = None if stored is None else stored.state
+        return state is not None and state.controller_epoch > self._term.epoch
+
     def _path_bytes(self, key: TopicPartition) -> int:
         paths = 1 if key in self._cache.states else 3  # a first state may need both of its parents
         return paths * (len(self._cache.chroot) + len(key.topic))
@@ -190,17 +199,14 @@ class LeaderElector:
     def _decide(self, key: TopicPartition) -> tuple[Decision | None, bool]:
         """Return the change that the partition needs, if any, and whether that is the final one."""
         replicas, stored = self._cache.replicas(key), self._cache.states.get(key)
-        if replicas is None or key in self._cache.damaged_states:
+        if replicas is None or key in self._cache.damaged_states or self.has_later_epoch(key):
             return None, True
         if stored is None and key.topic in self._doomed:
             return None, True
-        old = None
-        if stored is not None and (old := stored.state) is not None:
-            if old.controller_epoch > self._term.epoch:
-                raise self._term.loss(
-                    f"{key} was updated by a newer controller (epoch {old.controller_epoch})"
-                )
-            if (interim := self._without_restarted(key, replicas, old, stored.mzxid)) is not old:
+        old = None if stored is None else stored.state
+        if stored is not None and old is not None:
+            interim = self._without_restarted(key, replicas, old, stored.mzxid)
+            if interim is not old:
                 return Decision(key, old, interim), False
         preferred = self._rebalance or key in self.preferred
         new = decide_state(replicas, old, self.cluster, self._term.epoch, preferred=preferred)
@@ -268,6 +274,19 @@ class LeaderElector:
         self.enqueue(key for key in keys if key.topic not in refused)
 
     # -- reporting ----------------------------------------------------------------------------------
+
+    async def _report_impossible_epochs(self, keys: Iterable[TopicPartition]) -> None:
+        suspects = list(filter(self.has_later_epoch, keys))
+        if suspects:
+            await self._term.transaction().commit()  # raises ControllerMoved if there is a later controller
+        for key in suspects:
+            state = self._cache.states[key].state
+            assert state is not None
+            reason = (
+                f"the state of {key} is damaged: expected a controller_epoch of at most {self._term.epoch}, "
+                f"got {state.controller_epoch}; correct it in {self._cache.chroot}{state_path(*key)}"
+            )
+            self._refusals.note(key.topic, BadRecord(reason))
 
     def _confirm_earlier_writes(self, keys: Iterable[TopicPartition]) -> None:
         """Report the writes that were applied although their reply was lost."""

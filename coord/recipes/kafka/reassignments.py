@@ -15,6 +15,7 @@ import logging
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
 import trio
@@ -47,7 +48,7 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
-from coord.recipes.kafka.refusals import Refusals
+from coord.recipes.kafka.refusals import REFUSALS, Refusals
 from coord.recipes.kafka.removals import ReplicaRemoval, add_removal, read_subscribers
 from coord.recipes.kafka.topic_cache import StoredTopic, TopicCache
 
@@ -88,6 +89,7 @@ class Reassignments:
         self._is_request_outdated = False
         self._unexamined: dict[str, set[int]] = {}
         self._waiting_for_repair: set[str] = set()
+        self._limit = batches.BatchLimit()
         self._paused_until = -math.inf
 
     @property
@@ -142,8 +144,10 @@ class Reassignments:
         """Advance the moves of one topic, or else update the request. The elector must have no urgent work,
         because rewriting a state would hide the restart of a broker."""
         if not self._unexamined:
-            with self._refusals.catch(REASSIGN_PARTITIONS):
+            try:
                 await self._update_request()
+            except (RequestTooLarge, *REFUSALS) as error:
+                self._refusals.note(REASSIGN_PARTITIONS, error)
             return
         topic = next(iter(self._unexamined))
         numbers = self._unexamined.pop(topic)
@@ -198,7 +202,9 @@ class Reassignments:
             return subscribers.intersection(record.removing.get(number, ()))
 
         batch = batches.first_batch(
-            endings, lambda n: path_bytes + REMOVAL_ENTRY_BYTES * len(notified(n)), room
+            islice(endings, self._limit.items),
+            lambda n: path_bytes + REMOVAL_ENTRY_BYTES * len(notified(n)),
+            room,
         )
         states = {number: state for number in batch if (state := endings[number][1]) is not None}
         removals: dict[int, dict[int, int]] = {}
@@ -210,7 +216,8 @@ class Reassignments:
             states[number] = replace(states[number], leader_epoch=epoch, controller_epoch=self._term.epoch)
             for broker in notified(number):
                 removals.setdefault(broker, {})[number] = epoch
-        await self._write(topic, stored, [endings[number][0] for number in batch], states, removals)
+        with self._limit.attempt(len(batch)):
+            await self._write(topic, stored, [endings[number][0] for number in batch], states, removals)
         logger.info("the controller finished reassigning %d partitions of the topic %s", len(batch), topic)
         if len(batch) == len(endings):
             self._pause_after(size)
@@ -245,7 +252,7 @@ class Reassignments:
         if stored is None:
             ended = end_unstarted_reassignment(single, number)
             return None if ended is None else (ended, None)
-        if stored.state is None:
+        if stored.state is None or self._elector.has_later_epoch(key):
             return None
         return end_reassignment(single, number, stored.state, self._elector.cluster.staying, self._term.epoch)
 

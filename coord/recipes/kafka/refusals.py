@@ -14,7 +14,8 @@ from typing import Final
 
 import trio
 
-from coord import CoordError, InvalidACL, NoAuth, NoChildrenForEphemerals, QuotaExceeded
+from coord import InvalidACL, NoAuth, NoChildrenForEphemerals, QuotaExceeded
+from coord.recipes.kafka.batches import BatchLimit
 from coord.recipes.kafka.controller_term import Term
 from coord.recipes.kafka.records import CONTROLLER_ERRORS, encode_errors
 
@@ -36,9 +37,10 @@ class Refusals:
         self._messages: dict[str, str] = {}
         self._delays: dict[str, float] = {}
         self._due_at: dict[str, float] = {}  # the subjects that wait for their retry
+        self._limit = BatchLimit()
         self.has_work = True  # an earlier term of this session may have left its errors
 
-    def note(self, subject: str, error: CoordError) -> None:
+    def note(self, subject: str, error: Exception) -> None:
         if subject not in self._messages:
             logger.warning("the controller cannot serve %s, and will try again: %s", subject, error)
             self._messages[subject] = str(error)
@@ -84,13 +86,15 @@ class Refusals:
 
     async def step(self) -> None:
         path, transaction = self._term.chroot + CONTROLLER_ERRORS, self._term.transaction()
+        count = min(len(self._messages), PUBLISHED_MAX, self._limit.items)
         with suppress(*REFUSALS):  # the log has the errors, too
             is_stored = await self._term._client.exists(path) is not None
             if is_stored:
                 transaction.delete(path)
             if self._messages:
-                published = dict(sorted(self._messages.items())[:PUBLISHED_MAX])
+                published = dict(sorted(self._messages.items())[:count])
                 transaction.create(path, encode_errors(published), ephemeral=True)
             if is_stored or self._messages:
-                await transaction.commit()
+                with self._limit.attempt(count):
+                    await transaction.commit()
         self.has_work = False

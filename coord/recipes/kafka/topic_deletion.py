@@ -7,9 +7,9 @@
 - The transaction that removes the partitions, or else the record, creates the brokers' removals.
 - The topic's root, its config znode and the marker are deleted last and together, so the next controller
   finishes an interrupted deletion.
-- That last transaction also removes the topic's moves from the reassignment request, so that a recreated
-  topic does not inherit them.
-- It increments the version of `/brokers/topics`. The znodes of a recreated topic repeat
+- The topic's moves are removed from the reassignment request just before, because the request may fill a
+  transaction by itself. The last one checks that it is unchanged, so a recreated topic inherits no move.
+- The last transaction increments the version of `/brokers/topics`. The znodes of a recreated topic repeat
   their versions, so a leader's fenced write checks this version, too.
 """
 
@@ -19,7 +19,7 @@ import logging
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
-from coord import CoordError, GetChildren, NoAuth, Node, NoNode
+from coord import CoordError, GetChildren, NoAuth, Node, NoNode, RequestTooLarge
 from coord.client.compound_operations import read_many
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.kafka import batches
@@ -59,6 +59,7 @@ class TopicDeletions:
         self._term = term
         self._refusals = refusals
         self._on_ended = on_ended
+        self._limit = batches.BatchLimit()
         self._unlisted: list[str] = []  # the znodes whose children are not known yet
         self._listed: list[str] = []  # the znodes to delete, parents before their children
         self._has_begun = False  # whether the partitions have been removed from the record
@@ -103,10 +104,11 @@ class TopicDeletions:
 
     async def _delete_batch(self, topic: str, marker: str, roots: Collection[str]) -> None:
         descendants = (path for path in reversed(self._listed) if path not in roots)
-        paths = batches.first_batch(descendants, len)
+        paths = batches.first_batch(descendants, len)[: self._limit.items]
         remaining = len(self._listed) - len(paths)
         if remaining == 0 or self._listed[remaining - 1] in roots:
-            await self._delete_last(topic, marker, [*reversed(self._listed), marker])
+            with self._limit.attempt(len(paths)):
+                await self._delete_last(topic, marker, [*reversed(self._listed), marker])
             self._listed = []
             self._refusals.forget(topic)
             logger.info("the controller deleted the topic %s", topic)
@@ -116,7 +118,8 @@ class TopicDeletions:
             await self._remove_partitions(topic, marker)
             self._has_begun = True
             return
-        await self._deletion(marker, paths).commit()
+        with self._limit.attempt(len(paths)):
+            await self._deletion(marker, paths).commit()
         del self._listed[remaining:]
 
     async def _remove_partitions(self, topic: str, marker: str) -> None:
@@ -157,24 +160,43 @@ class TopicDeletions:
             self._cache.chroot + path for path in (TOPICS, ADMIN, REASSIGN_PARTITIONS)
         )
         parent, admin, request = await read_znodes(self._cache.zk, [parent_path, admin_path, request_path])
-        # A deletion needs only the permission to delete, so the other writes are left out if necessary.
-        forbidden: set[str] = set()
+        version = await self._drop_moves(topic, marker, request) if isinstance(request, Node) else None
+        # A deletion needs only the permission to delete, so the write to the parent is left out if necessary.
+        may_write_parent = True
         while True:
             transaction = self._deletion(marker, paths)
             await self._add_removals(transaction, topic)
-            if isinstance(parent, Node) and parent_path not in forbidden:
+            if isinstance(parent, Node) and may_write_parent:
                 transaction.set(parent_path, parent.data)
             if isinstance(admin, Node):
                 transaction.check(admin_path, admin.stat.version)  # each writer of a request increments it
-            if isinstance(request, Node) and request_path not in forbidden:
-                _drop_moves(transaction, topic, request_path, request)
+            if version is not None:
+                transaction.check(request_path, version)
             try:
                 await transaction.commit()
                 return
             except NoAuth as error:
-                if error.path not in {parent_path, request_path} - forbidden:
+                if error.path != parent_path or not may_write_parent:
                     raise
-                forbidden.add(error.path)
+                may_write_parent = False
+
+    async def _drop_moves(self, topic: str, marker: str, request: Node) -> int | None:
+        """Remove the topic's moves from the request. Return its version, or None if it has been deleted."""
+        path, version = self._cache.chroot + REASSIGN_PARTITIONS, request.stat.version
+        targets = decode_or_none(decode_reassignment, request.data) or {}
+        others = {key: target for key, target in targets.items() if key.topic != topic}
+        if len(others) == len(targets):
+            return version
+        transaction = self._deletion(marker, ())
+        if others:
+            transaction.set(path, encode_reassignment(others), version=version)
+        else:
+            transaction.delete(path, version=version)
+        try:
+            await transaction.commit()
+        except (NoAuth, RequestTooLarge):  # the controller ignores a request that is older than its topic
+            return version
+        return version + 1 if others else None
 
     def _deletion(self, marker: str, paths: Sequence[str]) -> FencedTransaction:
         transaction = self._term.transaction()
@@ -188,14 +210,3 @@ class TopicDeletions:
         self._has_begun = False
         self._cache.invalidate_topic(topic)
         self._on_ended(topic)
-
-
-def _drop_moves(transaction: FencedTransaction, topic: str, path: str, request: Node) -> None:
-    targets = decode_or_none(decode_reassignment, request.data) or {}
-    others = {key: target for key, target in targets.items() if key.topic != topic}
-    if len(others) == len(targets):
-        return
-    if others:
-        transaction.set(path, encode_reassignment(others), version=request.stat.version)
-    else:
-        transaction.delete(path, version=request.stat.version)

@@ -31,6 +31,9 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0, help="the first seed (default 0)")
     parser.add_argument("--bug", choices=BUGS | CLEANUP_BUGS, help="plant this bug in the brokers")
     parser.add_argument("--metadata", action="store_true", help="lose, restore and damage the metadata")
+    parser.add_argument(
+        "--limit", type=int, default=ModelRun.request_bytes_max, help="the server's jute.maxbuffer, in bytes"
+    )
     parser.add_argument("--trace", action="store_true", help="print the faults and the recipes' log")
     options = parser.parse_args()
     logging.getLogger().addHandler(
@@ -42,6 +45,7 @@ def main() -> int:
     counts = Counter()
     for seed in range(options.first, options.first + options.seeds):
         run = run_class(seed, program, print) if options.trace else run_class(seed, program)
+        run.request_bytes_max = options.limit
         try:
             run.run()
         except CheckFailed as failure:

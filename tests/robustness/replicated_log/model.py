@@ -27,6 +27,7 @@ from trio_util import AsyncBool
 
 import coord
 from coord.internal.tasks import leaf_exceptions
+from coord.limits import FRAME_BYTES_MAX
 from coord.recipes.kafka.records import CONTROLLER, broker_path, decode_state, state_path
 from coord.testing import EmbeddedServer, embedded_server
 from demos._cluster_client import ClusterClient, Json, RequestFailed
@@ -46,6 +47,7 @@ from tests.robustness.simulation.recipes.run import repeatable
 from tests.support.proxy import Proxy
 
 BROKERS: Final = (1, 2, 3, 4)
+STANDBYS: Final = (1, 3)
 TOPIC: Final = "orders"
 ASSIGNMENT: Final = {0: [1, 2, 3], 1: [2, 3, 4]}
 PARTITIONS: Final = [TopicPartition(TOPIC, number) for number in ASSIGNMENT]
@@ -54,10 +56,6 @@ FAULTY_SECONDS: Final = 30.0
 RECOVERY_SECONDS: Final = 60.0
 
 Control = Callable[[coord.Client, Term], Awaitable[object]]
-
-
-async def run_builtin_controller(zk: coord.Client, term: Term) -> None:
-    await Controller(zk).run(term)
 
 
 async def run_own_controller(zk: coord.Client, term: Term) -> None:
@@ -85,6 +83,7 @@ class SlowProxy(Proxy):
 
     async def _sent(self, connection, frame: bytes) -> bool:
         await self._process.is_connected.wait_value(True)
+        self._cluster.note_request(self._process, frame)
         if leader := re.search(rb'"leader":(\d+)', frame):
             await self._cluster.delay_state_write(self._process, int(leader[1]))
         self._cluster.observe()
@@ -132,9 +131,10 @@ class Cluster:
         """The last time at which each partition had no in-sync replica that was registered with its data."""
         self._nursery = nursery
         self._record = run.record
+        self._request_bytes_max = run.request_bytes_max
         self._random = random
         self._program = program
-        self._control = random.choice([*[run_builtin_controller] * 2, program.own_controller])
+        self._has_own_controller = random.choice([False, False, True])
         self._race_probability = random.choice([0, 0.1, 0.3])
 
     # -- processes --------------------------------------------------------------------------------------
@@ -156,8 +156,27 @@ class Cluster:
         info = BrokerInfo(process.id, [("PLAINTEXT", "broker", process.id)])
         async with registry.register(info) as process.me, trio.open_nursery() as process.handlers:
             process.broker = self._program.broker(zk, process.me, partial(self.send, process), {})
-            process.handlers.start_soon(registry.run_controller, process.id, partial(self._control, zk))
+            process.handlers.start_soon(self._campaign, zk, process.id)
             await process.broker.run()
+
+    async def _campaign(self, zk: coord.Client, broker_id: int) -> None:
+        if self._has_own_controller:
+            await BrokerRegistry(zk).run_controller(broker_id, partial(self._program.own_controller, zk))
+        else:
+            await self.run_builtin_controller(zk, broker_id)
+
+    async def run_builtin_controller(self, zk: coord.Client, broker_id: int) -> None:
+        registry, controller = BrokerRegistry(zk), Controller(zk)
+
+        async def take_over(term: Term) -> None:
+            self._record("elected standbys", broker_id)
+            await controller.run(term)
+
+        if broker_id in STANDBYS:
+            async with controller.standby():
+                await registry.run_controller(broker_id, take_over)
+        else:
+            await registry.run_controller(broker_id, controller.run)
 
     async def kill(self, process: Process, *, ends_session: bool) -> None:
         """With `ends_session`, the server notices at once, so that the broker can restart quickly."""
@@ -221,6 +240,10 @@ class Cluster:
             if (node := self._node(broker_path(process.id))) and node.czxid == process.me.epoch
         ]
 
+    def note_request(self, sender: Process, frame: bytes) -> None:
+        if len(frame) > self._request_bytes_max:
+            self._record("oversized requests", sender.id)
+
     def observe(self) -> None:
         for partition in PARTITIONS:
             if self.has_faults and not self._intact_replicas(partition):
@@ -237,7 +260,7 @@ class Cluster:
 
     async def inject_faults(self, topics: Topics) -> None:
         faults = [self._crash, self._restart, self._pause, self._disconnect, self._isolate, self._depose]
-        if self._control is run_builtin_controller:
+        if not self._has_own_controller:
             faults += [partial(self._reassign, topics), partial(self._move_unnoticed, topics)]
         self.has_faults = True
         deadline = trio.current_time() + FAULTY_SECONDS
@@ -335,6 +358,7 @@ class ModelRun:
     """One seed. `trace` gets a line for each fault."""
 
     cluster_class = Cluster
+    request_bytes_max = FRAME_BYTES_MAX
 
     def __init__(
         self, seed: int, program: Program, trace: Callable[[str], object] = lambda line: None
@@ -360,7 +384,7 @@ class ModelRun:
 
     async def _main(self) -> None:
         async with (
-            embedded_server(tick_time=1) as server,
+            embedded_server(tick_time=1, jute_maxbuffer=self.request_bytes_max) as server,
             coord.connect(server.connect_string, timeout=20) as zk,
             trio.open_nursery() as nursery,
         ):

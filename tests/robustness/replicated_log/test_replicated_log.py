@@ -45,7 +45,17 @@ def test_no_acknowledged_message_is_lost(first):
         assert counts["checked messages"] > counts.get("excused messages", 0)
         return counts
 
-    run_until_seen(FAULTS, run_batch, at_most=10)
+    run_until_seen([*FAULTS, "elected standbys"], run_batch, at_most=10)
+
+
+@pytest.mark.slow
+def test_the_cluster_recovers_although_batches_exceed_the_servers_limit():
+    """The limit allows the end of one move (about 580 bytes), but not the first states of two partitions."""
+
+    def run_batch(number):
+        return counts_of("--limit=640", f"--first={3 * number}", "--seeds=3")
+
+    run_until_seen(["checked messages", "oversized requests", "reassignments"], run_batch, at_most=10)
 
 
 @pytest.mark.slow

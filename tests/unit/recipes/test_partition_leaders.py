@@ -67,7 +67,8 @@ async def test_partitions_lose_their_leaders_and_get_them_back(zk: Client) -> No
     assert stat.version == 2  # created, shrunk, grown back
 
 
-async def test_a_state_of_a_later_controller_is_not_overwritten(zk: Client) -> None:
+@pytest.mark.parametrize("has_successor", [False, True])
+async def test_a_state_of_a_later_controller_is_not_overwritten(zk: Client, has_successor: bool) -> None:
     topics = Topics(zk)
     terms = 0
 
@@ -80,10 +81,12 @@ async def test_a_state_of_a_later_controller_is_not_overwritten(zk: Client) -> N
         await topics.settle(term, live={1, 2})
         later = b'{"version":1,"leader":2,"leader_epoch":9,"controller_epoch":7,"isr":[2]}'
         await zk.set("/brokers/topics/orders/partitions/0/state", later)
+        if has_successor:
+            await zk.set("/controller_epoch", b"7")
         await topics.settle(term, live={1, 2})
 
     await BrokerRegistry(zk).run_controller(1, control)
-    assert terms == 2
+    assert terms == (2 if has_successor else 1)
     state = await topics.state(ORDERS[0])
     assert state == PartitionState(2, 9, 7, (2,))
 

@@ -250,7 +250,7 @@ async def test_a_deletion_takes_the_topics_moves_with_it(zk):
         await until_gone(zk, RECORD)
         data, stat = await zk.get(REASSIGN_PARTITIONS)
         assert data == encode_reassignment({AUDIT: [3]})
-        assert stat.mzxid == (await zk.exists("/brokers/topics")).pzxid  # in the same transaction
+        assert stat.mzxid < (await zk.exists("/brokers/topics")).pzxid  # before the topic can be recreated
 
 
 async def test_a_delayed_request_does_not_move_a_recreated_topic(hosts, zk):

@@ -43,6 +43,8 @@ class Log:
     partition: TopicPartition
     leader_epoch: int = -1
     messages: list[str] = field(default_factory=list)
+    last_entry_epoch: int = -1
+    """The epoch in which a leader appended the last message. A recovery compares logs by it."""
 
 
 class LogBroker:
@@ -85,7 +87,7 @@ class LogBroker:
         if log.leader_epoch > grant.leader_epoch:
             return  # the next leader has already contacted this broker
         log.leader_epoch = grant.leader_epoch  # from now on, `_copy` rejects earlier leaders
-        self._leaders[name] = Leader(self._cluster, self._me.id, grant, log.messages)
+        self._leaders[name] = Leader(self._cluster, self._me.id, grant, log)
         try:
             await self._leaders[name].run()
         finally:
@@ -98,7 +100,9 @@ class LogBroker:
                 return {"offset": await self._leaders[name].append(message)}
             case {"type": "copy", "leader_epoch": epoch, "start": start, "messages": messages}:
                 partition = TopicPartition(*request["partition"])
-                length = self._copy(request["topic_id"], partition, epoch, start, messages)
+                length = self._copy(
+                    request["topic_id"], partition, epoch, start, messages, request["last_entry_epoch"]
+                )
                 return {"length": length, "broker_epoch": self._me.epoch}
             case {"type": "read", "log": name}:
                 return {"messages": list(self._logs[name].messages) if name in self._logs else []}
@@ -111,6 +115,7 @@ class LogBroker:
         leader_epoch: int,
         start: int,
         messages: list[str],
+        last_entry_epoch: int,
     ) -> int:
         """As a follower, store the leader's messages from the offset `start`, and return the log's length."""
         if self._is_removed(topic_id, partition, leader_epoch):
@@ -121,23 +126,22 @@ class LogBroker:
             raise RequestFailed(f"leader epoch {leader_epoch} has ended")
         if leader_epoch > log.leader_epoch:
             log = self._logs[name] = Log(topic_id, partition, leader_epoch)
-        if start <= len(log.messages):
+        if start <= len(log.messages) < start + len(messages):
             log.messages += messages[len(log.messages) - start :]
+            log.last_entry_epoch = last_entry_epoch
         return len(log.messages)
 
 
 class Leader:
     """The leader of one partition in one leader epoch."""
 
-    def __init__(
-        self, cluster: ClusterClient, broker_id: int, grant: PartitionGrant, messages: list[str]
-    ) -> None:
+    def __init__(self, cluster: ClusterClient, broker_id: int, grant: PartitionGrant, log: Log) -> None:
         self._cluster = cluster
         self._id = broker_id
         self._grant = grant
-        self._messages = messages
-        self._length = AsyncValue(len(messages))
-        self._high_watermark = AsyncValue(len(messages))
+        self._log = log
+        self._length = AsyncValue(len(log.messages))
+        self._high_watermark = AsyncValue(len(log.messages))
         """The messages below this offset may have been acknowledged."""
         self._copied = Counter[int]()
         """The length of each follower's log."""
@@ -146,9 +150,10 @@ class Leader:
 
     async def append(self, message: str) -> int:
         """Append a message, and return its offset once all in-sync replicas have it."""
-        offset = len(self._messages)
-        self._messages.append(message)
-        self._length.value = len(self._messages)
+        offset = len(self._log.messages)
+        self._log.messages.append(message)
+        self._log.last_entry_epoch = self._grant.leader_epoch
+        self._length.value = len(self._log.messages)
         self._advance_high_watermark()
         with trio.move_on_after(REQUEST_SECONDS):
             await self._high_watermark.wait_value(lambda high_watermark: high_watermark > offset)
@@ -156,7 +161,7 @@ class Leader:
         raise RequestFailed("not all in-sync replicas have copied the message in time")
 
     def _advance_high_watermark(self) -> None:
-        copied = min((self._copied[follower] for follower in self._in_sync), default=len(self._messages))
+        copied = min((self._copied[follower] for follower in self._in_sync), default=len(self._log.messages))
         self._high_watermark.value = max(self._high_watermark.value, copied)
 
     async def run(self) -> None:
@@ -205,8 +210,12 @@ class Leader:
         }
         with trio.move_on_after(LAG_SECONDS):
             while True:
+                tail = {
+                    "messages": self._log.messages[start:],
+                    "last_entry_epoch": self._log.last_entry_epoch,
+                }
                 with suppress(RequestFailed):
-                    return await self._cluster.call(follower, request | {"messages": self._messages[start:]})
+                    return await self._cluster.call(follower, request | tail)
                 await trio.sleep(RETRY_SECONDS)
         return None
 

@@ -35,7 +35,7 @@ from coord.recipes import (
     BrokerRegistry, Broker, BrokerInfo, BrokerView, Listener, Registration, BrokerIdTaken, EndpointTaken,
     # Kafka-style topics and controller
     Topics, TopicsView, TopicRecord, TopicPartition, PartitionState, assign, Controller, Term,
-    PartitionGrant, ClusterReport, PartitionReport, Move, ReplicaRemoval, WrongCluster,
+    PartitionGrant, ClusterReport, PartitionReport, Move, ReplicaRemoval, WrongCluster, RecoveryPlan,
     ControllerMoved, NotLeader,
     # Shared by several recipes: grants, which carry the fencing token, and errors
     Grant, GrantLost, OutcomeUnknown, RECIPE_ERRORS,
@@ -73,6 +73,7 @@ __all__ = [
     # Kafka-style topics and controller
     "Topics", "TopicsView", "TopicRecord", "TopicPartition", "PartitionState", "assign", "Controller", "Term",
     "PartitionGrant", "ClusterReport", "PartitionReport", "Move", "ReplicaRemoval", "WrongCluster",
+    "RecoveryPlan",
     "ControllerMoved", "NotLeader",
     # Shared by several recipes: grants, which carry the fencing token, and errors
     "Grant", "GrantLost", "OutcomeUnknown", "RECIPE_ERRORS",

@@ -111,6 +111,7 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.kafka.partition_grant import PartitionGrant
     from coord.recipes.kafka.partition_rules import assign
     from coord.recipes.kafka.records import BrokerInfo, Listener, PartitionState, TopicPartition, TopicRecord
+    from coord.recipes.kafka.recovery_plans import RecoveryPlan
     from coord.recipes.kafka.removals import ReplicaRemoval
     from coord.recipes.kafka.reports import ClusterReport, PartitionReport
     from coord.recipes.kafka.topics import Topics
@@ -221,6 +222,7 @@ __all__ = [
     "Queue",
     "RateLimiter",
     "ReadWriteLock",
+    "RecoveryPlan",
     "Registration",
     "Removed",
     "ReplicaRemoval",

@@ -30,6 +30,7 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.kafka.partition_grant": "PartitionGrant",
     "coord.recipes.kafka.partition_rules": "assign",
     "coord.recipes.kafka.records": "BrokerInfo Listener PartitionState TopicPartition TopicRecord",
+    "coord.recipes.kafka.recovery_plans": "RecoveryPlan",
     "coord.recipes.kafka.removals": "ReplicaRemoval",
     "coord.recipes.kafka.reports": "ClusterReport PartitionReport",
     "coord.recipes.kafka.topics": "Topics",

@@ -22,7 +22,8 @@ NOT_RECIPES = {
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
         Member Participant
         PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
-        ClusterReport Move PartitionReport Retry TopicsView Updated ReplicaRemoval assign znode_name""",
+        ClusterReport Move PartitionReport Retry TopicsView Updated ReplicaRemoval RecoveryPlan
+        assign znode_name""",
     "decorators, which use a recipe that is checked": "with_lock with_semaphore",
 }
 """The other names in `recipes.__all__`, by kind."""

@@ -211,7 +211,7 @@ OTHER_CALLS = {
         Timetable.remove Timetable.resume Timetable.skip Timetable.start Topics.add_partitions
         Topics.assignments Topics.cancel_reassignment Topics.change_isr Topics.create Topics.delete
         Topics.elect_preferred Topics.reassign Topics.records Topics.settle Topics.state Topics.states
-        Topics.describe Topics.elect_unclean Topics.extend Topics.plan_moves
+        Topics.describe Topics.elect_unclean Topics.extend Topics.plan_moves Topics.recover
         BrokerRegistry.cluster_id BrokerRegistry.retire BrokerRegistry.set_cluster_id
         Controller.standby PartitionGrant.change_isr PartitionGrant.verify
         Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release

@@ -12,6 +12,7 @@ from coord import Client
 from coord.cli.command_line import TRAILING_GLOBAL_OPTIONS, cli
 from coord.cli.job import ClientCommand, Job, Rest, long_running, with_client
 from coord.cli.topics import commands
+from coord.cli.topics.recover import read_inventory, run_recovery
 from coord.recipes.kafka.records import INT_MAX, Replicas, TopicPartition
 from coord.tools.command_io import Output
 
@@ -287,6 +288,28 @@ def _global_timeout() -> float | None:
         return None
     is_given = root.get_parameter_source("seconds") is ParameterSource.COMMANDLINE
     return root.params["seconds"] if is_given or root.params["seconds"] != option.default else None
+
+
+@topics.command()
+@click.option("--brokers", multiple=True, required=True, metavar="1,2,3", help="All brokers of the cluster.")
+@click.option(
+    "--lost", multiple=True, metavar="3", help="Brokers whose data is gone, and that have no inventory."
+)
+@click.option("--execute", is_flag=True, help="Write the metadata, instead of only printing the plan.")
+@click.argument("files", metavar="INVENTORY...", nargs=-1, required=True, type=click.Path(dir_okay=False))
+def recover(files: tuple[str, ...], brokers: tuple[str, ...], lost: tuple[str, ...], execute: bool) -> Job:
+    """Recover the metadata from the brokers' disks.
+
+    Example: coord topics recover --brokers 1,2 1.json 2.json --execute
+
+    Stop all brokers, and let each write an inventory of its replicas. The command recreates missing topics
+    and partitions, and elects the most complete replicas. If you interrupt it, run it again before you start
+    any broker. The exit code is 1 if a topic was skipped.
+    """
+    all_ids = parse_brokers(",".join(brokers))
+    lost_ids = parse_brokers(",".join(lost)) if lost else ()
+    inventories = {name: read_inventory(name) for name in files}
+    return long_running(with_client(run_recovery, _chroot(), inventories, all_ids, lost_ids, execute=execute))
 
 
 @topics.command("cluster-id")

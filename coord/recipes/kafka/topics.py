@@ -45,7 +45,7 @@ from coord.internal.urgent_warning import warn
 from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait
-from coord.recipes.kafka import partition_leaders, views
+from coord.recipes.kafka import partition_leaders, recovery, views
 from coord.recipes.kafka.batches import READ_BATCH, REQUEST_BYTES
 from coord.recipes.kafka.cluster_id import new_uuid
 from coord.recipes.kafka.controller_requests import delete_isr_notifications
@@ -88,6 +88,7 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
+from coord.recipes.kafka.recovery_plans import RecoveryPlan
 from coord.recipes.kafka.size_limits import check_size, check_topic_size, explain_size, topic_too_large
 from coord.recipes.kafka.topic_views import read_view, watch_views
 from coord.recipes.kafka.views import TopicsView
@@ -180,9 +181,30 @@ class Topics(TopicOperations):
         added = await _assign_randomly(racks, partitions - count, replication, first=count)
         await self.add_partitions(topic, added)
 
+    async def recover(
+        self,
+        inventories: Mapping[str, bytes],
+        *,
+        brokers: Iterable[int],
+        lost: Iterable[int] = (),
+        execute: bool = False,
+    ) -> RecoveryPlan:
+        """Plan the recovery of restored or lost metadata, and with `execute`, write it. This recreates
+        missing topics and partitions, and elects the most complete replicas. Check the result's `skipped`.
+
+        `inventories` maps the name of each inventory file to its contents. `brokers` lists all brokers, and
+        `lost` those without an inventory. An interrupted call can be repeated until a broker has run.
+
+        Raises ValueError for an invalid or missing inventory, or if a broker is registered. Raises
+        `WrongCluster` for another cluster's inventory.
+        """
+        return await recovery.recover(
+            self.zk, self.chroot, inventories, set(brokers), set(lost), execute=execute
+        )
+
     async def _check_name_is_free(self, topic: str) -> None:
         if await self._node(deletion_marker_path(topic)) is not None:
-            raise NodeExists("the topic is being deleted", path=self.chroot + topic_path(topic))
+            raise NodeExists(f"the topic {topic} is being deleted", path=self.chroot + topic_path(topic))
         names = await self._names(TOPICS) if "." in topic or "_" in topic else []
         if topic in names:
             return
@@ -205,7 +227,7 @@ class Topics(TopicOperations):
         while True:
             with retry:
                 if (stored := await self._record(topic)) is None:
-                    raise NoNode(path=path, operation="add_partitions")
+                    raise NoNode(f"there is no topic {topic}", path=path, operation="add_partitions")
                 record, version = stored
                 if retry.maybe_applied and added.items() <= record.replicas.items():
                     return
@@ -229,7 +251,7 @@ class Topics(TopicOperations):
         markers = await read_znodes(self.zk, [self.chroot + deletion_marker_path(topic) for topic in names])
         for topic, marker in zip(names, markers, strict=True):
             if marker is not None:
-                raise NoNode("the topic is being deleted", path=self.chroot + topic_path(topic))
+                raise NoNode(f"the topic {topic} is being deleted", path=self.chroot + topic_path(topic))
 
     async def _check_registered(self, brokers: set[int]) -> None:
         live = await self._read_synced(views.read_epochs)

@@ -32,6 +32,7 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
+from coord.recipes.kafka.recovery_plans import first_distinct
 from coord.recipes.kafka.reports import name_brokers
 
 logger = logging.getLogger("recipes")
@@ -48,6 +49,11 @@ class UncleanElection:
     which: TopicPartition
     broker: int | None
     leader_epoch: int | None
+
+    def applies_to(self, record: TopicRecord) -> bool:
+        """Whether the partition exists or can be appended. An empty record belongs to a deleted topic."""
+        is_next = 0 < len(record.replicas) == self.which.partition
+        return self.which.partition in record.replicas or (is_next and self.leader_epoch is not None)
 
     def decide(
         self, replicas: Replicas, state: PartitionState | None, live: Collection[int]
@@ -100,12 +106,12 @@ async def elect(zk: Client, chroot: str, election: UncleanElection) -> Partition
             registrations = await views.read_all_registrations(zk, chroot)
             parent, topic, epoch, stored = await get_many(zk, [chroot + path for path in paths])
             record = TopicRecord({}) if topic is None else decode_topic(which.topic, topic.data)
-            if parent is None or topic is None or which.partition not in record.replicas:
+            if parent is None or topic is None or not election.applies_to(record):
                 break
             state = None if stored is None else views.decode_or_none(decode_state, *which, stored.data)
             if not (retry.maybe_applied and sent is not None and _follows_from(state, sent)):
                 leader, leader_epoch = election.decide(
-                    record.replicas[which.partition], state, registrations.epochs
+                    record.replicas.get(which.partition, ()), state, registrations.epochs
                 )
                 controller_epoch = 0 if epoch is None else decode_epoch(epoch.data)
                 sent = PartitionState(leader, leader_epoch, controller_epoch, (leader,))
@@ -133,12 +139,17 @@ def _ensure_replica(
     version: int,
     leader: int,
 ) -> None:
-    path, replicas = chroot + topic_path(which.topic), record.replicas[which.partition]
+    path, replicas = chroot + topic_path(which.topic), record.replicas.get(which.partition, ())
     if leader in replicas:
         transaction.check(path, version)
-    else:
-        extended = replace(record, replicas={**record.replicas, which.partition: (*replicas, leader)})
-        transaction.set(path, encode_topic(extended), version=version)
+        return
+    if replicas:
+        replicas = (*replicas, leader)
+    else:  # an appended partition takes its followers and their number from the first one
+        first = record.target(min(record.replicas))
+        replicas = first_distinct((leader, *first), len(first))
+    extended = replace(record, replicas={**record.replicas, which.partition: replicas})
+    transaction.set(path, encode_topic(extended), version=version)
 
 
 async def _write_state(

@@ -11,6 +11,7 @@ operator then follows docs/howto/broker_data.md.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -23,7 +24,6 @@ import coord
 from coord.internal.retry import Retry
 from coord.recipes.kafka.records import (
     REMOVALS,
-    TOPICS,
     TopicRecord,
     decode_state,
     decode_topic,
@@ -37,7 +37,7 @@ from demos._cluster_client import ClusterClient
 from demos._log import Log
 from demos._producer import Producer
 from demos._runner import CheckFailed
-from recipes import BrokerInfo, BrokerRegistry, Controller, TopicPartition, Topics, WrongCluster
+from recipes import BrokerInfo, BrokerRegistry, TopicPartition, Topics, WrongCluster
 from tests.robustness.replicated_log.model import (
     ASSIGNMENT,
     BROKERS,
@@ -71,6 +71,20 @@ class Disk(dict):
     def __delitem__(self, name: str) -> None:
         self._on_discard(self.pop(name))
 
+    def inventory(self, broker: int) -> bytes:
+        replicas = [
+            {
+                **log.partition._asdict(),
+                "topic_id": log.topic_id,
+                "leader_epoch": log.leader_epoch,
+                "last_entry_epoch": log.last_entry_epoch,
+                "length": len(log.messages),
+            }
+            for log in self.values()
+        ]
+        fields = {"version": 1, "cluster_id": self.cluster_id, "broker_id": broker, "replicas": replicas}
+        return json.dumps(fields).encode()
+
 
 class MetadataCluster(Cluster):
     def __init__(self, *args) -> None:
@@ -93,7 +107,7 @@ class MetadataCluster(Cluster):
             ):
                 disk.cluster_id = process.me.cluster_id
                 process.broker = self._program.broker(zk, process.me, partial(self.send, process), disk)
-                process.handlers.start_soon(registry.run_controller, process.id, Controller(zk).run)
+                process.handlers.start_soon(self.run_builtin_controller, zk, process.id)
                 try:
                     await process.broker.run()
                 finally:
@@ -292,15 +306,35 @@ class Operator:
             await self._cluster.server.expire_session(process.zk)
             process.is_connected.value = True
         await until(lambda: all(process.broker is None for process in processes))
-        await self._restore()
+        await self._stop_brokers()
+        await self._recover(self._random.choice([{}, {}, self._random.choice(self._backups)]))
 
     async def _restore(self) -> None:
         cluster, index = self._cluster, self._random.randrange(len(self._backups))
         self._record("restores", f"backup {index}")
-        for process in cluster.processes.values():
-            await cluster.kill(process, ends_session=True)
-        await self._replace_tree(self._backups[index])
-        for topic in await self._zk.children(TOPICS):
+        await cluster.kill(follower := self._victim(), ends_session=True)
+        await trio.sleep(3)  # the others acknowledge messages that the follower lacks
+        await self._stop_brokers()
+        for log in cluster.disks[follower.id].values():
+            if log.partition in PARTITIONS and cluster.is_assigned(follower.id, log):
+                self._record("crashes before a truncation", f"{log.partition} on {follower.id}")
+                # Only this follower has stored the next epoch.
+                log.leader_epoch = cluster.state(log.partition).leader_epoch + 1
+        await self._recover(self._backups[index])
+
+    async def _stop_brokers(self) -> None:
+        for process in self._cluster.processes.values():
+            if not process.scope.cancel_called:
+                await self._cluster.kill(process, ends_session=True)
+
+    async def _recover(self, backup: dict[str, bytes]) -> None:
+        cluster = self._cluster
+        self._record("recoveries with a backup" if backup else "recoveries without a backup", "")
+        await self._replace_tree(backup)
+        inventories = {f"{broker}.json": disk.inventory(broker) for broker, disk in cluster.disks.items()}
+        plan = await self._topics.recover(inventories, brokers=BROKERS, execute=True)
+        assert TOPIC not in plan.skipped, plan.skipped
+        for topic in plan.skipped:
             for number in cluster.record_of(topic).replicas:
                 await self._elect_longest_log(TopicPartition(topic, number))
         cluster.excused |= cluster.unassigned_logs()
@@ -321,13 +355,14 @@ class Operator:
         cluster = self._cluster
         topic_id, state = cluster.record_of(partition.topic).topic_id, cluster.state(partition)
         candidates = [
-            (log.leader_epoch, len(log.messages), broker)
+            (log.last_entry_epoch, len(log.messages), log.leader_epoch, broker)
             for broker, disk in cluster.disks.items()
             for log in disk.values()
             if (log.topic_id, log.partition) == (topic_id, partition)
         ]
         if candidates:
-            epoch, _, broker = max(candidates)
+            *_, broker = max(candidates)
+            epoch = max(seen for _, _, seen, _ in candidates)
             epoch = max(epoch, state.leader_epoch if state else 0) + 1
             await self._topics.elect_unclean(partition, broker, leader_epoch=epoch)
 

@@ -38,7 +38,7 @@ from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.names import stripped_path
-from coord.recipes.kafka.batches import READ_BATCH
+from coord.recipes.kafka.batches import WRITE_BATCH
 from coord.recipes.kafka.controller_requests import IsrNotifications, PreferredElection, Shutdowns
 from coord.recipes.kafka.controller_term import Term, check_chroot
 from coord.recipes.kafka.partition_counts import PartitionCounts
@@ -223,7 +223,7 @@ class _ControlLoop:
         await self._take_events()
         if BROKERS in self._outdated:
             return  # the states may name a broker that we do not know yet
-        if self._unexamined_topics and not self._elector.has_urgent_work:
+        if self._unexamined_topics and not self._elector.has_leaders_to_replace:
             self._examine_next_topics()
         elif (task := self._next_task()) is not None:
             await task.step()
@@ -239,7 +239,7 @@ class _ControlLoop:
 
     def _examine_next_topics(self) -> None:
         keys: list[TopicPartition] = []
-        while self._unexamined_topics and len(keys) < READ_BATCH:
+        while self._unexamined_topics and len(keys) < WRITE_BATCH:
             keys += self._cache.partitions(self._unexamined_topics.pop())
         self._examine(keys)
 

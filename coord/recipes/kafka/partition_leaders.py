@@ -93,6 +93,10 @@ class LeaderElector:
         return any(self._queues)
 
     @property
+    def has_leaders_to_replace(self) -> bool:
+        return bool(self._queues[_Priority.LEADER])
+
+    @property
     def has_urgent_work(self) -> bool:
         """Whether a state may still depend on a broker that has failed, has restarted or is leaving."""
         return bool(self._queues[_Priority.LEADER] or self._queues[_Priority.FOLLOWER])

@@ -21,6 +21,7 @@ from tests.support.seed_search import run_until_seen
 ROOT = Path(__file__).parents[3]
 FAULTS = ("kills", "quick restarts", "pauses", "controller changes", "reassignments", "outdated views")
 METADATA_FAULTS = ("empty servers", "restores", "damaged records", "lost states", "drained brokers")
+RECOVERIES = ("recoveries with a backup", "recoveries without a backup", "crashes before a truncation")
 REGISTRY_BUGS = ("no-broker-epoch", "no-caught-up")
 
 
@@ -72,7 +73,9 @@ def test_faults_in_the_metadata_discard_the_right_replicas(first):
     def run_batch(number):
         return counts_of("--metadata", f"--first={first + 2 * number}", "--seeds=2")
 
-    run_until_seen(["checked messages", "discarded replicas", *METADATA_FAULTS], run_batch, at_most=10)
+    run_until_seen(
+        ["checked messages", "discarded replicas", *METADATA_FAULTS, *RECOVERIES], run_batch, at_most=10
+    )
 
 
 @pytest.mark.slow

@@ -56,7 +56,9 @@ def test_a_controller_manages_brokers_and_topics(world: World) -> None:
 def test_a_standby_controller_takes_over_in_asyncio(world: World) -> None:
     async def main() -> None:
         async with aio.connect(world.hosts) as zk:
-            registry, topics, controller = aio.BrokerRegistry(zk), aio.Topics(zk), aio.Controller(zk)
+            registry = aio.BrokerRegistry(zk)
+            topics = aio.Topics(zk)
+            controller = aio.Controller(zk)
             async with (
                 registry.register(aio.BrokerInfo(1)),
                 controller.standby(),
@@ -72,11 +74,9 @@ def test_a_standby_controller_takes_over_in_asyncio(world: World) -> None:
 
 def test_a_standby_controller_takes_over_in_a_thread(world: World) -> None:
     with ThreadPoolExecutor() as pool, blocking.connect(world.hosts) as zk:
-        registry, topics, controller = (
-            blocking.BrokerRegistry(zk),
-            blocking.Topics(zk),
-            blocking.Controller(zk),
-        )
+        registry = blocking.BrokerRegistry(zk)
+        topics = blocking.Topics(zk)
+        controller = blocking.Controller(zk)
         with registry.register(blocking.BrokerInfo(1)), controller.standby():
             topics.create("orders", {0: [1]})
             running = pool.submit(registry.run_controller, 1, controller.run)

@@ -32,6 +32,9 @@ MEMBERS: Final = 3
 ROUNDS: Final = 3
 SECONDS: Final = 2.0
 ROUND_TRIP_MS: Final = 2
+REQUEST_PAUSE_SECONDS: Final = 0.02
+REQUEST: Final = "a web request"
+REQUEST_WITHOUT_WAIT: Final = "wait_for_release=False"
 WARM_UP_RUNS: Final = 4
 """A JVM needs some thousand requests to compile its code."""
 
@@ -56,11 +59,11 @@ WARM_UP: Final = Workload("warm-up", 4, new_paths=True)
 
 
 @contextmanager
-def _lock_factory(flavour: Flavour, hosts: str) -> Iterator[LockFactory]:
+def _lock_factory(flavour: Flavour, hosts: str, *, wait_for_release: bool = True) -> Iterator[LockFactory]:
     """Connect with the client of this stack."""
     if flavour is Flavour.COORD:
         with blocking.connect(hosts) as zk:
-            yield partial(blocking.Lock, zk)
+            yield partial(blocking.Lock, zk, wait_for_release=wait_for_release)
         return
     client = KazooClient(hosts)
     client.start()
@@ -105,9 +108,23 @@ def _rate(flavour: Flavour, port: int, workload: Workload, seconds: float) -> fl
         return sum(result.result() for result in results) / seconds
 
 
+def _request_ms(flavour: Flavour, port: int, seconds: float, *, wait_for_release: bool = True) -> float:
+    """Return the median time that a lock on a new path adds to a request, with pauses between requests."""
+    times: list[float] = []
+    with _lock_factory(flavour, f"{HOST}:{port}", wait_for_release=wait_for_release) as lock_at:
+        deadline = time.monotonic() + seconds
+        while not times or time.monotonic() < deadline:
+            began = time.perf_counter()
+            with lock_at(f"/stacks/{uuid4().hex}"):
+                pass
+            times.append(time.perf_counter() - began)
+            time.sleep(REQUEST_PAUSE_SECONDS)
+    return statistics.median(times) * 1000
+
+
 def measure(flavour: Flavour, workloads: Sequence[Workload], seconds: float) -> dict[str, float]:
-    """Return the rate of each row, on a new ensemble."""
-    rates = {}
+    """Return the rate of each workload and the milliseconds of a request, on a new ensemble."""
+    figures = {}
     with Ensemble.temporary(flavour, MEMBERS) as ensemble:
         leader = ensemble.leader()
         follower = next(member for member in ensemble.members if member is not leader)
@@ -116,10 +133,15 @@ def measure(flavour: Flavour, workloads: Sequence[Workload], seconds: float) -> 
             _rate(flavour, follower.port, WARM_UP, seconds)
         with delayed(follower.port, ROUND_TRIP_MS / 1000) as distant_port:
             for workload in workloads:
-                rates[workload.name] = _rate(flavour, follower.port, workload, seconds)
+                figures[workload.name] = _rate(flavour, follower.port, workload, seconds)
                 distant_name = f"{workload.name}, {ROUND_TRIP_MS} ms away"
-                rates[distant_name] = _rate(flavour, distant_port, workload, seconds)
-    return rates
+                figures[distant_name] = _rate(flavour, distant_port, workload, seconds)
+            figures[REQUEST] = _request_ms(flavour, distant_port, seconds)
+            if flavour is Flavour.COORD:
+                figures[REQUEST_WITHOUT_WAIT] = _request_ms(
+                    flavour, distant_port, seconds, wait_for_release=False
+                )
+    return figures
 
 
 def main(argv: Sequence[str]) -> int:
@@ -148,8 +170,9 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _medians(rounds: Sequence[dict[str, float]]) -> list[Figure]:
-    medians = {name: statistics.median(rates[name] for rates in rounds) for name in rounds[0]}
-    return [Figure(name, "per second", median) for name, median in medians.items()]
+    medians = {name: statistics.median(figures[name] for figures in rounds) for name in rounds[0]}
+    units = {REQUEST: "ms", REQUEST_WITHOUT_WAIT: "ms"}
+    return [Figure(name, units.get(name, "per second"), median) for name, median in medians.items()]
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ from typing import Final, NamedTuple, Protocol
 import trio
 
 from coord.client.connection.session_guard import LiveSession
+from coord.client.operations import SingleRequest
 from coord.client.protocol.calls import SessionState
 from coord.client.protocol.requests import check_path
 from coord.errors import ClientClosed, ConnectionLost, CoordError, NoNode, NotReadOnly, SessionExpired
@@ -47,6 +48,8 @@ class _JanitorClient(Protocol):
 
     async def delete(self, path: str) -> None: ...
 
+    def _delete(self, path: str) -> SingleRequest[None]: ...
+
 
 class _Job(NamedTuple):
     path: str
@@ -56,7 +59,7 @@ class _Job(NamedTuple):
     attempt: Callable[[], Awaitable[None]] | None = None  # replaces the plain delete
 
 
-@internal_members("defer")
+@internal_members("defer", "send_delete")
 class Janitor:
     """Deletes znodes in the background, and retries after a lost connection. Each client has one."""
 
@@ -92,6 +95,19 @@ class Janitor:
     def defer(self, path: str, attempt: Callable[[], Awaitable[None]]) -> None:
         """For recipes: delete the znode through `attempt`, which is repeated after a lost connection."""
         self._add(_Job(path, None, None, self._client.session.generation, attempt))
+
+    def send_delete(self, path: str) -> None:
+        """For recipes: like `delete`, but the first attempt precedes the client's later requests."""
+        request = self._client._delete(path)
+        request.connector.submit(request.call)
+
+        async def wait_for_reply() -> None:
+            try:
+                await request.connector.wait(request.call)
+            except (ConnectionLost, NotReadOnly):
+                await self._client.delete(path)
+
+        self.defer(path, wait_for_reply)
 
     async def idle(self) -> None:
         """Wait until all jobs have ended, or the client is closed."""

@@ -74,6 +74,7 @@ class QueuedRecipe(Acquirable[Grant]):
     _loss_error: type[GrantLost] = LockLost
     _what = "lock"
     _expects_long_waits = False
+    _wait_for_release = True
 
     def __init__(self, zk: Client, path: str, data: bytes | str, policy: Loss, queue: ContenderQueue) -> None:
         super().__init__()
@@ -147,6 +148,7 @@ class QueuedRecipe(Acquirable[Grant]):
                         if others
                         else None,
                         limit=limit,
+                        wait_for_release=self._wait_for_release,
                     ) as claim.grant:
                         yield claim.grant
                 except GrantLost:
@@ -176,6 +178,10 @@ class Lock(QueuedRecipe):
     `timeout` is the default of `acquire`, and so also limits the wait of ``async with lock:``. A default of
     0 means ``wait=False``, so a busy lock raises `trio.WouldBlock`. Unlike in redis-py, `timeout` does not
     limit how long the lock is held; `hold_at_most` does that.
+
+    With ``wait_for_release=False``, a block ends without waiting for the server to confirm the release, which
+    saves a round trip. For a moment afterwards, another client can still find the lock held. A refused
+    release is then logged instead of raised.
     """
 
     _kind = Kind.EXCLUSIVE
@@ -192,11 +198,13 @@ class Lock(QueuedRecipe):
         acl: Sequence[ACL] | None = None,
         reentrant: bool = False,
         timeout: Duration | None = None,
+        wait_for_release: bool = True,
     ) -> None:
         queue = ContenderQueue(zk, path, layout, self._kind, strict=strict, acl=acl, grant_policy=policy)
         super().__init__(zk, path, data, policy, queue)
         self._set_default_timeout(timeout)
         self._reentrant = reentrant
+        self._wait_for_release = wait_for_release
         self._siblings: tuple[Lock, ...] = (self,)
         """This lock, or both sides of a read/write lock. A task can be inside only one of them."""
 

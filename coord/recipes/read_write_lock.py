@@ -125,13 +125,22 @@ class ReadWriteLock:
         strict: bool = False,
         acl: Sequence[ACL] | None = None,
         timeout: Duration | None = None,
+        wait_for_release: bool = True,
     ) -> None:
-        """`timeout` is as for `Lock`. Raises ValueError for a layout that has no read locks."""
+        """`timeout` and `wait_for_release` are as for `Lock`. Raises ValueError for a layout that has no read
+        locks."""
         self._zk = zk
         self.path: Final = path
         self._layout = layout
         self._acl = acl = acl and tuple(acl)
-        options: Any = {"layout": layout, "policy": policy, "strict": strict, "acl": acl, "timeout": timeout}
+        options: Any = {
+            "layout": layout,
+            "policy": policy,
+            "strict": strict,
+            "acl": acl,
+            "timeout": timeout,
+            "wait_for_release": wait_for_release,
+        }
         self.read: Final = ReadLock(zk, path, data, **options)
         self.write: Final = WriteLock(zk, path, data, **options)
         self.read._siblings = self.write._siblings = self.read, self.write

@@ -67,6 +67,17 @@ class WriteLock(ReadLock):
         await self.body(self.both())
 
 
+class LockWithBackgroundRelease(Lock):
+    def make(self):
+        return self.api.Lock(self.zk, self.path, wait_for_release=False, **self.pick("data", "layout", "acl"))
+
+
+class ReadLockWithBackgroundRelease(ReadLock):
+    def both(self):
+        options = self.pick("data", "layout", "acl")
+        return self.api.ReadWriteLock(self.zk, self.path, wait_for_release=False, **options)
+
+
 class Grants(tuple):
     @property
     def lost(self):

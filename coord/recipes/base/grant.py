@@ -12,6 +12,7 @@ A recipe obtains the znode, usually from `contender_queue`, and runs the user's 
 - Releasing never waits for a connection, or for a server that is known to be silent. Otherwise the client
   makes one short, shielded attempt. Its *janitor* then retries in the background if needed. If the server
   denies the delete, the block raises `NoAuth`, because the znode still excludes everyone else.
+- With ``wait_for_release=False``, the janitor also awaits the first attempt, and logs a denial.
 - Only the `Grant` object records what is held, and it is not valid after the block.
 
 All tasks of a client share its session, so a znode's owner does not identify the task that created it. If a
@@ -29,6 +30,7 @@ from contextlib import (
     asynccontextmanager,
     contextmanager,
     nullcontext,
+    suppress,
 )
 from dataclasses import dataclass, field, replace
 from math import inf
@@ -81,6 +83,9 @@ def abandoned_attempt_id(data: bytes) -> bytes | None:
 
 RELEASE_SECONDS: Final = 1.0
 """How long leaving a block may wait for the reply to the delete."""
+
+PENDING_RELEASES_MAX: Final = 100
+"""With this many deletes in the background, even a release with ``wait_for_release=False`` waits."""
 
 REVOKE: Final = b"__REVOKE__"
 """What Curator's Revoker writes into a holder's znode to request its release."""
@@ -327,18 +332,22 @@ async def hold_grant(
     backing_znodes: Sequence[OwnZnode] = (),
     release: Callable[[], Awaitable[object]] | None = None,
     limit: WaitLimit = NO_LIMIT,
+    wait_for_release: bool = True,
 ) -> AsyncIterator[Grant]:
     """Hold a grant during the block, and release it afterwards. `limit` also applies to the session check.
 
     A loss raises `error` if `raise_loss` is true or the block has not begun. The grant is also lost if one of
     `backing_znodes` is deleted, and after `at_most` seconds without a renewal (see `HoldLimit`).
-    `release` replaces `release_znode`, and must give the same guarantees.
+    `release` replaces `release_znode`, and must give the same guarantees. `wait_for_release` may be false
+    only if no other client can reuse the name of the znode.
     """
     grant: Grant | None = None
     cause: BaseException | None = None
     task = trio.lowlevel.current_task()
     hold_limit = HoldLimit(at_most) if at_most < inf else None
-    own_release = release or (lambda: _release_unless_given_up(client, own_znode, grant))
+    own_release = release or (
+        lambda: _release_unless_given_up(client, own_znode, grant, wait=wait_for_release)
+    )
     try:
         async with nullcontext() if hold_limit is None else hold_limit.enforce(client, own_release):
             with await _confirm_within(limit, client, policy, what) as guard:
@@ -368,8 +377,21 @@ async def hold_grant(
         raise refused
 
 
-async def _release_unless_given_up(client: Client, own_znode: OwnZnode, grant: Grant | None) -> NoAuth | None:
-    return None if grant is not None and grant.given_up else await release_znode(client, own_znode)
+async def _release_unless_given_up(
+    client: Client, own_znode: OwnZnode, grant: Grant | None, *, wait: bool
+) -> NoAuth | None:
+    if grant is not None and grant.given_up:
+        return None
+    if not wait and _can_release_in_background(client, own_znode):
+        with suppress(CoordError):  # the client is being closed, or belongs to the parent process
+            client.janitor.send_delete(own_znode.path)
+        return None
+    return await release_znode(client, own_znode)
+
+
+def _can_release_in_background(client: Client, own_znode: OwnZnode) -> bool:
+    is_connected = client.session.id == own_znode.session_id and client.session.is_responsive()
+    return is_connected and client.janitor.pending < PENDING_RELEASES_MAX
 
 
 def _log_refused_release(what: str, own_znode: OwnZnode, refusal: NoAuth) -> None:

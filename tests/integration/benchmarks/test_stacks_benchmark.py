@@ -35,6 +35,6 @@ def test_the_relay_delays_both_directions_and_keeps_the_order() -> None:
 @pytest.mark.parametrize("flavour", [Flavour.COORD, pytest.param(Flavour.ZOOKEEPER, marks=pytest.mark.java)])
 def test_every_row_is_measured(flavour: Flavour) -> None:
     rates = stacks.measure(flavour, stacks.WORKLOADS, 0.5)
-    assert len(rates) == 2 * len(stacks.WORKLOADS)
+    assert len(rates) == 2 * len(stacks.WORKLOADS) + (2 if flavour is Flavour.COORD else 1)
     assert min(rates.values()) > 0
     assert rates["one path, 2 ms away"] <= 1000 / stacks.ROUND_TRIP_MS

@@ -45,7 +45,8 @@ until = partial(waiting.until, interval=0.1)
 
 async def lock(work: Workload) -> None:
     async def attempt(zk: Client) -> None:
-        async with Lock(zk, PATH).acquire(**work.wait_options()) as grant:
+        recipe = Lock(zk, PATH, wait_for_release=work.random.random() < 0.5)
+        async with recipe.acquire(**work.wait_options()) as grant:
             await work.write_exclusively(zk, grant)
 
     await work.contend(attempt)
@@ -112,7 +113,7 @@ async def hold_limits(work: Workload) -> None:
 
 async def read_write_lock(work: Workload) -> None:
     async def attempt(zk: Client) -> None:
-        both = ReadWriteLock(zk, PATH)
+        both = ReadWriteLock(zk, PATH, wait_for_release=work.random.random() < 0.5)
         if work.random.random() < 0.5:
             async with both.write.acquire(**work.wait_options()) as grant:
                 await work.write_exclusively(zk, grant)

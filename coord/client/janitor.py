@@ -59,7 +59,7 @@ class _Job(NamedTuple):
     attempt: Callable[[], Awaitable[None]] | None = None  # replaces the plain delete
 
 
-@internal_members("defer", "send_delete")
+@internal_members("defer", "send_delete", "flush")
 class Janitor:
     """Deletes znodes in the background, and retries after a lost connection. Each client has one."""
 
@@ -67,6 +67,8 @@ class Janitor:
         self._client = client
         self._jobs: list[_Job] = []
         self._running = 0
+        self._ended = 0  # the number of jobs so far
+        self._batch_ended = trio.Event()
         self._has_jobs = trio.Event()
         self._idle = trio.Event()
         self._idle.set()
@@ -113,11 +115,19 @@ class Janitor:
         """Wait until all jobs have ended, or the client is closed."""
         await self._idle.wait()
 
+    async def flush(self) -> None:
+        """For recipes: like `idle`, but ignore later jobs. A busy client's janitor may never be idle."""
+        target = self._ended + self.pending
+        await trio.lowlevel.checkpoint()
+        while self._ended < target and not self._stopped:
+            await self._batch_ended.wait()
+
     async def run(self) -> None:
         try:
             await self._run_jobs()
         finally:
             self._stopped = True
+            self._batch_ended.set()
             self._idle.set()
 
     async def _run_jobs(self) -> None:
@@ -129,6 +139,9 @@ class Janitor:
                 for job in batch:
                     nursery.start_soon(self._run_job, job)
             self._running = 0
+            self._ended += len(batch)
+            self._batch_ended.set()
+            self._batch_ended = trio.Event()
             if not self._jobs:
                 self._has_jobs = trio.Event()
                 self._idle.set()

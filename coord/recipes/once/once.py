@@ -288,7 +288,7 @@ class Once:
     async def _keys_of_holders(self) -> set[str]:
         """Return the keys of the turns for which workers hold the lock."""
         # Wait until our lock znode is deleted, so that two losers do not mistake each other for holders.
-        await self._zk.janitor.idle()
+        await self._zk.janitor.flush()
         holders = at_front(parse_contenders(await self._contender_names()))
         return {holder.name.partition("-")[0] for holder in holders}
 

@@ -507,7 +507,7 @@ class Queue:
         self._zk.janitor.defer(path, undo)
         if self._zk.session.is_responsive():  # the program may close its client next
             with trio.move_on_at(min(wait_until, trio.current_time() + RELEASE_SECONDS), shield=True):
-                await self._zk.janitor.idle()
+                await self._zk.janitor.flush()
 
 
 IDLE_QUEUES: Final = 2

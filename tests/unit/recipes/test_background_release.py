@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import AsyncExitStack
+from functools import partial
 
 import pytest
 import trio
@@ -12,7 +13,7 @@ from coord import ACL, Id, Perms
 from coord.recipes.base.grant import PENDING_RELEASES_MAX, RELEASE_SECONDS
 from coord.testing import embedded_ensemble
 from coord.wire.records import Op
-from recipes import Lock, LockLost, ReadWriteLock, with_lock
+from recipes import Lock, LockLost, Once, ReadWriteLock, with_lock
 from tests.support.ensemble.lag import lagging
 from tests.support.proxy import open_proxy
 
@@ -120,3 +121,21 @@ async def test_a_client_of_a_lagging_member_can_take_the_lock_again():
                 may_release.set()
                 await trio.sleep(0.1)
                 assert zk.janitor.pending == 1
+
+
+async def test_constant_releases_do_not_delay_an_attempt_of_once(hosts, zk):
+    async def keep_the_janitor_busy():
+        while True:
+            zk.janitor.defer(PATH, partial(trio.sleep, 0.02))
+            await trio.sleep(0.01)
+
+    async with (
+        coord.connect(hosts) as other,
+        Once(other, "/job").turn("today"),
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(keep_the_janitor_busy)
+        with trio.fail_after(1):
+            async with Once(zk, "/job").turn("today", wait=False) as grant:
+                assert grant is None
+        nursery.cancel_scope.cancel()

@@ -43,6 +43,7 @@ class PlanExecution:
         self._live: frozenset[int] | None = None
         self._deferred: set[TopicPartition] = set()  # the blocked moves of the plan
         self._blocked: set[TopicPartition] = set()  # the blocked moves of the request
+        self._blocked_at_start: set[TopicPartition] = set()
         self._is_refused = False
         self._obstacle = ""
         self._requested: Targets = {}
@@ -110,16 +111,25 @@ class PlanExecution:
         if live != self._live or self._remaining.keys() <= self._deferred:
             targets = {key: move.target for key, move in self._remaining.items()}
             self._deferred = await self._inspector.blocked_moves(targets, live)
+            if self._live is None:
+                self._blocked_at_start = self._deferred | self._blocked
             self._live = live
 
     def _next_partitions(self) -> Iterable[TopicPartition]:
         """The partitions whose moves the batch size allows now."""
         if self._remaining.keys() <= self._deferred:
-            return self._remaining
+            return self._next_blocked_partitions()
         active = self._requested.keys() - self._blocked
         replacements = sorted((self._remaining.keys() & active) - self._deferred)
         new = (key for key in self._remaining if key not in self._deferred and key not in active)
         return [*replacements, *islice(new, max(0, self._batch_size - len(active)))]
+
+    def _next_blocked_partitions(self) -> list[TopicPartition]:
+        """A broker that has failed during the plan may only be restarting, so its moves stay limited."""
+        early = [key for key in self._remaining if key in self._blocked_at_start]
+        late = (key for key in self._remaining if key not in self._blocked_at_start)
+        counted = self._requested.keys() - self._blocked_at_start
+        return [*early, *islice(late, max(0, self._batch_size - len(counted)))]
 
     async def _advance(self) -> bool:
         """Try to submit a batch. Return False if the request or the brokers must change first."""

@@ -163,7 +163,9 @@ class _Planner:
         return None
 
     def _add_partitions(self, topic: str, record: TopicRecord, partitions: Mapping[int, _Logs]) -> None:
-        replicas, adding, removing = dict(record.replicas), dict(record.adding), dict(record.removing)
+        replicas = dict(record.replicas)
+        adding = dict(record.adding)
+        removing = dict(record.removing)
         factor = len(record.target(min(record.replicas))) if record.replicas else 0
         for number, logs in sorted(partitions.items()):
             key, turn = TopicPartition(topic, number), len(self.plan.states)

@@ -180,6 +180,21 @@ async def test_earlier_moves_count_unless_they_are_blocked_or_replaced(zk):
         await until_requested(zk, orders(0, 1, 2))
 
 
+async def test_a_restart_of_the_target_does_not_lift_the_batch_size(zk, caplog):
+    topics = Topics(zk)
+    async with broker(zk, 1), trio.open_nursery() as nursery:
+        await topics.create("orders", {0: [1], 1: [1], 2: [1]})
+        for key in orders(0, 1, 2):
+            await set_state(zk, 1, (1,), key)
+        plan = [Move(key, (1,), (2,)) for key in orders(0, 1, 2)]
+        async with broker(zk, 2):
+            nursery.start_soon(partial(topics.execute_plan, plan, batch_size=1))
+            await until_requested(zk, orders(0))
+        await until(lambda: "dead target" in caplog.text or not nursery.child_tasks)
+        assert (await topics.describe()).moving == [ORDERS]
+        nursery.cancel_scope.cancel()
+
+
 async def test_a_move_that_blocks_kafkas_request_is_named(zk, caplog):
     topics = Topics(zk)
     async with broker(zk, 2), trio.open_nursery() as nursery:

@@ -34,6 +34,7 @@ from coord.storage.files import (
     FileGone,
     StorageDamaged,
     StorageFailed,
+    UnknownFormat,
     fsync_directory,
     make_directory,
     remove_temporary_files,
@@ -65,7 +66,10 @@ def _existing_directories(first: Path) -> list[Path]:
 def _end_of_shared_epochs(directory: Path, history: History) -> int:
     """Return the end of the last epoch of `history` whose tag is recorded in `directory`, or 0. It
     identifies the server's own directory even if the evidence against another one has been purged."""
-    recorded = load_history(directory)
+    try:
+        recorded = load_history(directory)
+    except (StorageFailed, UnknownFormat):  # a copy's directory must not stop this server's archive
+        return 0
     tags = recorded.lineage.tags if recorded else ()
     epochs = zip(history.lineage.ends, history.lineage.tags, strict=True)
     return max((end for end, tag in epochs if tag and tag in tags), default=0)

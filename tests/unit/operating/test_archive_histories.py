@@ -100,6 +100,13 @@ def test_a_copy_keeps_its_directory_after_it_has_purged_the_evidence(
     assert update(first, copy, copy.write(1)[1:], reached=3) == "0.2"
 
 
+def test_an_unreadable_history_of_a_copy_does_not_stop_the_original(tmp_path: Path) -> None:
+    original, first = Disk(tmp_path / "original"), tmp_path / "archive/0"
+    update(first, original, original.write(1))
+    (tmp_path / "archive/0.2/history").mkdir(parents=True)
+    assert update(first, original, original.write(1)) == "0"
+
+
 def test_older_versions_have_mixed_two_histories(disks: tuple[Disk, Disk], tmp_path: Path) -> None:
     (original, copy), top = disks, tmp_path / "archive"
     archive(top / "1", original.snapshots, original.write(1), 0)

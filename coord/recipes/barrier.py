@@ -61,12 +61,16 @@ class Barrier:
 
     async def open(self) -> None:
         """Open the barrier, which releases all waiting tasks. Raises `NotEmpty` if its znode has children."""
-        closed = None
+        first_seen = None
         while True:
             with Retry():
                 stat = await self._zk.exists(self.path, linearizable=True)
+                if stat is None:
+                    return
+                if first_seen is None:
+                    first_seen = stat
                 # A different czxid means that it was opened, perhaps by our attempt whose reply was lost.
-                if stat is not None and stat.czxid == (closed := closed or stat).czxid:
+                if stat.czxid == first_seen.czxid:
                     with suppress(NoNode):
                         await self._zk.delete(self.path)
                 return
@@ -79,11 +83,16 @@ class Barrier:
     @allows_attempts()
     async def wait(self) -> bool:
         """Return True when the barrier is open, or was opened since this call."""
-        closed, long_wait = None, LongWait(f"the barrier {self.path} to be opened")
+        first_seen = None
+        long_wait = LongWait(f"the barrier {self.path} to be opened")
         while True:
             with Retry(), self._zk.watch() as watch:
                 # Linearizable, so that a barrier closed just before this call does not look open.
                 stat = await self._zk.exists(self.path, watch=watch, linearizable=True)
-                if stat is None or stat.czxid != (closed := closed or stat).czxid:
+                if stat is None:
+                    return True
+                if first_seen is None:
+                    first_seen = stat
+                if stat.czxid != first_seen.czxid:  # it was opened, and has been closed again
                     return True
                 await long_wait.wait(watch.wait)

@@ -130,10 +130,9 @@ class QueuedRecipe(Acquirable[Grant]):
                 async with enforce_in_queue(limit, zk, self.path, self._held_by):
                     describe = partial(self._describe_wait, trio.current_effective_deadline())
                     first, *others = await take(LongWait(describe, expected=self._expects_long_waits))
-                hold_deadline, other_paths = (
-                    trio.current_time() + hold_at_most,
-                    [other.path for other in others],
-                )
+                hold_deadline = trio.current_time() + hold_at_most
+                other_paths = [other.path for other in others]
+                release = partial(release_znode, zk, first, other_paths=other_paths) if others else None
                 try:
                     async with hold_grant(
                         zk,
@@ -144,9 +143,7 @@ class QueuedRecipe(Acquirable[Grant]):
                         raise_loss=on_loss == "raise",
                         at_most=hold_at_most,
                         backing_znodes=[first, *others],
-                        release=partial(release_znode, zk, first, other_paths=other_paths)
-                        if others
-                        else None,
+                        release=release,
                         limit=limit,
                         wait_for_release=self._wait_for_release,
                     ) as claim.grant:

@@ -24,7 +24,7 @@ deletes in the background.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from typing import TypeVar
 from uuid import UUID, uuid4
@@ -279,8 +279,11 @@ class ContenderQueue:
     async def _wait_for_front(
         self, own_znode: OwnZnode, names: list[str] | None, wait: bool, long_wait: LongWait | None
     ) -> OwnZnode | None:
-        """Wait until no blocking contender is ahead. Returns None if our znode is gone or belongs to an
-        earlier session. `names` is the listing from `_enqueue`, if there is one."""
+        """List the queue, watch the predecessor and wait, until no blocking contender is ahead.
+
+        Returns None if our znode is gone or belongs to an earlier session. `names` is the listing from
+        `_enqueue`, if there is one.
+        """
         name = own_znode.name
         if names == [name]:  # no other child exists
             return own_znode if own_znode.session_id == self._client.session.id else None
@@ -294,26 +297,36 @@ class ContenderQueue:
             mine = named(name, queue)
             if mine is None or own_znode.is_deleted:
                 return None
-            seen, queue = queue, None
-            for other in ahead_of(mine, seen):
-                with self._client.watch() as watch:
-                    try:
-                        _, stat = await self._client.get(f"{self.path}/{other.name}", watch=watch)
-                    except NoNode as error:
-                        count_conflict(error.path)
-                        break  # deleted since the listing: read the queue again
-                    if other.sequence == mine.sequence and stat.czxid > own_znode.czxid:
-                        continue  # it has our sequence number but was created later
-                    if not wait:
-                        raise trio.WouldBlock(f"{self._parent} is not free")
-                    own_znode = await wait_while_queued(own_znode, watch, self._client, long_wait)
-                    if self._grant_policy not in (None, Loss.EXPIRED):
-                        self._client.session.prepare_confirm()  # so that the check overlaps the listing
-                    queue = await self._ends_if_first(name, watch)
-                    break
-            else:
-                is_ours = own_znode.session_id == self._client.session.id
-                return own_znode if is_ours and not self._gives_way(seen) else None
+            with ExitStack() as stack:
+                try:
+                    watch = await self._watch_predecessor(own_znode, mine, queue, stack)
+                except NoNode as error:  # it has left since the listing
+                    count_conflict(error.path)
+                    queue = None
+                    continue
+                if watch is None:  # nobody is ahead
+                    is_ours = own_znode.session_id == self._client.session.id
+                    return own_znode if is_ours and not self._gives_way(queue) else None
+                if not wait:
+                    raise trio.WouldBlock(f"{self._parent} is not free")
+                own_znode = await wait_while_queued(own_znode, watch, self._client, long_wait)
+                if self._grant_policy not in (None, Loss.EXPIRED):
+                    self._client.session.prepare_confirm()  # so that the check overlaps the listing
+                queue = await self._ends_if_first(name, watch)
+
+    async def _watch_predecessor(
+        self, own_znode: OwnZnode, mine: ContenderName, queue: list[ContenderName], stack: ExitStack
+    ) -> Watch | None:
+        """Watch the nearest contender that blocks ours, until `stack` is closed. Returns None if there is no
+        such contender, and raises `NoNode` if it has left."""
+        for other in ahead_of(mine, queue):
+            watch = stack.enter_context(self._client.watch())
+            _, stat = await self._client.get(f"{self.path}/{other.name}", watch=watch)
+            has_arrived_later = other.sequence == mine.sequence and stat.czxid > own_znode.czxid
+            if not has_arrived_later:
+                return watch
+            stack.close()
+        return None
 
     async def _ends_if_first(self, name: str, watch: Watch) -> list[ContenderName] | None:
         """Return the listing that came with the event of `watch`, if it shows that `name` is first. It has

@@ -79,7 +79,7 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         for page in RUNNING
     ],
 )
-def test_what_a_page_shows_is_so(file: Path, hosts: str, tmp_path: Path) -> None:
+def test_the_examples_of_a_page_run_as_shown(file: Path, hosts: str, tmp_path: Path) -> None:
     run_page(Page(text_of(file), name_of(file), tmp_path, hosts), file)
 
 
@@ -90,7 +90,7 @@ def environments(tmp_path_factory: pytest.TempPathFactory) -> Environments:
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("file", [pytest.param(page, id=name_of(page)) for page in RUNNING])
-def test_what_a_page_shows_is_so_for_its_readers(
+def test_the_examples_of_a_page_run_as_shown_for_its_readers(
     file: Path, hosts: str, environments: Environments, tmp_path: Path
 ) -> None:
     """With the packages that the page says to install, and time to read between the commands."""
@@ -379,7 +379,7 @@ def test_a_sequence_has_each_name_and_message() -> None:
 
 
 @pytest.mark.parametrize("line", ["a->>c: one", "a->>b", "Note over c: one", "activate a"])
-def test_a_step_that_is_none_is_named(line: str) -> None:
+def test_an_invalid_step_is_named_in_the_error(line: str) -> None:
     with pytest.raises(ValueError, match=re.escape(line)):
         sequence.read(SEQUENCE + line)
 
@@ -394,7 +394,7 @@ def test_an_arrow_to_nowhere_is_named() -> None:
         graph.read("flowchart TD\n%% rows: a b\na --> c")
 
 
-def test_the_house_stands_on_what_it_imports() -> None:
+def test_import_graph_arrows_point_down() -> None:
     drawn = import_graph.build(MAY_IMPORT)
     row = {name: number for number, names in enumerate(drawn.rows) for name in names}
     assert set(row) - drawn.bends == set(MAY_IMPORT) - {"coord.__main__"}
@@ -449,7 +449,7 @@ def test_a_console_is_commands_and_what_they_print() -> None:
         ("a\n", "a\nb\n", False),
     ],
 )
-def test_what_is_left_open_may_be_anything(expected: str, printed: str, fits: bool) -> None:
+def test_an_ellipsis_matches_any_output(expected: str, printed: str, fits: bool) -> None:
     assert bool(re.fullmatch(pattern_of(expected), printed)) is fits
 
 

@@ -52,9 +52,9 @@ def test_its_figures_are_the_measured_ones() -> None:
 
 
 def test_its_lock_figures_are_the_measured_ones() -> None:
-    measured = (ROOT / "benchmarks/recipes.md").read_text(encoding="utf-8")
+    measured = (ROOT / "docs/explanation/performance.md").read_text(encoding="utf-8")
     rows = re.findall(
-        r"^(?:one path|new paths|8 contenders) +per second +(\S+) +(\S+)$", measured, re.MULTILINE
+        r"^\| (?:one path|new paths|8 contenders) \| (\S+) \| (\S+) \|$", measured, re.MULTILINE
     )
     assert len(rows) == 3
     assert re.findall(r"(\S+) \| (\S+) \|\n", TEXT.partition("| [Locks per second]")[2]) == rows

@@ -75,7 +75,7 @@ test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (7 min
 test-all: lint  ## before a pull request: everything in `make test` and `make test-slow`
 	$(PYTEST)
 
-verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (15 minutes; ONLY="NAME ..." for some)
+verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (ONLY="NAME ..." for some)
 	$(BIN)/python -m tests.robustness.verify $(ONLY)
 
 test-console: $(VENV)/.ready  ## the console in a browser (needs Chromium)

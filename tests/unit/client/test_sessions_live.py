@@ -11,6 +11,7 @@ import trio
 
 import coord
 from coord import Client, EventType, SessionState
+from coord.wire.records import Op
 from tests.support.proxy import open_proxy
 from tests.support.servers import Flavour
 from tests.support.waiting import until
@@ -368,3 +369,15 @@ async def test_a_one_shot_watch_leaves_a_persistent_one_alone(zk: Client, server
                 events.receive_nowait()
         else:
             assert isinstance(events.receive_nowait(), coord.WatchEvent)
+
+
+async def test_a_client_that_takes_over_a_session_syncs_before_it_reads(server: LiveServer) -> None:
+    """Apache ZooKeeper and older coord servers could otherwise show less than the last client has seen."""
+    async with coord.connect(server.connect_string, timeout=30) as first:
+        handle = await first.detach()
+    async with (
+        open_proxy(server.connect_string) as proxy,
+        coord.connect(proxy.hosts, session=handle) as second,
+    ):
+        await second.get("/")
+        assert proxy.requests[:2] == [Op.SYNC, Op.GET_DATA]

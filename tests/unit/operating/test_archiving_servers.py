@@ -58,7 +58,9 @@ def restored_names(archive: Path) -> set[str]:
 
 @pytest.mark.parametrize("size", [1, 3])
 async def test_a_copy_that_ran_without_the_archive_is_kept_apart(tmp_path: Path, size: int) -> None:
-    original, copy, archive = tmp_path / "original", tmp_path / "copy", tmp_path / "archive"
+    original = tmp_path / "original"
+    copy = tmp_path / "copy"
+    archive = tmp_path / "archive"
     await serve(original, archive, "before", size)
     shutil.copytree(original, copy)
     await serve(original, archive, "production", size)

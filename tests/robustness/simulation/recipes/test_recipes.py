@@ -19,7 +19,7 @@ from tests.support.seed_search import run_until_seen
 
 pytestmark = pytest.mark.slow
 
-REGRESSION = "recipes: the client forgets the zxid of an event"
+QUICK_BUG = "recipes: a guard outlasts its session"
 PLANTED_BUGS = {mutant.name: mutant for mutant in mutants() if mutant.part == "recipes"}
 
 
@@ -51,9 +51,7 @@ def test_a_seed_repeats_exactly():
     assert simulate("--seed=2", "--trace") == trace
 
 
-@pytest.mark.parametrize(
-    "name", [name if name == REGRESSION else nightly_only(name) for name in PLANTED_BUGS]
-)
+@pytest.mark.parametrize("name", [name if name == QUICK_BUG else nightly_only(name) for name in PLANTED_BUGS])
 def test_a_planted_bug_is_found(name):
     found = verdict(PLANTED_BUGS[name], seeds=1000)
     assert found.is_detected, found.explanation

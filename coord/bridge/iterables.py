@@ -22,6 +22,9 @@ NESTED_PARAMETERS: Final = frozenset(("assignment", "targets"))
 ITERABLE_PARAMETERS: Final = NESTED_PARAMETERS | {
     *("acl", "add", "at", "auth", "broker_epochs", "caught_up", "hosts", "items", "leaving", "live"),
     *("default_acl", "drain", "fill", "moves", "partitions", "proofs", "reads", "remove", "sasl", "topics"),
+    "brokers",
+    "inventories",
+    "lost",
 }
 """The parameters of coord's own functions that take an iterable. Other arguments, such as a `default`, may be
 iterable too, but must keep their type."""

@@ -16,6 +16,7 @@ from uuid import uuid4
 import trio
 
 from coord import OPEN_ACL, NodeExists
+from coord.recipes.kafka.records import PartitionState, encode_state, state_path
 from recipes import CURATOR
 from tests.conformance.base_adapters import Adapter, Holder
 
@@ -577,7 +578,13 @@ class Topics(Adapter):
             await topics.create(topic, {0: [1, 2], 1: [1, 2]})
         await topics.reassign({("orders", 0): [2, 1]})
         await topics.delete("old")
-        await self.body(None)
+        # A plan waits only for moves that have a leader and live targets.
+        state = encode_state(PartitionState(1, 0, 0, (1, 2)))
+        for number in (0, 1):
+            await self.zk.create(self.path + state_path("moved", number), state, make_parents=True)
+        registry = self.api.BrokerRegistry(self.zk, self.path)
+        async with registry.register(self.api.BrokerInfo(1)), registry.register(self.api.BrokerInfo(2)):
+            await self.body(None)
 
     async def control(self):
         registry = self.api.BrokerRegistry(self.zk, self.path)

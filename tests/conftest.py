@@ -1,4 +1,4 @@
-"""Settings for all tests: hypothesis's profile, inherited signals, required tools and the report of costs."""
+"""Settings for all tests: hypothesis's profile, signals, required tools, isolation and the cost report."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import pytest
 from hypothesis import settings
 
 from benchmarks.harness.java import missing_zookeeper
+from coord.bridge import rebinding
 from tests.support.extent import NIGHTLY, extent
 from tests.support.tiers import TierReport
 from tests.support.tools import require
@@ -49,3 +50,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         require(missing_zookeeper())
     for marker in item.iter_markers("needs"):
         require(*marker.args)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def unbound_lazy_clients() -> None:
+    """Let the lazy clients of each module choose their portal anew.
+
+    All lazy clients share the portal that the first of them used, until it closes. The process's portal never
+    closes, so they would ignore the portals and the virtual clocks of all later tests.
+    """
+    rebinding._abandon_portal()

@@ -12,7 +12,6 @@ import pytest
 
 import coord
 from coord import ACL, CREATOR_ACL, OPEN_ACL, Id, Perms, SessionHandle, aio, blocking
-from coord.bridge.portal import Portal, as_default
 from coord.testing import embedded_server
 from coord.wire.digest_ids import digest_id
 from tests.support.threaded_server import ThreadedServer
@@ -75,8 +74,7 @@ def test_the_other_flavors_take_the_option(name):
         async with getattr(aio, name)(hosts, auth=ANN, default_acl=iter(CREATOR_ACL)) as zk:
             await zk.create("/asyncio")
 
-    # A lazy client would tie those of later tests to the process's portal, which never closes.
-    with Portal() as portal, as_default(portal), ThreadedServer() as server:
+    with ThreadedServer() as server:
         asyncio.run(create(server.address))
         with getattr(blocking, name)(server.address, auth=ANN, default_acl=iter(CREATOR_ACL)) as zk:
             zk.create("/threads")

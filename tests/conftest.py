@@ -54,7 +54,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.fixture(autouse=True, scope="module")
 def unbound_lazy_clients() -> None:
-    """Let the lazy clients of each module choose their portal anew.
+    """Let the lazy clients of each module choose their portal again.
 
     All lazy clients share the portal that the first of them used, until it closes. The process's portal never
     closes, so they would ignore the portals and the virtual clocks of all later tests.

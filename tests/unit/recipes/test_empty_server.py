@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 import pytest
 import trio
 
@@ -28,10 +26,13 @@ async def test_the_holder_loses_its_grant_and_the_waiters_take_turns(recipe, pol
     grants = []
 
     async def hold(task_status):
-        with suppress(GrantLost):
-            async with EXCLUSIVE[recipe](zk, policy) as grant:
-                task_status.started(grant)
-                await trio.sleep_forever()
+        async with EXCLUSIVE[recipe](zk, policy) as grant:
+            task_status.started(grant)
+            await trio.sleep_forever()
+
+    async def hold_until_lost(task_status):
+        with pytest.raises(GrantLost):
+            await hold(task_status)
 
     async def take_turn():
         async with EXCLUSIVE[recipe](zk, policy) as grant:
@@ -44,7 +45,7 @@ async def test_the_holder_loses_its_grant_and_the_waiters_take_turns(recipe, pol
     async with client_of_server_that_loses_its_data() as (zk, lose_data):
         with time_limit("each waiter has had its turn"):
             async with trio.open_nursery() as nursery:
-                first = await nursery.start(hold)
+                first = await nursery.start(hold_until_lost)
                 for _ in range(3):
                     nursery.start_soon(take_turn)
                 await trio.sleep(1)

@@ -420,7 +420,7 @@ class _AsyncioCallback(AwaitedCallback):
 
     def _start(self) -> None:
         loop = asyncio.get_running_loop()
-        self._task = loop.create_task(self._await_callback(), context=self._context)
+        self._task = loop.create_task(self._await_callback(), context=self._context.copy())
         self._task.add_done_callback(self._on_task_done)
 
     async def _await_callback(self) -> Any:

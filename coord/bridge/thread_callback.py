@@ -21,6 +21,8 @@ import ctypes
 import inspect
 import threading
 from collections.abc import Callable
+from contextvars import Context
+from functools import partial
 from math import inf
 from typing import Any, Final
 
@@ -51,7 +53,7 @@ CLEANUP_SECONDS: Final = 10.0
 class ThreadCallback(AwaitedCallback):
     """One call of a user's function, which runs in its own thread while trio waits for it."""
 
-    def __init__(self, portal: Portal, fn: Callable[..., Any], args: list[Any]) -> None:
+    def __init__(self, portal: Portal, fn: Callable[..., Any], context: Context, args: list[Any]) -> None:
         super().__init__(portal, fn)
         self.stop_requested = trio.Event()
         self.notified = False
@@ -61,6 +63,7 @@ class ThreadCallback(AwaitedCallback):
         self.cancelled_call: CallFuture[Any] | None = None
         """The call that was cancelled to notify the function."""
         self._fn = fn
+        self._context = context.copy()
         self._args = args
         self._interrupted = False
         self._seen_by_another_thread = False
@@ -83,7 +86,8 @@ class ThreadCallback(AwaitedCallback):
 
     async def run(self) -> Any:
         name = f"coord {self.name}"
-        self._thread = threading.Thread(target=self._run_in_thread, name=name, daemon=True)
+        target = partial(self._context.run, self._run_in_thread)
+        self._thread = threading.Thread(target=target, name=name, daemon=True)
         self._thread.start()
         cancelled = await self.wait_until_ended()
         # An error that the function raised by itself takes precedence over the cancellation. So does the

@@ -26,6 +26,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import CancelledError
 from contextlib import contextmanager
+from contextvars import copy_context
 from functools import partial
 from math import inf
 from threading import Lock
@@ -415,7 +416,7 @@ class ThreadSide(Side):
         self, portal: Portal, fn: Callable[..., Any]
     ) -> Callable[[list[Any]], AwaitedCallback]:
         check_synchronous(fn, self.name)
-        return partial(ThreadCallback, portal, fn)
+        return partial(ThreadCallback, portal, fn, copy_context())
 
 
 def _with_timeout(signature: inspect.Signature) -> inspect.Signature:

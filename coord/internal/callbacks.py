@@ -1,8 +1,11 @@
-"""Checks that a function from the user is async or synchronous, as the API that calls it requires.
+"""Checks and calls a function from the user, which must be async or synchronous, as its API requires.
 
 A function that is not an `async def` is still valid if it returns an awaitable, as a lambda or a decorator
 may. `check_async` therefore rejects only what certainly cannot be awaited, and `AsyncFunction` also checks
 the result of each call. The argument `api` names the caller in error messages, as in ``"Once.run"``.
+
+Each call runs in its own copy of the caller's `contextvars` context, so no other code sees the variables that
+it sets. `AsyncFunction` does this for async functions, and `with_own_context` for synchronous ones.
 """
 
 from __future__ import annotations
@@ -11,11 +14,15 @@ import ast
 import inspect
 import textwrap
 import tokenize
-from collections.abc import Awaitable, Callable
-from functools import lru_cache, partial, update_wrapper
-from types import CodeType, FunctionType, MethodType
-from typing import Any, Generic, TypeVar
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from contextvars import copy_context
+from functools import lru_cache, partial, update_wrapper, wraps
+from types import CodeType, FunctionType, MethodType, coroutine
+from typing import Any, Generic, ParamSpec, TypeVar
 
+import trio
+
+P = ParamSpec("P")
 T = TypeVar("T")
 
 
@@ -45,6 +52,41 @@ def _not_async(fn: object, api: str) -> TypeError:
     return TypeError(f"{api} requires an `async def` function, got {fn!r}")
 
 
+def with_own_context(fn: Callable[P, T]) -> Callable[P, T]:
+    """Wrap a synchronous function, so that each call runs in a copy of the context that is current now."""
+    context = copy_context()
+
+    @wraps(fn, updated=())
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        return context.copy().run(fn, *args, **kwargs)
+
+    return call
+
+
+@coroutine
+def _await_in_own_context(call: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
+    """Await `call` in a copy of the current context.
+
+    A child task would also get a copy, but the call must stay in this task, which owns the recipe's locks. It
+    must also start and end without a checkpoint, at which its grant could be lost.
+    """
+    task = trio.lowlevel.current_task()
+    task_context = task.context
+    own_context = copy_context()
+    step: Callable[[], Any] = partial(call.send, None)
+    while True:
+        try:
+            # `trio.from_thread.run` replaces the task's context while it runs a function for a thread.
+            request = own_context.run(step) if task.context is task_context else step()
+        except StopIteration as returned:
+            result: T = returned.value
+            return result
+        try:
+            step = partial(call.send, (yield request))
+        except BaseException as error:
+            step = partial(call.throw, error)
+
+
 async def call_async(fn: Callable[..., Awaitable[T]], *args: Any) -> T:
     """Return ``await fn(*args)``. Raises `NotAwaitable`."""
     result = fn(*args)
@@ -66,7 +108,7 @@ class AsyncFunction(Generic[T]):
 
     async def __call__(self, *args: Any) -> T:
         try:
-            return await call_async(self._fn, *args)
+            return await _await_in_own_context(call_async(self._fn, *args))
         except NotAwaitable:
             self.refusal = _not_async(self._fn, self._api)
             raise self.refusal from None

@@ -30,7 +30,7 @@ from trio_util import AsyncValue
 
 from coord import Client, Node, NoNode, Stat
 from coord.errors import NOT_PICKLABLE
-from coord.internal.callbacks import check_synchronous
+from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.proxy_markers import internal_members
 from coord.internal.tasks import background_task
 from coord.internal.values import Duration, seconds_of
@@ -91,6 +91,7 @@ class LiveConfig(Generic[T]):
     def eventual_values(self, holds: Callable[[T], bool] = _always) -> AsyncIterator[T]:
         """Iterate over the current and later values. A slow reader may miss some, but never the last."""
         check_synchronous(holds, "eventual_values")
+        holds = with_own_context(holds)
         last: T = _MISSING
 
         def is_new(value: T) -> bool:
@@ -122,6 +123,7 @@ async def _wait_until(wait: Callable[[Callable[..., bool]], Awaitable[T]], holds
     """Return ``await wait(holds)``. The predicate `holds` runs in the task that watches the znode, so its
     exceptions are caught there and raised here."""
     check_synchronous(holds, "a condition")
+    holds = with_own_context(holds)
     errors: list[Exception] = []
 
     def guarded(*values: object) -> bool:
@@ -158,6 +160,7 @@ async def watch_config(
     keeps the last value. Read errors such as `NoAuth` and `BadArguments` are raised.
     """
     check_synchronous(parse, "watch_config")
+    parse = with_own_context(parse)
     config: LiveConfig[T] = LiveConfig(checked_path(path), default)
     ready = trio.Event()
 

@@ -31,7 +31,7 @@ import trio
 
 from coord import BadVersion, Client, NodeExists, NoNode, SessionExpired, Stat, States, Watch
 from coord.client.compound_operations import read_or_watch
-from coord.internal.callbacks import check_synchronous
+from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.retry import Retry, idempotent
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
@@ -189,7 +189,7 @@ class Counter(Generic[N]):
         result that cannot be stored, and `LayoutConflict` if the znode does not contain such a number.
         """
         check_synchronous(change, "Counter.update")
-        return await self._change(change, at_least_once=at_least_once)
+        return await self._change(with_own_context(change), at_least_once=at_least_once)
 
     async def _change(self, change: Callable[[N], N | None], *, at_least_once: bool) -> N:
         """Like `update`. If `change` returns None, nothing is written and the current number is returned."""

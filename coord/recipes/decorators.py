@@ -12,7 +12,9 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from contextvars import copy_context
 from datetime import date, datetime
+from functools import partial
 from string import Formatter
 from typing import Any, TypeVar, cast
 from uuid import UUID
@@ -94,11 +96,11 @@ def _resolver(fn: Callable[..., Any], path: Any) -> Callable[[Any, Any], Any]:
     def resolve(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         bound = binder.bind(args, kwargs)
         if names is None:
-            return path(*bound.args, **bound.kwargs)
+            return copy_context().run(path, *bound.args, **bound.kwargs)
         if missing := [name for name in names if name not in bound.arguments]:
             raise TypeError(f"the path needs the argument {missing[0]!r}, which is missing: {ADVICE}")
         if callable(path):
-            return path(**bound.arguments)
+            return copy_context().run(partial(path, **bound.arguments))
         return _PathFormatter().vformat(path, (), bound.arguments)
 
     return resolve

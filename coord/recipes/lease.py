@@ -27,6 +27,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple, TypeVar
 
 from coord import BadVersion, Client, NodeExists, NoNode, Stat
+from coord.internal.callbacks import with_own_context
 from coord.internal.retry import idempotent
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts
@@ -99,7 +100,7 @@ class Lease:
         self.path = path
         self.holder = holder or socket.gethostname()
         self._duration = timedelta(seconds=seconds)
-        self._clock = clock
+        self._clock = with_own_context(clock)
         self._record = f"{stripped_path(path or '/')}/{HOLDER}"
         self._lock = Lock(zk, path, self.holder.encode())
 

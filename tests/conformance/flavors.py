@@ -250,6 +250,10 @@ class Asyncio(Flavor):
 # -- threads --------------------------------------------------------------------------------------------
 
 
+def without_async(source):
+    return re.sub(r"\b(async |await |a(?=next\()|async(?=contextmanager\b))", "", source)
+
+
 @cache
 def _blocking_adapters():
     """The adapters as a user would write them for threads: the same source without `async` and `await`."""
@@ -257,8 +261,7 @@ def _blocking_adapters():
     for file in (base_adapters.__file__, adapters.__file__):
         source = Path(file).read_text(encoding="utf-8")
         source = re.sub(rf"from {base_adapters.__name__} import .*", "", source)  # they share one namespace
-        source = re.sub(r"\b(async |await |a(?=next\()|async(?=contextmanager\b))", "", source)
-        exec(compile(source, file, "exec", dont_inherit=True), vars(module))
+        exec(compile(without_async(source), file, "exec", dont_inherit=True), vars(module))
     return module
 
 

@@ -57,7 +57,7 @@ from coord import (
 )
 from coord import Events as WatchEvents
 from coord.client.compound_operations import read_many
-from coord.internal.callbacks import check_synchronous
+from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.proxy_markers import internal_members
 from coord.internal.retry import idempotent
 from coord.internal.tasks import background_task
@@ -222,6 +222,7 @@ class CachedTree(Mapping[str, Node]):
         Raises `trio.ClosedResourceError` when the cache's block has ended.
         """
         check_synchronous(holds, "until")
+        holds = with_own_context(holds)
         await trio.lowlevel.checkpoint()
         long_wait = LongWait(f"a condition on the cache of {self.path}", expected=True)
         while not holds(self):

@@ -39,7 +39,7 @@ import trio
 
 from coord import ACL, BadArguments, Client, Loss, NoNode, NotEmpty, SessionExpired
 from coord.client.compound_operations import get_many
-from coord.internal.callbacks import AsyncFunction
+from coord.internal.callbacks import AsyncFunction, with_own_context
 from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import Retry
 from coord.internal.tasks import unwrap_group
@@ -116,7 +116,7 @@ class Timetable:
         self._commands = f"{self._below}/{COMMANDS}"
         self.identifier = identifier or f"{socket.gethostname()}:{os.getpid()}"
         self._worker = Worker(
-            self.identifier, WorkerClock(clock), policy, None if acl is None else tuple(acl)
+            self.identifier, WorkerClock(with_own_context(clock)), policy, None if acl is None else tuple(acl)
         )
         self._jobs: dict[str, JobWorker] = {}
         self._changed = trio.Event()  # set by `add` and `stop`

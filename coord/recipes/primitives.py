@@ -44,7 +44,8 @@ class EphemeralNode:
     @asynccontextmanager
     async def keep(self) -> AsyncIterator[Self]:
         """Create the znode and its parents, keep it during the block, and then delete it. Raises `NodeExists`
-        if another owner keeps the path for 1.5 session timeouts, and RuntimeError if it is entered twice."""
+        if another owner keeps the path for longer than a dead session could, and RuntimeError if it is
+        entered twice."""
         if self._is_used:
             raise RuntimeError(f"keep() can be entered only once: create a new EphemeralNode for {self.path}")
         self._is_used = True

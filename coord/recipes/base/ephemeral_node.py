@@ -5,9 +5,10 @@ Parties, service discovery, the broker registry, the partitioner and the double 
 - Within `keep`, the znode is recreated in every new session and whenever another client deletes it.
 - `present` is true only while the znode is known to exist. It turns false before a server can expire the
   session, even if the client has no connection.
-- If another session owns the path, `create` waits long enough for a dead session to expire. It reports a
-  conflict only if a final read still shows the same znode, because a disconnected client may miss the
-  deletion. A znode that this client has left behind is deleted without waiting.
+- If another session owns the path, `create` waits long enough for a dead session to expire. A new leader or
+  a restarted server renews every session, so the wait then starts again. `create` reports a conflict only if
+  a final read still shows the same znode, because a disconnected client may miss the deletion. A znode that
+  this client has left behind is deleted without waiting.
 - Updates are applied in order, each to the result of the previous one. A rejected update affects neither the
   other updates nor the data that is restored in the next session.
 
@@ -31,8 +32,10 @@ from coord import (
     ACL,
     BadVersion,
     Client,
+    ConnectionLost,
     CoordError,
     Loss,
+    NoAuth,
     NodeExists,
     NoNode,
     NotReadOnly,
@@ -58,8 +61,13 @@ from coord.wire.records import in_hex
 
 logger = logging.getLogger("recipes")
 
-TAKEOVER_TIMEOUTS: Final = 1.5
-"""If another session still owns the path after this many session timeouts, it counts as alive."""
+TAKEOVER_TIMEOUTS: Final = 2
+"""How many session timeouts to wait for a dead session to expire, in addition to `TAKEOVER_MARGIN_SECONDS`.
+A new leader of coord keeps it for 7/6 of its timeout plus 1.3 ticks, and Apache ZooKeeper for its timeout
+plus one tick. By default, a timeout is at least two ticks."""
+
+TAKEOVER_MARGIN_SECONDS: Final = 5.0
+"""The time that covers those ticks if `minSessionTimeout` allows a shorter timeout, and a slow server."""
 
 _kept: Final[set[tuple[Client, str, bytes]]] = set()
 """The client, path and attempt id of each active `keep` block. Without an attempt id, tasks that share a
@@ -78,9 +86,10 @@ class _Update:
 class EphemeralNode:
     """The ephemeral znode at `path`. Use each object for one `keep` block, or for one `create` and `delete`.
 
-    `takeover_seconds` limits the wait for another owner of the path (1.5 session timeouts if None). `unique`
-    declares that nobody else uses the path, which saves a read on deletion. `attempt_id` is a unique value in
-    the data that distinguishes this znode from those of other tasks in the same session.
+    `takeover_seconds` limits the wait for another owner of the path. If it is None, the wait lasts until a
+    dead session must have expired. `unique` declares that nobody else uses the path, which saves a read on
+    deletion. `attempt_id` is a unique value in the data that distinguishes this znode from those of other
+    tasks in the same session.
     """
 
     _enclosing_recipe = ""
@@ -229,15 +238,44 @@ class EphemeralNode:
         return None
 
     async def _outlives_takeover(self, path: str, stat: Stat) -> bool:
-        """Wait until another owner's znode is gone, for as long as a dead session needs to expire. Return
-        whether the znode still exists."""
-        seconds = self.takeover_seconds
-        with trio.move_on_after(TAKEOVER_TIMEOUTS * self._zk.session.timeout if seconds is None else seconds):
-            long_wait = LongWait(f"session {in_hex(stat.ephemeral_owner)} to give up the znode {path}")
-            await long_wait.wait(partial(self._wait_until_replaced, path, stat.czxid))
+        """Wait until another owner's znode is gone, for `takeover_seconds` or for as long as a dead session
+        needs to expire. Return whether the znode still exists."""
+        long_wait = LongWait(f"session {in_hex(stat.ephemeral_owner)} to give up the znode {path}")
+        outlives = partial(self._outlives, path, stat.czxid, long_wait)
+        if self.takeover_seconds is not None:
+            return await outlives(self.takeover_seconds)
+        session = self._zk.session
+        while True:
+            await self._wait_until_writable()
+            # Apache ZooKeeper closes the connection at each leader change, and a standalone server keeps its
+            # epoch across a restart. coord may keep the connection, but its new leader has a new epoch.
+            with trio.CancelScope() as scope, suppress(ConnectionLost, NotReadOnly):
+                async with background_task(partial(self._cancel_when_state_changes, scope)):
+                    epoch = await self._read_leader_epoch(path)
+                    if not await outlives(TAKEOVER_TIMEOUTS * session.timeout + TAKEOVER_MARGIN_SECONDS):
+                        return False
+                    if await self._read_leader_epoch(path) == epoch:
+                        return True
+
+    async def _read_leader_epoch(self, path: str) -> int:
+        """Return the epoch of the current leader. The reply to a read may have the zxid of an earlier leader,
+        so this commits a transaction that changes nothing. It gets a new zxid even if it fails."""
+        with suppress(NoNode, NoAuth):
+            async with self._zk.transaction() as transaction:
+                transaction.check(path)
+        return self._zk.session.last_zxid >> 32
+
+    async def _outlives(self, path: str, czxid: int, long_wait: LongWait, seconds: float) -> bool:
+        """Wait for up to `seconds` until the znode with this czxid is gone. Return whether it remains."""
+        with trio.move_on_after(seconds):
+            await long_wait.wait(partial(self._wait_until_replaced, path, czxid))
             return False
         latest = await self._zk.exists(path, linearizable=True)
-        return latest is not None and latest.czxid == stat.czxid
+        return latest is not None and latest.czxid == czxid
+
+    async def _cancel_when_state_changes(self, scope: trio.CancelScope) -> None:
+        await self._zk.session.state.wait_transition()
+        scope.cancel(reason="the state of the session has changed")
 
     async def _restore(self, znode: OwnZnode) -> None:
         while True:

@@ -192,8 +192,8 @@ class BrokerRegistry:
         """Register the broker for the block, also in later sessions.
 
         If `info` has no id, one is generated. Raises `BrokerIdTaken` or `EndpointTaken` if another broker has
-        the id or an endpoint for longer than `takeover_seconds` (1.5 session timeouts if None). Raises
-        ValueError for an `info` that Kafka would refuse.
+        the id or an endpoint for longer than `takeover_seconds`, or, if that is None, for longer than a dead
+        session could. Raises ValueError for an `info` that Kafka would refuse.
 
         With `cluster_id`, it raises `WrongCluster` instead of joining a cluster with another ID or without
         one, also in a later session.

@@ -103,7 +103,7 @@ async def test_an_id_belongs_to_one_live_instance(autojump_clock: MockClock) -> 
     async with open_world(2) as world:
         one, two = (Discovery(member.zk, "/services") for member in world.members)
         async with one.register(WEB):
-            with time_limit("the registration is refused", 2 * TIMEOUT), pytest.raises(MemberNameTaken):
+            with time_limit("the registration is refused", 3 * TIMEOUT), pytest.raises(MemberNameTaken):
                 async with two.register(WEB):
                     pytest.fail("registered")
             assert await two.instances("web") == (WEB,)

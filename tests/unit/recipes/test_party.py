@@ -181,7 +181,7 @@ async def test_a_name_belongs_to_one_live_member(autojump_clock: MockClock) -> N
                 with pytest.raises(MemberNameTaken):
                     async with parties[1].join(b"second", name="seven"):
                         pytest.fail("joined")
-                assert trio.current_time() - begin == pytest.approx(15, abs=0.1)
+                assert trio.current_time() - begin == pytest.approx(25, abs=0.1)
                 with trio.move_on_after(1):
                     async with parties[1].join(b"second", name="seven"):
                         pytest.fail("joined")
@@ -205,7 +205,7 @@ async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(autoju
                 with pytest.raises(MemberNameTaken):
                     async with Party(two, PATH, layout=CURATOR).join(b"other", name="seven"):
                         pytest.fail("joined")
-                assert trio.current_time() - begin == pytest.approx(1.5 * TIMEOUT, abs=0.1)
+                assert trio.current_time() - begin == pytest.approx(2 * TIMEOUT + 5, abs=0.1)
                 nursery.cancel_scope.cancel()
 
 

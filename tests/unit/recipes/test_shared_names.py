@@ -50,7 +50,7 @@ async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(
             with time_limit("the claim is refused", 5 * TIMEOUT), pytest.raises(taken):
                 async with claim(two):
                     pytest.fail("claimed")
-            assert trio.current_time() - begin == pytest.approx(1.5 * TIMEOUT, abs=0.1)
+            assert trio.current_time() - begin == pytest.approx(2 * TIMEOUT + 5, abs=0.1)
             nursery.cancel_scope.cancel()
 
 

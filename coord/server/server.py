@@ -521,15 +521,16 @@ async def _record_installation(snapshot_directory: Path | None) -> None:
     short delay lets the first clients be served first."""
     await trio.sleep(RECORD_VERSION_DELAY_SECONDS)
     start_in_thread(code_hash)
-    await in_thread(_record_version, snapshot_directory and snapshot_directory.parent)
+    # A server in memory must not wait for a thread, because a test's virtual time would run ahead meanwhile.
+    if snapshot_directory is not None:
+        await in_thread(_record_version, snapshot_directory.parent)
 
 
-def _record_version(coord_dir: Path | None) -> None:
+def _record_version(coord_dir: Path) -> None:
     with suppress(StorageFailed, OSError):  # the version files are only hints
         version = installed_version()
-        if coord_dir is not None:
-            metadata_files.save_version(coord_dir, version)
-            metadata_files.record_newest_version(coord_dir, version, sys.executable or "")
+        metadata_files.save_version(coord_dir, version)
+        metadata_files.record_newest_version(coord_dir, version, sys.executable or "")
 
 
 def _begin_sasl(settings: SaslSettings) -> Callable[[], SaslExchange]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from trio.testing import MockClock
 
 import coord
 from coord.config import Config
-from coord.testing import EmbeddedServer, advance, embedded_server
+from coord.testing import EmbeddedServer, advance, embedded_ensemble, embedded_server
 from coord.testing.embedded import session_id_of
 
 SECONDS = 10.0
@@ -189,6 +190,48 @@ async def test_a_stopping_server_does_not_wait_long_for_its_clients(
     async with await trio.open_tcp_stream("127.0.0.1", server.port):
         with trio.fail_after(1):
             await server.stop()
+
+
+@pytest.fixture
+def slow_threads(monkeypatch: pytest.MonkeyPatch) -> list[object]:
+    """Delay trio's worker threads, as a busy machine does. Return the functions that they were given."""
+    functions = []
+    run_sync = trio.to_thread.run_sync
+
+    async def run_late(function, *arguments, **options):
+        def late():
+            time.sleep(0.5)
+            return function(*arguments)
+
+        functions.append(function)
+        return await run_sync(late, **options)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_late)
+    return functions
+
+
+async def test_virtual_time_does_not_run_ahead_while_a_server_in_memory_stops(
+    autojump_clock: MockClock, slow_threads: list[object], server: EmbeddedServer, zk: coord.Client
+) -> None:
+    """The clock does not wait for threads, so it would jump through the client's attempts to reconnect."""
+    await trio.sleep(5)
+    began = trio.current_time()
+    await server.stop()
+    assert trio.current_time() - began < 1
+    assert slow_threads == []
+
+
+async def test_an_ensemble_in_memory_waits_for_no_thread(
+    autojump_clock: MockClock, slow_threads: list[object]
+) -> None:
+    async with embedded_ensemble() as ensemble, coord.connect(ensemble.connect_string) as zk:
+        for member in ensemble.members:
+            await member.stop()
+            await ensemble.wait_leader()
+            await member.start()
+            await trio.sleep(5)
+            await zk.create(f"/{member.id}")
+    assert slow_threads == []
 
 
 @pytest.mark.slow

@@ -53,7 +53,11 @@ def command_interface() -> Iterator[str]:
     root = parser_of("--json", "--help")  # `--help` alone prints a constant text
     yield from flags("coord", root, with_global=True)
     for command in {*root.list_commands(click.Context(root)), *root.commands}:
-        yield from flags(f"coord {command}", parser_of(command, "--help"), with_global=command == "get")
+        parser = parser_of(command, "--help")
+        yield from flags(f"coord {command}", parser, with_global=command == "get")
+        if isinstance(parser, click.Group):
+            for name, subcommand in parser.commands.items():
+                yield from flags(f"coord {command} {name}", subcommand)
     # These have no option object: click adds the first two itself, and `coord demo` looks for the last one.
     yield from (
         f"coord {flag}" for flag in root.get_help_option_names(click.Context(root, **root.context_settings))

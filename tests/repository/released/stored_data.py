@@ -4,6 +4,7 @@
 ``local/``     a ``local:`` directory with the records of the recipes, Celery and APScheduler
 ``joined/``    the data directory of member 2, which joined an ensemble that member 1 then left
 ``archived/``  the data and the archive of a ``member`` and a ``standalone`` server, at feature level 8
+``brokers/``   the inventories of two brokers, from which the release recovered ``/shop`` in ``local/``
 ``backup``     the output of ``coord backup`` for that ensemble
 ``export.*``   the output of ``coord export``, in both formats
 ``znodes``     the data of all znodes in ``local/``, as the release read them
@@ -175,6 +176,31 @@ async def remove_replicas(hosts: str) -> None:
             await move(topics, [2])
             await topics.delete("audit")
             await topics.wait_for_deletion("audit", timeout=WAIT_SECONDS)
+
+
+def write_inventories(directory: Path) -> None:
+    """Brokers write these files themselves, so the samples hold files that the release has accepted.
+
+    Broker 1 has seen the highest epoch of "orders" and has the longer log, but broker 2 has the newest entry.
+    The file of broker 2 has a byte order mark and CRLF, and both files have a field that coord ignores.
+    """
+    fields = ("topic", "topic_id", "partition", "leader_epoch", "last_entry_epoch", "length")
+    logs = {
+        1: [("orders", "q1Sh-9_ISia_zwGINzRvyQ", 0, 5, 3, 9), ("audit", None, 0, -1, -1, 0)],
+        2: [("orders", "q1Sh-9_ISia_zwGINzRvyQ", 0, 4, 4, 2)],
+    }
+    directory.mkdir()
+    for broker_id, encoding, newline in ((1, "utf-8", "\n"), (2, "utf-8-sig", "\r\n")):
+        replicas = [dict(zip(fields, log, strict=True)) for log in logs[broker_id]]
+        inventory = {"version": 1, "cluster_id": "shop", "broker_id": broker_id, "replicas": replicas}
+        text = json.dumps({**inventory, "note": "an unknown field"}, indent=1)
+        (directory / f"inventory-{broker_id}.json").write_text(text, encoding=encoding, newline=newline)
+
+
+def recover_topics(hosts: str, directory: Path, chroot: str) -> None:
+    """Recover a cluster's metadata below `chroot` from the inventories in `directory`."""
+    options = ("--chroot", chroot, "--brokers", "1,2", "--execute")
+    coord_command("--server", hosts, "topics", "recover", *options, *sorted(directory.iterdir()))
 
 
 def run_beat(hosts: str, names: Sequence[str]) -> dict[str, object]:
@@ -351,6 +377,8 @@ def write_samples(archive: Path) -> None:
             put_delayed_items(zk)
             take_permits(zk)
             trio.run(remove_replicas, hosts)
+            write_inventories(samples / "brokers")
+            recover_topics(hosts, samples / "brokers", "/shop")
             assert run_beat(hosts, ["report"])["sent"] == ["report"]
             assert run_apscheduler(hosts) == ["cron", "date", "interval", "without id"]
             (samples / "znodes").write_text(json.dumps(znodes(zk)))

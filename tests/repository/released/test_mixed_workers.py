@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "88c37f84f9e611e2daa6358b7d98e76b9a3fe3d6"
+RELEASE = "a513bfd2e77059890ca63f28f4e4420b42181a38"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

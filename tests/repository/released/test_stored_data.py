@@ -32,7 +32,7 @@ from tests.support.servers import free_ports
 from tests.support.waiting import until, wait_until
 from tests.unit.recipes.test_replica_removals import cleaning
 
-RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84")
+RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84", "a513bfd2")
 """The releases that have samples, oldest first."""
 
 CONFIG = b"\xff written by the release"
@@ -208,6 +208,24 @@ async def test_a_broker_finds_its_cluster_id_and_its_removals(own_samples: Path)
     deleted, moved = sorted(removals, key=lambda removal: removal.topic)
     assert deleted.covers(deleted.topic_id, TopicPartition("audit", 0), 99)
     assert moved == ReplicaRemoval("orders", topic_id, {0: 2})
+
+
+@pytest.mark.slow
+@since("a513bfd2")
+async def test_inventories_recover_the_same_metadata_as_in_the_release(own_samples: Path) -> None:
+    async with (
+        embedded_server(data_dir=own_samples / "local") as server,
+        coord.connect(server.connect_string, timeout=40) as zk,
+    ):
+        inventories = own_samples / "brokers"
+        await trio.to_thread.run_sync(stored_data.recover_topics, server.connect_string, inventories, "/new")
+        for chroot in ("/shop", "/new"):
+            assert await BrokerRegistry(zk, chroot).cluster_id() == "shop"
+            view = await Topics(zk, chroot).view()
+            assert view.topics["orders"].topic_id == "q1Sh-9_ISia_zwGINzRvyQ"
+            assert view.topics["orders"].replicas == {0: (2, 1)}
+            leaders = {key: (state.leader, state.leader_epoch) for key, state in view.states.items()}
+            assert leaders == {TopicPartition("orders", 0): (2, 6), TopicPartition("audit", 0): (1, 0)}
 
 
 @pytest.mark.slow

@@ -11,7 +11,11 @@ class Programs:
     """`probe` returns how often it has been called."""
 
     def __init__(self, api, zk, path, probe, clock):
-        self.api, self.zk, self.path, self.probe, self.clock = api, zk, path, probe, clock
+        self.api = api
+        self.zk = zk
+        self.path = path
+        self.probe = probe
+        self.clock = clock
 
     # -- functions that a recipe awaits -------------------------------------------------------------------
 

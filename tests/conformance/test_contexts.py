@@ -123,6 +123,8 @@ def takes_callback(function):
     """Whether the function has a callback other than `on_lost`, which all recipes handle in one place."""
     parameters = [*function.args.args, *function.args.kwonlyargs]
     annotations = [
-        ast.unparse(one.annotation) for one in parameters if one.annotation and one.arg != "on_lost"
+        ast.unparse(parameter.annotation)
+        for parameter in parameters
+        if parameter.annotation and parameter.arg != "on_lost"
     ]
     return any("Callable" in annotation or "Worker" in annotation for annotation in annotations)

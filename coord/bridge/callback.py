@@ -23,6 +23,7 @@ from coord.bridge.calls import INTERRUPT_GRACE_SECONDS, STOP_WARNING_SECONDS, cu
 from coord.bridge.portal import Portal
 from coord.internal.urgent_warning import warn
 from coord.recipes.base.reentrancy import called_by
+from coord.recipes.base.stopping import active_gate, current_gate
 
 logger = logging.getLogger("coord.bridge")
 
@@ -36,6 +37,8 @@ class AwaitedCallback(ABC):
         self._portal = portal
         self._waiting_task = trio.lowlevel.current_task()
         self._stop_wait_scope = trio.CancelScope()  # limits the wait after `stop`
+        self._warning_seconds = STOP_WARNING_SECONDS
+        self._gate = active_gate()
 
     @abstractmethod
     async def run(self) -> Any:
@@ -45,8 +48,11 @@ class AwaitedCallback(ABC):
     def stop(self) -> None:
         """Ask the function to stop."""
 
-    def end_grace_period(self) -> None:  # noqa: B027  only a thread gets such a period
-        """Stop the function without delay, because its caller was interrupted."""
+    def note_interruption(self) -> None:  # noqa: B027  an async function is cancelled at once
+        """Record that the function has to stop because its caller was interrupted, usually by a signal."""
+
+    def end_grace_period(self) -> None:  # noqa: B027  an async function is cancelled at once
+        """Record that the function has to stop without delay."""
 
     def interrupt(self, kind: type[BaseException]) -> None:
         """Limit the remaining wait to `INTERRUPT_GRACE_SECONDS`, or end it if the process is exiting."""
@@ -58,6 +64,7 @@ class AwaitedCallback(ABC):
         grant (such as a held lock) among the arguments is already lost."""
         ensure_grants(tuple(getattr(argument, "_real", None) for argument in args))
         called_by.set((owner, self._waiting_task))  # for the recipes' deadlock detection
+        current_gate.set(self._gate)
 
     def notify_ended(self) -> None:
         """Notify trio that the function has ended. Called in the function's thread or event loop."""
@@ -71,6 +78,8 @@ class AwaitedCallback(ABC):
         if call is not None:
             call.callbacks.add(self)
             if call.is_cancelled_by_caller:
+                self.note_interruption()
+            if not call.allows_grace:
                 self.end_grace_period()
         try:
             await self.ended.wait()
@@ -90,9 +99,9 @@ class AwaitedCallback(ABC):
         return None
 
     async def _wait_and_warn(self) -> None:
-        with trio.move_on_after(STOP_WARNING_SECONDS):
+        with trio.move_on_after(self._warning_seconds):
             await self.ended.wait()
         if not self.ended.is_set():
             message = "still waiting for %s to return (%.0f s so far): it should return when `lost` is true"
-            warn(logger, message, self.name, STOP_WARNING_SECONDS)
+            warn(logger, message, self.name, self._warning_seconds)
             await self.ended.wait()

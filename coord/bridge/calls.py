@@ -4,7 +4,7 @@ This module also defines what an interruption (Ctrl-C, or `sys.exit()` in a sign
 that is waiting for such a call:
 
 - The first interruption cancels the call. The thread keeps waiting until the call has ended, so nothing
-  continues in the background.
+  continues in the background. For the user callbacks of that call, this is a request to stop.
 - The second interruption abandons that wait, and is also raised in the user callbacks that the call is still
   waiting for.
 """
@@ -130,6 +130,7 @@ class TooSlowError(trio.TooSlowError, TimeoutError):
 class Interruptible(Protocol):
     """A user callback that a call is waiting for."""
 
+    def note_interruption(self) -> None: ...
     def end_grace_period(self) -> None: ...
     def interrupt(self, kind: type[BaseException]) -> None: ...
 
@@ -234,6 +235,8 @@ class TaskCall(CancellableCall[T], Generic[T]):
         self.timed_out = False
         """Whether `timeout` cancelled the call, rather than `deadline` or the caller."""
         self.is_cancelled_by_caller = False
+        self.allows_grace = True
+        """False if the caller is a user callback that has lost its own grant."""
         self.callbacks: Final[set[Interruptible]] = set()
         """The user callbacks that the call is waiting for. Only the trio thread may use this set."""
         self._portal = portal
@@ -262,8 +265,14 @@ class TaskCall(CancellableCall[T], Generic[T]):
     def cancel_in_trio(self) -> None:
         self.is_cancelled_by_caller = True
         for callback in self.callbacks:
-            callback.end_grace_period()
+            callback.note_interruption()
         self._portal.cancel_call(self)
+
+    def end_grace_periods(self) -> None:
+        """Let the user callbacks that the call is waiting for stop without a grace period."""
+        self.allows_grace = False
+        for callback in self.callbacks:
+            callback.end_grace_period()
 
     def interrupt(self, kind: type[BaseException]) -> None:
         for callback in list(self.callbacks):

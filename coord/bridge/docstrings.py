@@ -61,6 +61,8 @@ _LOSS_IN_THREADS: Final = {
     ),
 }
 
+_GRACE_IN_THREADS: Final = "It limits the calls to coord, starts with the first of them, and is 3 by default."
+
 _CALLBACKS_IN_THREADS: Final = {
     "`fn` is cancelled when its term ends, and called again in the next term.": (
         "`fn` runs in its own thread, and has to return when `term.lost` becomes true. It is called again "
@@ -80,6 +82,10 @@ _CALLBACKS_IN_THREADS: Final = {
     ),
     "before `fn` has been cancelled": "before `fn` has returned",
     "Act as the controller until cancelled.": "Act as the controller until the term ends.",
+    "An async function is cancelled that long after `stop`, and by default at once.": _GRACE_IN_THREADS,
+    "An async worker is cancelled that long after `stop` or the move, and by default at once.": (
+        _GRACE_IN_THREADS
+    ),
     "in a task of its own": "in a thread of its own",
     "A worker is cancelled when its item moves": (
         "A worker has to return when `grant.lost` becomes true. That happens when its item moves"

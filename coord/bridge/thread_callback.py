@@ -4,8 +4,8 @@ The recipe in the background trio thread waits for the callback. A thread cannot
 is stopped in stages when it loses its lock or leadership, or when its caller is cancelled:
 
 - It is notified once. Either it sees that `lost` is true, or the coord call in which it blocks is cancelled.
-- While its grant is still held, it may finish its piece of work: its calls share one grace period of
-  `GRACE_SECONDS`. The loss of the grant ends that period, and so does Ctrl-C in the caller.
+- While its grant is still held, it may finish its piece of work: a `GracePeriod` delays that cancellation,
+  and a `ThreadGate` gives it no new work. The loss of the grant or a second Ctrl-C ends that period.
 - If only another thread has seen that `lost` is true, that thread may or may not have told the callback. The
   callback's calls therefore get `CLEANUP_SECONDS` before one of them is cancelled.
 - A scheduled job should finish during a shutdown. Unless its run is lost, the call in which it blocks is
@@ -24,13 +24,14 @@ from collections.abc import Callable
 from contextvars import Context
 from functools import partial
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import trio
 
 from coord.bridge.block import EnterFuture
 from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import CallFuture, TaskCall
+from coord.bridge.grace_period import GracePeriod, ThreadGate
 from coord.bridge.portal import Portal
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_deadlines import Cancelled
@@ -38,10 +39,9 @@ from coord.internal.callbacks import not_synchronous
 from coord.internal.proxy_markers import is_job_run
 from coord.recipes.base.exit_status import in_job
 from coord.recipes.base.grant import Grant
+from coord.recipes.base.stopping import warn_of_cut_work
 
-GRACE_SECONDS: Final = 3.0
-"""How long a function that has to stop, but still holds its grant, may make calls. The time starts at the
-first call that is pending after the request to stop."""
+_Call = TaskCall[Any] | EnterFuture[Any]
 
 JOB_CALL_SECONDS: Final = 3.0
 """How long a scheduled job's call may block during a shutdown. This is long enough for a leader election."""
@@ -68,12 +68,13 @@ class ThreadCallback(AwaitedCallback):
         self._interrupted = False
         self._seen_by_another_thread = False
         self._cleanup_deadline = inf
-        self._pending_call: TaskCall[Any] | EnterFuture[Any] | None = None
+        self._pending_call: _Call | None = None
         self._result: Any = None
         self._error: BaseException | None = None
         self._job_run: Any = None  # set if the function is a scheduled job
-        self._grant: Grant | None = None  # set if the function gets a grace period
-        self._grace_period = trio.CancelScope()  # has a deadline once it has started
+        self._grant: Grant | None = None  # set while the function can have a grace period
+        self._has_cut_work = False  # whether the end of the grace period has cancelled a call
+        self._timer = trio.CancelScope()  # cancels the pending call at its deadline
         for argument in args:
             if isinstance(argument, Proxy):
                 argument._callback = self
@@ -81,6 +82,13 @@ class ThreadCallback(AwaitedCallback):
                     self._job_run = argument._real
                 elif isinstance(argument._real, Grant) and not in_job.get():
                     self._grant = argument._real
+        self._grace_period = GracePeriod(None if self._grant is None else self._grant.stop_request.grace)
+        self._warning_seconds = max(self._warning_seconds, self._grace_period.seconds)
+        self._thread_gate = ThreadGate(self._cancel_idle_call)
+        if self._grant is not None:
+            self._grant.stop_request.is_for_thread = True
+            self.stop_requested = self._grant.stop_request.made  # so that `lost` and `ensure` always agree
+            self._gate = self._thread_gate
 
     # -- in the trio thread ---------------------------------------------------------------------------
 
@@ -92,7 +100,7 @@ class ThreadCallback(AwaitedCallback):
         cancelled = await self.wait_until_ended()
         # An error that the function raised by itself takes precedence over the cancellation. So does the
         # result of a job that ran to completion, so that the recipe can record it.
-        own_error = None if self._interrupted or isinstance(self._error, Cancelled) else self._error
+        own_error = None if self._was_stopped_by(self._error) else self._error
         cut_short = self.may_be_incomplete or self._interrupted or self._error is not None
         is_completed_job = in_job.get() and self.ended.is_set() and not cut_short
         if cancelled is not None and own_error is None and not is_completed_job:
@@ -101,16 +109,31 @@ class ThreadCallback(AwaitedCallback):
             raise self._error
         return self._result
 
+    def _was_stopped_by(self, error: BaseException | None) -> bool:
+        if self._interrupted or isinstance(error, Cancelled):
+            return True
+        return error is not None and self._thread_gate.has_caused(error)
+
     def stop(self) -> None:
         self.stop_requested.set()
+        if self._grant is not None and not self._grant.lost:
+            self._thread_gate.close()
+            self._grace_period.note_request(trio.current_time())
+            trio.lowlevel.spawn_system_task(self._notify_of_loss, self._grant)
+        self._notify()
+
+    def note_interruption(self) -> None:
+        self._grace_period.note_signal(trio.current_time())
         self._notify()
 
     def end_grace_period(self) -> None:
-        self._grace_period.cancel()
+        self._grant = None
+        self._notify()
 
     def interrupt(self, kind: type[BaseException]) -> None:
         """Raise `kind` in the function's thread, and limit the remaining wait for it."""
         super().interrupt(kind)
+        self.end_grace_period()
         if self._pending_call is not None:
             self._pending_call.interrupt(kind)
         if not self.ended.is_set():
@@ -118,15 +141,17 @@ class ThreadCallback(AwaitedCallback):
             thread = ctypes.c_ulong(self._thread.ident or 0)
             ctypes.pythonapi.PyThreadState_SetAsyncExc(thread, ctypes.py_object(kind))
 
-    def register_wait(self, call: TaskCall[Any] | EnterFuture[Any]) -> None:
+    def register_wait(self, call: _Call) -> None:
         """Register the call that the function is blocked in, so that a stop request can cancel it."""
         self._pending_call = call
         if self.stop_requested.is_set():
+            self._grace_period.note_call(trio.current_time())
             self._notify()
 
     def _notify(self) -> None:
+        """If the function has to stop, cancel its pending call, or set the time at which that happens."""
         call = self._pending_call
-        if call is None or call.done() or self.notified:
+        if call is None or call.done() or self.notified or not self.stop_requested.is_set():
             return
         now = trio.current_time()
         deadline = now
@@ -135,44 +160,65 @@ class ThreadCallback(AwaitedCallback):
             deadline = self._cleanup_deadline
         if self._job_run is not None and not self._job_run.lost:
             deadline = max(deadline, now + JOB_CALL_SECONDS)
-        if self._grant is not None and not (self._grant.lost or self._grace_period.cancel_called):
-            if self._grace_period.deadline == inf:
-                self._grace_period.deadline = now + GRACE_SECONDS
-                trio.lowlevel.spawn_system_task(self._notify_after_grace_period, self._grant)
-        elif deadline <= now:
+        if self._has_grace:
+            deadline = max(deadline, self._grace_period.deadline)
+        self._timer.cancel()
+        if deadline <= now and not self._has_grace:
             self._cancel(call)
         else:
-            trio.lowlevel.spawn_system_task(self._cancel_at, deadline, call)
+            self._timer = trio.CancelScope()
+            trio.lowlevel.spawn_system_task(self._cancel_at, deadline, call, self._timer)
 
-    async def _notify_after_grace_period(self, grant: Grant) -> None:
-        with self._grace_period:
-            await grant.wait_lost()
-        self.end_grace_period()
-        self._notify()
+    @property
+    def _has_grace(self) -> bool:
+        return self._grant is not None and not self._grant.lost
 
-    async def _cancel_at(self, deadline: float, call: TaskCall[Any] | EnterFuture[Any]) -> None:
-        with trio.move_on_at(deadline):
-            await self.ended.wait()
-        self._cancel(call)
+    async def _notify_of_loss(self, grant: Grant) -> None:
+        if await grant.wait_lost():
+            self._notify()
 
-    def _cancel(self, call: TaskCall[Any] | EnterFuture[Any]) -> None:
+    async def _cancel_at(self, deadline: float, call: _Call, timer: trio.CancelScope) -> None:
+        with timer:
+            with trio.move_on_at(deadline):
+                await self.ended.wait()  # even if the deadline has passed, a `take` reaches the gate first
+            if not (self._has_grace and self._thread_gate.is_ending_call):
+                self._cancel(call)
+
+    def _cancel(self, call: _Call) -> None:
+        if not self._has_grace and isinstance(call, TaskCall):
+            call.end_grace_periods()
         if not (self.notified or call.done()):
             self.cancelled_call = call
+            self._has_cut_work = self._has_grace
             call.cancel()  # if this comes too late, the next call is cancelled
+
+    def _cancel_idle_call(self) -> NoReturn:
+        self.notified = True  # so that the calls of its cleanup are not cancelled
+        raise Cancelled(self, "take")
 
     # -- in any thread --------------------------------------------------------------------------------
 
-    def record_notification(self, *, continues: bool = False) -> None:
+    def record_notification(self, *, continues: bool = False, may_take: bool = False) -> None:
         """Record that the current thread has seen the request to stop. Unless `continues` is set, also record
-        that the function may return early."""
+        that the function may return early. With `may_take`, the function can take queue items again."""
         if thread_state.callback is self:
             self.notified = True
+            self._thread_gate.is_bypassed |= may_take
+            if not (may_take or continues):  # it has seen `stopping`, and a loss leaves the gate open
+                self._portal.post(self._thread_gate.close)
         else:
             self._seen_by_another_thread = True
         if not continues:
             self.may_be_incomplete = True
 
     # -- in the function's thread ---------------------------------------------------------------------
+
+    def record_cancellation(self, call_name: str) -> None:
+        """Record that `cancelled_call` has notified the function."""
+        self.notified = True
+        self.may_be_incomplete = True
+        if self._has_cut_work and (grant := self._grant) is not None:
+            warn_of_cut_work(grant, f"a call of {self.name} ({call_name})", self._grace_period.call_seconds)
 
     def _run_in_thread(self) -> None:
         thread_state.callback = self

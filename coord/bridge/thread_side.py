@@ -267,7 +267,7 @@ def _register_wait(portal: Portal, future: TaskCall[Any] | EnterFuture[Any]) -> 
 def _raise_if_stopped(future: CallFuture[Any], deadline_source: Timeout | None, call_name: str) -> None:
     """Raise `Cancelled` for a call that was cancelled to stop a user callback, or because of a deadline."""
     if thread_state.callback is not None and thread_state.callback.cancelled_call is future:
-        thread_state.callback.record_notification()
+        thread_state.callback.record_cancellation(call_name)
         raise Cancelled(thread_state.callback, call_name) from None
     if deadline_source is not None:
         raise Cancelled(deadline_source, call_name) from None
@@ -501,9 +501,13 @@ class StoppableGrant(Proxy):
     def lost(self) -> bool:
         """Whether the guarantee lapsed before the block ended. In a function that coord calls, as in
         `Election.run`, this is also true if the function has to stop for another reason."""
-        return self._record_notification(
-            self._stop_requested or bool(self._factory.call_in_trio(self._portal, lambda: self._real.lost))
-        )
+        return self._record_notification(self._is_stopping())
+
+    @property
+    def stopping(self) -> bool:
+        """Whether the function that received this grant should return, because it was asked to stop or the
+        grant is lost. Test this between pieces of work."""
+        return self._record_notification(self._is_stopping(), may_take=False)
 
     def ensure(self, *, even_if_ending: bool = False) -> None:
         """Raise the grant's error if it is `lost` or its block has ended. Call this before a side effect.
@@ -550,7 +554,14 @@ class StoppableGrant(Proxy):
     def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Wait until the grant is `lost` (returns True), or until its block has ended normally or `timeout`
         seconds have passed (returns False)."""
+        return self._record_notification(self._wait_until_stopping(timeout, "wait_lost"))
 
+    def wait_stopping(self, timeout: Duration | None = None) -> bool:
+        """Wait until `stopping` is true (returns True), or until the block has ended normally or `timeout`
+        seconds have passed (returns False)."""
+        return self._record_notification(self._wait_until_stopping(timeout, "wait_stopping"), may_take=False)
+
+    def _wait_until_stopping(self, timeout: Duration | None, call_name: str) -> bool:
         async def wait() -> bool:
             lost = False
             async with trio.open_nursery() as nursery:
@@ -562,19 +573,23 @@ class StoppableGrant(Proxy):
             return lost or self._stop_requested
 
         try:
-            lost = call(self._portal, wait, "wait_lost", timeout_seconds(timeout), result_notifies=True)
+            return call(self._portal, wait, call_name, timeout_seconds(timeout), result_notifies=True)
         except TooSlowError:
-            return self.lost
-        return self._record_notification(lost)
+            return self._is_stopping()
+
+    def _is_stopping(self) -> bool:
+        if self._stop_requested:
+            return True
+        return bool(self._factory.call_in_trio(self._portal, lambda: self._real.stopping))
 
     @property
     def _stop_requested(self) -> bool:
         return self._callback is not None and self._callback.stop_requested.is_set()
 
-    def _record_notification(self, stopped: bool, *, continues: bool = False) -> bool:
+    def _record_notification(self, stopped: bool, *, continues: bool = False, may_take: bool = True) -> bool:
         """Return `stopped`. If it is true, record that this thread has seen the request to stop."""
         if stopped and self._callback is not None:
-            self._callback.record_notification(continues=continues)
+            self._callback.record_notification(continues=continues, may_take=may_take and not continues)
         return stopped
 
 

@@ -35,6 +35,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
+from functools import partial
 from typing import Final, TypeVar
 
 import trio
@@ -48,6 +49,7 @@ from coord.recipes.base.attempts import allows_attempts, end_attempt
 from coord.recipes.base.contender_names import KAZOO, ContenderName, Layout
 from coord.recipes.base.contender_queue import Contender, ContenderQueue
 from coord.recipes.base.grant import REVOKE, Grant
+from coord.recipes.base.stopping import GracefulScope, checked_grace
 from coord.recipes.errors import GrantLost, LeadershipLost
 from coord.recipes.lock import Lock, OnLoss
 
@@ -117,7 +119,7 @@ class Election:
         self._queue = queue_class(zk, path, layout, strict=strict, acl=acl, grant_policy=policy)
         self._candidacy = _Candidacy(zk, path, data, policy, self._queue)
         self._is_stopped = False
-        self._run_scopes: set[trio.CancelScope] = set()
+        self._run_scopes: set[GracefulScope] = set()
 
     @returns_grant
     def lead(
@@ -153,6 +155,7 @@ class Election:
         pause: Duration = PAUSE_SECONDS,
         again: bool = False,
         hold_at_most: Duration = math.inf,
+        grace: Duration | None = None,
     ) -> T | None:
         """Call `fn(term)` when elected and return its result; campaign again if the term is lost. Returns
         None if `stop` ends the call.
@@ -167,17 +170,24 @@ class Election:
 
         `hold_at_most` applies to each term, as in `lead`. If `fn` hangs, another candidate is elected, but
         this one campaigns again only after `fn` has ended.
+
+        `grace` is the number of seconds in which `fn` may finish its piece of work when it is asked to stop.
+        An async function is cancelled that long after `stop`, and by default at once.
         """
         fn, pause = AsyncFunction(fn, "Election.run"), seconds_of(pause)
         if not 0 <= pause < math.inf:
             raise ValueError(f"pause must be a finite number of seconds, at least 0, got {pause}")
         timeout = 0 if end_attempt() else None
-        with trio.CancelScope() as scope:
+        with GracefulScope(checked_grace(grace)) as scope:
             self._run_scopes.add(scope)
             try:
                 if not self._is_stopped:
                     return await self._campaign(
-                        fn, timeout=timeout, pause=pause, again=again, hold_at_most=hold_at_most
+                        partial(scope.call, fn),
+                        timeout=timeout,
+                        pause=pause,
+                        again=again,
+                        hold_at_most=hold_at_most,
                     )
                 await trio.lowlevel.checkpoint()
             finally:
@@ -185,14 +195,14 @@ class Election:
         return None
 
     def stop(self) -> None:
-        """Make `run` leave the election and return None. If this candidate leads, its function is stopped as
-        at the end of a term, and the leadership is released when the function has ended.
+        """Make `run` leave the election and return None. If this candidate leads, its function is asked to
+        stop (see `Grant.stopping`), and the leadership is released when the function has ended.
 
         This method does not wait. It is permanent: a later `run` returns at once. `lead` is not affected.
         """
         self._is_stopped = True
         for scope in self._run_scopes:
-            scope.cancel(reason="the election was stopped")
+            scope.stop("the election was stopped")
 
     async def _campaign(
         self,

@@ -15,6 +15,7 @@ A `Lock` per item ensures that no other member works on it.
 - A named or sticky member that joins a working group requests the locks of its share at once, so a rolling
   restart interrupts only the member that is down. `MemberTracker` decides which members count.
 - When the session is lost, all workers are cancelled, and the member rejoins in the next session.
+- After `stop`, each item is released when its worker has ended. The member leaves the party last.
 
 Synopsis::
 
@@ -33,6 +34,7 @@ import os
 import socket
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack
+from functools import partial
 from hashlib import sha256
 from heapq import nsmallest
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeVar
@@ -49,6 +51,7 @@ from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.contender_names import KAZOO, KAZOO_SHALLOW
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.names import checked_name, invalid_name, key_text, stripped_path
+from coord.recipes.base.stopping import GracefulScope, checked_grace
 from coord.recipes.errors import LayoutConflict, LockLost
 from coord.recipes.lock import Lock
 from coord.recipes.member_tracker import MemberTracker
@@ -151,6 +154,8 @@ class Partitioner(Generic[ItemT]):
         self._sticky = bool(sticky)
         self._party = Party(zk, f"{self.path}/party", layout=KAZOO if sticky else KAZOO_SHALLOW)
         self._items_changed = trio.Event()
+        self._is_stopped = False
+        self._runs: set[_Run] = set()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path} {self.identifier}>"
@@ -165,16 +170,40 @@ class Partitioner(Generic[ItemT]):
         self._items_changed = trio.Event()
 
     @async_callbacks("worker")
-    async def run(self, worker: Worker[ItemT]) -> NoReturn:
-        """Call ``worker(item, grant)`` for each of our items, in a task of its own; does not return.
+    async def run(self, worker: Worker[ItemT], *, grace: Duration | None = None) -> None:
+        """Call ``worker(item, grant)`` for each of our items, in a task of its own, until `stop` is called.
 
         A worker is cancelled when its item moves to another member, or when the item's lock can no longer be
         guaranteed; the item's next owner starts its own worker. If a worker returns, nobody works on the item
         until it moves. An exception of a worker ends all workers and is raised by `run`, in a group if there
         are several. If a worker loses its lock (`LockLost`), only it restarts. Raises `MemberNameTaken` like
         `Party.join`, and `LayoutConflict` if the group has a different value of `sticky`.
+
+        `grace` is the number of seconds in which a worker may finish its piece of work when it is asked to
+        stop. An async worker is cancelled that long after `stop` or the move, and by default at once.
         """
-        worker = AsyncFunction(worker, "Partitioner.run")
+        run = _Run(AsyncFunction(worker, "Partitioner.run"), checked_grace(grace))
+        if self._is_stopped:
+            await trio.lowlevel.checkpoint()
+            return
+        self._runs.add(run)
+        try:
+            with run.scope:
+                await self._participate(run)
+        finally:
+            self._runs.remove(run)
+
+    def stop(self) -> None:
+        """Ask all workers to stop (see `Grant.stopping`). `run` returns when they have ended and their items
+        are released.
+
+        This method does not wait. It is permanent: a later `run` returns at once.
+        """
+        self._is_stopped = True
+        for run in self._runs:
+            run.stop()
+
+    async def _participate(self, run: _Run) -> None:
         await self._wait_for_server()
         data, name = (self._name or self.identifier).encode(), self._name
         if self._sticky:
@@ -186,12 +215,12 @@ class Partitioner(Generic[ItemT]):
                 error.add_note(f"All members need the same `sticky`, and this one has sticky={self._sticky}.")
                 raise
             tracker = MemberTracker(self._settle, self._can_return)
-            while True:
+            while not self._is_stopped:
                 await me.present.wait_value(True)
                 await self._wait_for_server()
                 with self._zk.session.guard(Loss.EXPIRED) as guard:  # cancelled when the session expires
                     try:
-                        await self._work_on_share(me.name, worker, tracker)
+                        await self._work_on_share(me.name, run, tracker)
                     except SessionExpired:
                         if not guard.lost:
                             raise
@@ -201,11 +230,11 @@ class Partitioner(Generic[ItemT]):
         states = (SessionState.CONNECTED, SessionState.CLOSED, SessionState.AUTH_FAILED)
         await self._zk.session.state.wait_value(lambda state: state in states)
 
-    async def _work_on_share(self, me: str, worker: Worker, tracker: MemberTracker) -> None:
+    async def _work_on_share(self, me: str, run: _Run, tracker: MemberTracker) -> None:
         """Work on our share for the rest of this session."""
         try:
             async with trio.open_nursery() as nursery, self._zk.watch_children(self._party.path) as lists:
-                share = _Share(self._lock_of, worker, nursery)
+                share = _Share(self._lock_of, run, nursery)
                 members = await lists.receive() or ()
                 tracker.begin_session(members, trio.current_time())
                 nursery.start_soon(self._follow_items, me, tracker, share)
@@ -280,44 +309,73 @@ class Partitioner(Generic[ItemT]):
             share.adopt((sticky_share_of if self._sticky else share_of)(me, members, self.items))
 
 
+class _Run:
+    """One call of `Partitioner.run`, with a scope for each item that is ours or is still being released."""
+
+    def __init__(self, worker: Worker, grace: float | None) -> None:
+        self.worker: Final = worker
+        self.grace: Final = grace
+        self.scope: Final = trio.CancelScope()
+        self.item_scopes: Final[dict[object, GracefulScope]] = {}
+        self.is_stopped = False
+
+    def stop(self) -> None:
+        self.is_stopped = True
+        for scope in self.item_scopes.values():
+            scope.stop("the partitioner was stopped")
+        self._end_if_done()
+
+    def note_release(self, item: object) -> None:
+        del self.item_scopes[item]
+        self._end_if_done()
+
+    def _end_if_done(self) -> None:
+        if self.is_stopped and not self.item_scopes:
+            self.scope.cancel(reason="the partitioner was stopped")
+
+
 class _Share:
     """Our present items, and a task for each item that is ours or is still being released."""
 
-    def __init__(self, lock_of: Callable[[object], Lock], worker: Worker, nursery: trio.Nursery) -> None:
+    def __init__(self, lock_of: Callable[[object], Lock], run: _Run, nursery: trio.Nursery) -> None:
         self.members: frozenset[str] = frozenset()
         """The counted members from which `_items` was computed. It is empty until the first allocation."""
         self._lock_of = lock_of
-        self._worker = worker
+        self._run = run
         self._nursery = nursery
         self._items: frozenset[Any] = frozenset()
-        self._scopes: dict[object, trio.CancelScope] = {}
 
     def adopt(self, items: frozenset[Any]) -> None:
         self._items = items
-        for item, scope in self._scopes.items():
+        for item, scope in self._run.item_scopes.items():
             if item not in items:
-                scope.cancel(reason=f"{item} has moved to another member or was removed")
-        for item in sorted(items.difference(self._scopes)):
+                scope.stop(f"{item} has moved to another member or was removed")
+        for item in sorted(items.difference(self._run.item_scopes)):
             self._start(item)
 
     def _start(self, item: object) -> None:
-        self._scopes[item] = trio.CancelScope()
-        self._nursery.start_soon(self._keep, item, self._scopes[item])
+        if self._run.is_stopped:
+            return
+        scope = GracefulScope(self._run.grace)
+        self._run.item_scopes[item] = scope
+        self._nursery.start_soon(self._keep, item, scope)
 
-    async def _keep(self, item: object, scope: trio.CancelScope) -> None:
-        with scope:
-            while True:
-                await self._hold(item)
-        del self._scopes[item]
+    async def _keep(self, item: object, scope: GracefulScope) -> None:
+        try:
+            with scope:
+                while True:
+                    await self._hold(item, scope)
+        finally:
+            self._run.note_release(item)
         if item in self._items:  # it became ours again before it was released
             self._start(item)
 
-    async def _hold(self, item: object) -> None:
+    async def _hold(self, item: object, scope: GracefulScope) -> None:
         """Run the worker on the item; return when the item's lock was lost."""
         grant: Grant | None = None
         try:
             async with self._lock_of(item) as grant:
-                await self._worker(item, grant)
+                await scope.call(partial(self._run.worker, item), grant)
                 await trio.sleep_forever()
         except LockLost as error:
             if grant is None or error.path != grant.path:

@@ -218,12 +218,13 @@ OTHER_CALLS = {
         BrokerRegistry.watch Topics.watch CacheEvents.aclose PartyChanges.aclose ServiceChanges.aclose""",
     "It has no timeout. It waits for a former owner of its name for a limited time.": """
         BrokerRegistry.register Discovery.register EphemeralNode.keep Party.join""",
-    "It runs until it is cancelled, so a timeout limits its running time.": """
+    "It runs until it is cancelled or stopped, so a timeout limits its running time.": """
         BrokerRegistry.run_cleanup BrokerRegistry.run_leader Controller.run Partitioner.run Timetable.run""",
     "It waits for an event, and not for a resource that can be free.": """
         CacheEvents.receive Grant.wait_lost Grant.wait_revoked LiveConfig.eventual_values
         LiveConfig.transitions LiveConfig.wait_transition PartyChanges.receive ServiceChanges.receive
-        PartitionGrant.wait_lost PartitionGrant.wait_revoked Term.wait_lost Term.wait_revoked""",
+        PartitionGrant.wait_lost PartitionGrant.wait_revoked Term.wait_lost Term.wait_revoked
+        Grant.wait_stopping PartitionGrant.wait_stopping Term.wait_stopping""",
     "Only ReadWriteLock calls it.": "ReadLock.__init__ WriteLock.__init__",
 }
 """The methods to which the conventions do not apply, by reason."""

@@ -33,6 +33,7 @@ from contextlib import (
     suppress,
 )
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from math import inf
 from typing import Final
 from uuid import uuid4
@@ -43,7 +44,7 @@ from coord import Client, CoordError, Guard, Loss, NoAuth, NoNode, SessionExpire
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.observer import Acquisition
 from coord.internal.proxy_markers import can_be_lost, internal_members
-from coord.internal.tasks import leaf_exceptions
+from coord.internal.tasks import background_task, leaf_exceptions
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
 from coord.recipes.base.hold_limit import HoldLimit
@@ -123,7 +124,18 @@ class OwnZnode:
         return self.deletion_watch is not None and self.deletion_watch.deleted
 
 
-@internal_members("unbound", "given_up", "give_up", "end")
+@dataclass(slots=True)
+class StopRequest:
+    """The request to stop the function that uses a grant (see `coord.recipes.base.stopping`)."""
+
+    made: trio.Event = field(default_factory=trio.Event)
+    grace: float | None = None
+    """The grace period in seconds, or None for the default."""
+    is_for_thread: bool = False
+    """Whether the function runs in a thread, whose grace period the bridge enforces."""
+
+
+@internal_members("unbound", "given_up", "give_up", "end", "description", "stop_request")
 @can_be_lost
 class Grant:
     """A lock, leadership or permit that this client holds. It is backed by one znode, and is valid until the
@@ -171,6 +183,12 @@ class Grant:
         """Whether the grant was lost before its block ended."""
         return self._guard.lost
 
+    @property
+    def stopping(self) -> bool:
+        """Whether the function that received this grant should return, because it was asked to stop or the
+        grant is `lost`. Test this between pieces of work."""
+        return self.lost or self.stop_request.made.is_set()
+
     def loss(self, why: str = "") -> GrantLost:
         """Return the exception that reports the loss of this grant and its reason."""
         return self._error(f"{self._what} lost: {why or self._guard.reason}", path=self.path)
@@ -216,6 +234,18 @@ class Grant:
         """
         return await self._guard.wait_lost()
 
+    async def wait_stopping(self) -> bool:
+        """Wait until `stopping` is true (returns True) or the block has ended normally (returns False)."""
+        with trio.CancelScope() as scope:
+
+            async def cancel_on_request() -> None:
+                await self.stop_request.made.wait()
+                scope.cancel()
+
+            async with background_task(cancel_on_request):
+                await self.wait_lost()
+        return self.stopping
+
     @allows_attempts()
     async def wait_revoked(self) -> None:
         """Wait until another client requests a release, with `Lock.request_release` or Curator's Revoker.
@@ -255,6 +285,14 @@ class Grant:
     def valid_until(self) -> float:
         """The trio time at which the block is cancelled, unless a reply from the server extends it."""
         return self._guard.scope.deadline
+
+    @property
+    def description(self) -> str:
+        return self._what
+
+    @cached_property
+    def stop_request(self) -> StopRequest:
+        return StopRequest()
 
     @property
     def given_up(self) -> bool:

@@ -70,6 +70,7 @@ from coord.recipes.base.contender_queue import ContenderQueue
 from coord.recipes.base.exit_status import DelayedExit
 from coord.recipes.base.grant import RELEASE_SECONDS, OwnZnode, hold_grant, release_znode
 from coord.recipes.base.reentrancy import Caller, current_owner
+from coord.recipes.base.stopping import admit_work, working_on_item
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import ItemLost, LayoutConflict, OutcomeUnknown
 from coord.recipes.queues.delays import DELAY_MAX, DelayedItems
@@ -283,13 +284,20 @@ class Queue:
         there is no item, and `ConnectionLost` if no server answers within the session's timeout. When the
         item can no longer be guaranteed, the block is cancelled and raises `ItemLost`: another consumer then
         gets the item, unless our request to consume it was applied.
+
+        A function of `Election.run` or `Partitioner.run` gets no item once it is asked to stop. Its first
+        call with a `timeout` or without `wait` raises the usual error at once. Other calls end the function.
         """
         limit = WaitLimit.start(timeout, wait=wait)
         if not wait:  # also with a timeout of 0
             limit = replace(limit, busy_error=trio.WouldBlock)
         grace = CLAIM_SECONDS if self._is_connected else 0.0
-        async with limit.enforce(self._zk, self.path, "had no item", grace=grace):
-            claim = await self._claim_next(limit.deadline, wait=limit.wait, may_ignore_backoff=not wait)
+
+        async def claim_next() -> ItemClaim:
+            async with limit.enforce(self._zk, self.path, "had no item", grace=grace):
+                return await self._claim_next(limit.deadline, wait=limit.wait, may_ignore_backoff=not wait)
+
+        claim = await admit_work(claim_next, limit, self.path)
         item: Item | None = None
         owner = current_owner()
 
@@ -314,14 +322,15 @@ class Queue:
         ) as grant:
             item = Item(self._zk, self._layout, claim, grant, self._dead_letters)
             delayed_exit = DelayedExit()
-            try:
-                with delayed_exit:
-                    yield item
-            except Exception:
-                await self._dead_letter_if_exhausted(item)
-                raise
-            if not item.consumed:
-                await item.consume().commit()
+            with working_on_item():
+                try:
+                    with delayed_exit:
+                        yield item
+                except Exception:
+                    await self._dead_letter_if_exhausted(item)
+                    raise
+                if not item.consumed:
+                    await item.consume().commit()
             delayed_exit.reraise()
 
     @property

@@ -401,13 +401,23 @@ assert len(LEADERS) == 3, "expected one program each for threads, asyncio and tr
 
 
 @pytest.mark.parametrize("program", LEADERS.values(), ids=LEADERS)
-@pytest.mark.parametrize("by_itself", [False, True], ids=["SIGTERM", "sys.exit"])
-def test_a_leader_resigns_cleanly(server: EmbeddedServer, zk: Client, program: str, by_itself: bool) -> None:
+@pytest.mark.parametrize("end", ["SIGTERM when idle", "SIGTERM at work", "sys.exit"])
+def test_a_leader_resigns_cleanly(server: EmbeddedServer, zk: Client, program: str, end: str) -> None:
     text = program.replace('"127.0.0.1:2181"', "HOSTS")
-    if by_itself:
-        text = re.sub(r"^( +).*# the work.*", r"\1sys.exit(0)", text, flags=re.MULTILINE)
-        expected = "leading\n" + ("cleaning up\n" if "finally" in text else "")
-        assert Script(text, server.connect_string).ends() == (0, expected, "")
+    work = re.compile(r"^( +).*# the work.*", flags=re.MULTILINE)
+    jobs = blocking.Queue(zk, "/service/jobs")
+    if end == "sys.exit":
+        jobs.put("a")
+        script = Script(work.sub(r"\1sys.exit(0)", text), server.connect_string)
+        assert script.ends() == (0, "leading\n", "")
+    elif end == "SIGTERM at work":
+        jobs.put_all(["a", "b"])
+        wait = "await " if "async def" in text else ""
+        steps = rf"\1os.kill(os.getpid(), signal.SIGTERM); {wait}term.wait_stopping(); {wait}jobs.size()"
+        script = Script(work.sub(steps, text), server.connect_string)
+        assert script.ends() == (0, "leading\ncleaning up\n", "")
+        with jobs.take(wait=False) as item:
+            assert (item.data, item.tries) == (b"b", 1)
     else:
         script = Script(text, server.connect_string)
         script.says("leading")

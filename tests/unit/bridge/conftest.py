@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import signal
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -15,6 +17,7 @@ from coord.bridge import fast_path
 from coord.bridge.portal import Portal, as_default
 from coord.bridge.thread_side import wrap_context_manager
 from coord.testing import EmbeddedServer, embedded_server
+from tests.support.threaded_service import Service
 from tests.support.waiting import WAIT_SECONDS, until
 
 needs_direct_read = pytest.mark.skipif(
@@ -120,3 +123,15 @@ def in_thread() -> Iterator[Callable[[Callable[[], object]], threading.Thread]]:
         join(thread)
     if errors:
         raise errors[0]
+
+
+@pytest.fixture
+def service(world, in_thread, caplog):
+    """A callback that a test can stop in every way. SIGTERM raises `SystemExit`."""
+    previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    try:
+        with blocking.connect(world.hosts, timeout=20) as zk:
+            blocking.Barrier(zk, "/barrier").close()
+            yield Service(world, zk, in_thread, caplog)
+    finally:
+        signal.signal(signal.SIGTERM, previous)

@@ -90,7 +90,7 @@ def test_a_leader_leads_until_it_has_cleaned_up(world, zk, pool, caplog, work, a
     assert run.result(WAIT_SECONDS) is None
     assert candidates_in_cleanup == [1]
     assert election.contenders() == []
-    assert caplog.messages == []
+    assert ["`grace=`" in message for message in caplog.messages] == ([True] if work is WORK["call"] else [])
 
 
 def test_an_error_in_the_cleanup_is_raised(zk):

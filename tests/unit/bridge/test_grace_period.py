@@ -18,7 +18,9 @@ from coord.blocking import (
     connect,
     move_on_after,
 )
-from coord.bridge.thread_callback import GRACE_SECONDS, thread_state
+from coord.bridge.calls import current_call
+from coord.bridge.grace_period import GRACE_SECONDS, SIGNAL_SECONDS
+from coord.bridge.thread_callback import thread_state
 from tests.support.waiting import wait_until
 
 PATH = "/leader"
@@ -85,8 +87,10 @@ def test_all_calls_share_one_period(world, zk):
 def test_a_pending_call_is_cancelled_when_the_period_ends(world, zk, in_thread, end):
     election = Election(zk, PATH)
     has_ended = threading.Event()
+    callbacks = []
 
     def serve(term):
+        callbacks.append(thread_state.callback)
         try:
             Barrier(zk, "/gate").wait()
         finally:
@@ -106,6 +110,10 @@ def test_a_pending_call_is_cancelled_when_the_period_ends(world, zk, in_thread, 
             zk.delete(leader.path)
         else:
             signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+            wait_until(lambda: callbacks[0]._waiting_task.context[current_call].is_cancelled_by_caller)
+            world.portal.call(wait_all_tasks_blocked)
+            assert callbacks[0].cancelled_call is None
+            world.pass_time(0.2 if end == "Ctrl-C" else SIGNAL_SECONDS)  # a signal never extends the period
 
     in_thread(stop)
     with pytest.raises(KeyboardInterrupt) if "Ctrl-C" in end else nullcontext():

@@ -120,6 +120,16 @@ async def without_leaders(zk, duration):
     await times_out(topics.wait_for_leaders("orders", timeout=duration))
 
 
+async def stopped(recipe, grace):
+    async def ignore_request(*_):
+        recipe.stop()
+        await trio.sleep_forever()
+
+    started = trio.current_time()
+    await recipe.run(ignore_request, grace=grace)
+    assert 1 <= trio.current_time() - started < 2
+
+
 def lock(zk, **options):
     return recipes.Lock(zk, "/p", **options)
 
@@ -159,6 +169,8 @@ DURATIONS = {
     ),
     "Election.run(hold_at_most)": lambda zk, d: recipes.Election(zk, "/p").run(idle, hold_at_most=d),
     "Election.run(pause)": lambda zk, d: recipes.Election(zk, "/p").run(idle, pause=d),
+    "Election.run(grace)": lambda zk, d: stopped(recipes.Election(zk, "/p"), d),
+    "Partitioner.run(grace)": lambda zk, d: stopped(recipes.Partitioner(zk, "/p", [1], settle=0), d),
     "DoubleBarrier.enter(timeout)": lambda zk, d: times_out(
         recipes.DoubleBarrier(zk, "/p", 2).enter(timeout=d)
     ),

@@ -6,6 +6,7 @@ the *portal*. The task enters the real context manager, waits until the body has
 - The same task enters and exits, so the manager's cancel scopes nest as they would around a trio body.
 - If the manager cancels its body, for example because the lock is lost, `on_lost` notifies the caller once.
   The manager is exited only after the body has ended, so nothing is released while the body may rely on it.
+- A thread cannot be cancelled, so an error of the manager's background task is also logged when it occurs.
 - The caller may wake up long after the manager was entered, so before the body it calls `ensure_grants`,
   which checks that the *grant* (the handle of what was acquired) is still valid.
 - The manager receives the body's own exception object, so that a transaction, for example, is not committed.
@@ -22,6 +23,7 @@ Synopsis::
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
@@ -37,6 +39,8 @@ from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.portal import Portal
 from coord.errors import ClientClosed
 from coord.internal.proxy_markers import is_losable
+from coord.internal.tasks import on_background_failure
+from coord.recipes.base.delayed_error import log_delayed_error
 from coord.recipes.base.grant import SHUTDOWN
 from coord.recipes.base.reentrancy import Caller, acting_for
 
@@ -146,7 +150,8 @@ class Block(Generic[T]):
         self.task.set_deadline(inf)
         self._portal.blocks[self], self._value = None, value  # adds it to the ordered set `blocks`
         try:
-            error = await self._wait_for_body(value)
+            with on_background_failure(self._log_if_thread):
+                error = await self._wait_for_body(value)
             handled = await _exit_manager(manager, error)
         finally:
             del self._portal.blocks[self]
@@ -157,6 +162,10 @@ class Block(Generic[T]):
         if self._abandoned:
             raise ClientClosed
         return handled
+
+    def _log_if_thread(self, error: Exception) -> None:
+        if isinstance(self.caller.runner, threading.Thread):
+            log_delayed_error(error)
 
     async def _wait_for_body(self, value: T) -> BaseException | None:
         """Pass `value` to the caller, wait for the body to end, and return the exception for the manager."""

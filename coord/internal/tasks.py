@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
-from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import Any, Final, TypeVar
 
 import trio
 
 T = TypeVar("T")
 R = TypeVar("R")
+
+_failure_listeners: Final[dict[trio.lowlevel.Task, Callable[[Exception], None]]] = {}
+"""The listeners of `on_background_failure`, by the task that has entered it."""
 
 
 async def gather(function: Callable[[T], Awaitable[R]], items: Collection[T]) -> list[R]:
@@ -33,10 +36,20 @@ async def background_task(work: Callable[[], Awaitable[object]]) -> AsyncIterato
     If the task fails, the block is cancelled and the task's error is raised. When the block ends, the task is
     cancelled. Exceptions from the block propagate unchanged.
     """
+    parent = trio.lowlevel.current_task()
+
+    async def run() -> None:
+        try:
+            await work()
+        except Exception as failure:
+            if (listener := _failure_listeners.get(parent)) is not None:
+                listener(failure)
+            raise
+
     error: BaseException | None = None
     try:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(work)
+            nursery.start_soon(run, name=work)
             try:
                 yield
             except BaseException as failure:
@@ -50,6 +63,18 @@ async def background_task(work: Callable[[], Awaitable[object]]) -> AsyncIterato
         error = unwrap_group(group) if error is None else error
     if error is not None:
         raise error  # outside the `except` clause, to preserve its exception chain
+
+
+@contextmanager
+def on_background_failure(listener: Callable[[Exception], None]) -> Iterator[None]:
+    """During the block, call `listener` as soon as a `background_task` of the current task fails, including
+    one that started before the block. The error is still raised. These blocks cannot be nested in a task."""
+    task = trio.lowlevel.current_task()
+    _failure_listeners[task] = listener
+    try:
+        yield
+    finally:
+        del _failure_listeners[task]
 
 
 def unwrap_group(group: BaseExceptionGroup) -> BaseException:

@@ -46,9 +46,10 @@ from coord import Client, GetChildren, Loss, SessionExpired, SessionState, State
 from coord.client.compound_operations import read_many
 from coord.internal.callbacks import AsyncFunction
 from coord.internal.proxy_markers import async_callbacks
-from coord.internal.tasks import unwrap_group
+from coord.internal.tasks import on_background_failure, unwrap_group
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.contender_names import KAZOO, KAZOO_SHALLOW
+from coord.recipes.base.delayed_error import log_delayed_error
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.names import checked_name, invalid_name, key_text, stripped_path
 from coord.recipes.base.stopping import GracefulScope, checked_grace
@@ -177,7 +178,8 @@ class Partitioner(Generic[ItemT]):
         guaranteed; the item's next owner starts its own worker. If a worker returns, nobody works on the item
         until it moves. An exception of a worker ends all workers and is raised by `run`, in a group if there
         are several. If a worker loses its lock (`LockLost`), only it restarts. Raises `MemberNameTaken` like
-        `Party.join`, and `LayoutConflict` if the group has a different value of `sticky`.
+        `Party.join`, and `LayoutConflict` if the group has a different value of `sticky`. If the server
+        refuses to let the member rejoin, for example with `NoAuth`, that error is raised, too.
 
         `grace` is the number of seconds in which a worker may finish its piece of work when it is asked to
         stop. An async worker is cancelled that long after `stop` or the move, and by default at once.
@@ -188,7 +190,7 @@ class Partitioner(Generic[ItemT]):
             return
         self._runs.add(run)
         try:
-            with run.scope:
+            with run.scope, on_background_failure(run.log_if_threads):
                 await self._participate(run)
         finally:
             self._runs.remove(run)
@@ -210,7 +212,7 @@ class Partitioner(Generic[ItemT]):
             data, name = self.identifier.encode(), STICKY_PREFIX + (name or uuid4().hex)
         async with AsyncExitStack() as stack:
             try:
-                me = await stack.enter_async_context(self._party.join(data, name=name))
+                me = await stack.enter_async_context(self._party._join(data, name, survives_refusals=False))
             except LayoutConflict as error:
                 error.add_note(f"All members need the same `sticky`, and this one has sticky={self._sticky}.")
                 raise
@@ -318,6 +320,12 @@ class _Run:
         self.scope: Final = trio.CancelScope()
         self.item_scopes: Final[dict[object, GracefulScope]] = {}
         self.is_stopped = False
+        self.latest_grant: Grant | None = None
+
+    def log_if_threads(self, error: Exception) -> None:
+        """`run` raises `error` only after all workers have ended, which a thread can delay indefinitely."""
+        if self.latest_grant is not None and self.latest_grant.stop_request.is_for_thread:
+            log_delayed_error(error)
 
     def stop(self) -> None:
         self.is_stopped = True
@@ -375,6 +383,7 @@ class _Share:
         grant: Grant | None = None
         try:
             async with self._lock_of(item) as grant:
+                self._run.latest_grant = grant
                 await scope.call(partial(self._run.worker, item), grant)
                 await trio.sleep_forever()
         except LockLost as error:

@@ -196,6 +196,9 @@ class Discovery:
 
         Raises `MemberNameTaken` if another session has had the id for 1.5 session timeouts, and TypeError or
         ValueError for an instance that Curator could not read.
+
+        Once the block has begun, a refusal by the server, such as `NoAuth`, does not end it. The refusal is
+        logged and retried, and `ServiceMember.present` is false in the meantime.
         """
         party, data = self._party(instance.name), encode_instance(instance)
         async with party.join(data, name=instance.id) as membership:

@@ -4,6 +4,7 @@ Each member is an `EphemeralNode`. `party.layout` defines the names that kazoo a
 
 - A membership outlives its session: the znode is restored with the latest data that the server accepted, and
   the block keeps running. `Membership.present` shows whether the znode exists.
+- If the server refuses to restore the znode, the member logs that once, and retries with backoff.
 - If another client has the member's name, joining waits long enough for a dead session to expire, and then
   raises `MemberNameTaken`. A member that has already joined waits for its name indefinitely.
 - Watching yields states, starting with the current one. A slow reader may miss intermediate states, but never
@@ -29,9 +30,23 @@ from uuid import uuid4
 
 from trio_util import AsyncBool
 
-from coord import ACL, BadArguments, Client, GetData, NoAuth, Resynced, Stat, States, Watch, WatchEvent
+from coord import (
+    ACL,
+    BadArguments,
+    Client,
+    GetData,
+    NoAuth,
+    RequestFailed,
+    Resynced,
+    Stat,
+    States,
+    Watch,
+    WatchEvent,
+)
 from coord.client.compound_operations import read_many, read_or_watch
-from coord.internal.retry import idempotent
+from coord.internal.backoff import Backoff
+from coord.internal.retry import Retry, idempotent
+from coord.internal.urgent_warning import warn
 from coord.internal.values import bytes_of
 from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import CURATOR, KAZOO, KAZOO_SHALLOW, Layout
@@ -91,18 +106,53 @@ class Membership:
 class _MemberNode(EphemeralNode):
     _enclosing_recipe = "Party"
 
-    def __init__(self, party: Party, data: bytes, name: str | None) -> None:
+    def __init__(self, party: Party, data: bytes, name: str | None, survives_refusals: bool) -> None:
         path = party._below + member_znode_name(party.layout, uuid4().hex, data, name)
         super().__init__(party._zk, path, data, acl=party._acl, unique=name is None)
         self._party = party
+        self._survives_refusals = survives_refusals
+        self._znode: OwnZnode  # the current or most recent znode, which `create` sets
         self.membership = Membership(path, data, self.present, 0, self.sessions)
         self.membership._node = None if party.layout == KAZOO_SHALLOW else self
 
     async def create(self) -> OwnZnode:
         znode = await super().create()
+        self._znode = znode
         self.membership.czxid = znode.czxid
         self.takeover_seconds = math.inf
         return znode
+
+    async def _restore(self, znode: OwnZnode) -> None:
+        while True:
+            try:
+                await super()._restore(znode)
+            except RequestFailed as refusal:
+                if not self._survives_refusals:
+                    raise
+                self.present.value = False
+                text = "cannot restore the member %s, still trying: %s: %s"
+                warn(logger, text, self.path, type(refusal).__name__, refusal)
+            await self._retry_until_allowed()
+            znode = self._znode
+            logger.info("the member %s is present again", self.path)
+
+    async def _retry_until_allowed(self) -> None:
+        backoff = Backoff()
+        while True:
+            await backoff.after_conflict()
+            await self._wait_until_writable()
+            with suppress(RequestFailed), Retry():
+                if not await self._still_exists():
+                    await self.create()
+                return
+
+    async def _still_exists(self) -> bool:
+        """Whether our znode remains, because the server has only refused to read or watch it."""
+        if self._znode.session_id != self._zk.session.id:
+            return False
+        with self._zk.watch() as watch:  # tests that a watch is allowed, too
+            stat = await self._zk.exists(self.path, watch=watch)
+        return stat is not None and stat.czxid == self._znode.czxid
 
     async def _write(self, data: bytes) -> None:
         await super()._write(data)
@@ -167,10 +217,20 @@ class Party:
         requires it. Raises `MemberNameTaken` if another session has had the name for 1.5 session timeouts,
         `BadArguments` for a name or data that the layout cannot store, and `LayoutConflict` if the path only
         has members with another layout.
+
+        Once the block has begun, a refusal by the server, such as `NoAuth`, does not end it. The refusal is
+        logged and retried, and `Membership.present` is false in the meantime.
         """
+        async with self._join(data, name, survives_refusals=True) as membership:
+            yield membership
+
+    @asynccontextmanager
+    async def _join(
+        self, data: bytes | str, name: str | None, *, survives_refusals: bool
+    ) -> AsyncIterator[Membership]:
         if self.layout == KAZOO_SHALLOW and name and not data:
             data = name.encode()
-        async with _MemberNode(self, bytes_of(data), name).keep() as node:
+        async with _MemberNode(self, bytes_of(data), name, survives_refusals).keep() as node:
             yield node.membership
 
     @idempotent()

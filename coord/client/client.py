@@ -56,6 +56,7 @@ from coord.client.protocol.requests import (
     reconfig_request,
 )
 from coord.client.protocol.session import Session
+from coord.client.versions import version_of, version_without_data
 from coord.client.watching import Events, Node, States, Watch
 from coord.errors import AuthFailed, BadArguments
 from coord.internal.fork_check import detect_fork
@@ -305,7 +306,7 @@ class Client(Operations, AsyncWithOnly):
             result = await read_or_watch(self, self.get, path, watch)
             return result and Node(*result)
 
-        return States(self.watch(), read, lambda node: node and (node.stat.czxid, node.stat.mzxid))
+        return States(self.watch(), read, lambda node: node and version_of(node))
 
     def watch_exists(self, path: str) -> States[Stat | None]:
         """Return a channel of the znode's Stat: the current one at once, then the new one whenever the data
@@ -315,7 +316,7 @@ class Client(Operations, AsyncWithOnly):
         async def read(watch: Watch) -> Stat | None:
             return await self.exists(path, watch=watch)
 
-        return States(self.watch(), read, lambda stat: stat and (stat.czxid, stat.mzxid))
+        return States(self.watch(), read, lambda stat: stat and version_without_data(stat, self.session))
 
     def watch_children(self, path: str) -> States[tuple[str, ...] | None]:
         """Return a channel of the sorted names of the znode's children: the current ones at once, then the

@@ -28,6 +28,8 @@ class ChildList(NamedTuple):
     names: list[str]
     stat: Stat
     """The parent's Stat."""
+    session_id: int
+    """The session that read the list. In another session, an equal Stat could belong to other children."""
 
 
 class ChildListCache:
@@ -39,14 +41,15 @@ class ChildListCache:
     async def get(self, zk: Client, path: str) -> ChildList:
         """Return the sorted names of the children and the parent's Stat. Raises `NoNode` or `NoAuth`."""
         cached = self._lists.pop((zk, path), None)
-        if cached is not None:
+        session_id = zk.session.id
+        if cached is not None and cached.session_id == session_id:
             stat = await zk.exists(path)
             if stat is None:
                 raise NoNode(path=path, operation="children")
             if _cache_validator(stat) == _cache_validator(cached.stat):
-                return self._store(zk, path, ChildList(cached.names, stat))
+                return self._store(zk, path, ChildList(cached.names, stat, session_id))
         names, stat = await zk.children_with_stat(path)
-        return self._store(zk, path, ChildList(sort_names(names), stat))
+        return self._store(zk, path, ChildList(sort_names(names), stat, zk.session.id))
 
     def _store(self, zk: Client, path: str, listed: ChildList) -> ChildList:
         self._lists[zk, path] = listed

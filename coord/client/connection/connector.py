@@ -478,6 +478,8 @@ class Connector:
         except SessionExpired as error:
             self._outage.reset()
             logger.info("no connection to %s: %s", address, error)
+            if core.should_retry_at_once:
+                self._addresses.prefer(address)
         except (CoordError, *CONNECTION_ERRORS) as error:
             self._record_failure(address, _reason(error), reachable=transport is not None)
         finally:

@@ -334,7 +334,8 @@ class LiveSession:
 
     @property
     def id(self) -> int:
-        """The session's id; 0 if there is none."""
+        """The session's id; 0 if there is none. No two sessions of one client have the same id, even if the
+        servers have lost their data in between."""
         return self._core.id
 
     @property

@@ -29,10 +29,13 @@ Guarantees:
 - A regular session ends if a server reports it: by refusing the handshake, by replying with another session
   id, or with an error code. It also ends if all servers have lost data that it has seen (`accept_data_loss`).
   Every unanswered call then fails with `SessionExpired`.
+- No two sessions have the same id. A server that has lost its data issues the same ids again, so a new
+  session with a used id is closed during the handshake, and the next connection opens another one.
 """
 
 from __future__ import annotations
 
+from array import array
 from collections import OrderedDict, deque
 from enum import Enum, auto
 from math import inf
@@ -57,6 +60,7 @@ from coord.client.protocol.lease import SessionLease
 from coord.client.protocol.liveness import LivenessRequests
 from coord.client.protocol.missing_operations import MissingOperations
 from coord.client.protocol.request_gate import RequestGate
+from coord.client.protocol.watch_removals import WatchRemovals
 from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver, WatchTable
 from coord.errors import (
     AuthFailed,
@@ -76,7 +80,6 @@ from coord.wire.records import (
     REPLY_HEADER_BYTES,
     SHUTDOWN_NOTICE_ERROR,
     AuthPacket,
-    CheckWatchesRequest,
     ConnectReply,
     ConnectRequest,
     EventType,
@@ -89,8 +92,6 @@ from coord.wire.records import (
 
 SEND_BYTES: Final = 256 * 1024
 XID_MAX: Final = 0x7FFFFFFF
-
-REMOVALS_IN_FLIGHT_MAX: Final = 100
 
 _REQUEST_HEADER = Struct(">ii")
 _pack_framed_header = Struct(">iii").pack  # frame length, xid, opcode
@@ -106,30 +107,8 @@ _CLOSED_REQUIRE_AUTH: Final = int(ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
 class _Phase(Enum):
     DISCONNECTED = auto()
     HANDSHAKE = auto()
+    DISCARDING = auto()  # the new session has a used id, and is being closed
     OPEN = auto()
-
-
-class _WatchRemovals:
-    """Removes unused watches from the server, a few at a time. Thousands of removals at once would delay the
-    requests that keep the session alive."""
-
-    def __init__(self, watches: WatchTable) -> None:
-        self._watches = watches
-        self._in_flight = 0
-
-    def next_call(self) -> Call | None:
-        """Return the next request to send, if any. Call `ended` when it is answered or dropped."""
-        if self._in_flight >= REMOVALS_IN_FLIGHT_MAX or (unneeded := self._watches.next_unneeded()) is None:
-            return None
-        self._in_flight += 1
-        path, watcher_type = unneeded
-        body = CheckWatchesRequest(path, watcher_type).encode()
-        call = Call(Op.REMOVE_WATCHES, body, path=path, operation="removeWatches")
-        call.abandoned = True  # no caller waits for it
-        return call
-
-    def ended(self) -> None:
-        self._in_flight -= 1
 
 
 class Session:
@@ -151,6 +130,10 @@ class Session:
         self._must_announce = False  # the current connection has not sent the name yet
         self.id, self.password = handle or SessionHandle(0, NO_PASSWORD)
         self.generation = 1 if handle else 0  # the number of sessions so far
+        self._used_ids = array("q", [self.id] if self.id else [])  # an array needs only 8 bytes per session
+        self._discarded = 0  # the sessions that were discarded since the last one was opened
+        self.data_losses = 0
+        """How often the client has noticed that the servers have lost data. It cannot notice every loss."""
         if handle and handle.timeout:
             self.lease.initial_timeout = handle.timeout
         self.last_zxid = 0
@@ -172,7 +155,7 @@ class Session:
         self.direct_calls = DirectCalls()  # calls in flight that other threads have sent themselves
         self._auths: deque[Credential] = deque()  # credentials in flight, in the order of sending
         self._outcomes: list[Outcome] = []
-        self._removals = _WatchRemovals(self.watches)
+        self._removals = WatchRemovals(self.watches)
         self._missing = MissingOperations()
         self.gate = RequestGate(self._queue, self._pending, self.lease, self._missing)
         self._sync: Call | None = None  # the unanswered sync for `_must_sync`
@@ -186,6 +169,11 @@ class Session:
     @property
     def connected(self) -> bool:
         return self._phase is _Phase.OPEN
+
+    @property
+    def should_retry_at_once(self) -> bool:
+        """Whether a session was discarded. A correct server repeats each id only once, which limits this."""
+        return 0 < self._discarded <= len(self._used_ids)
 
     @property
     def all_answered(self) -> bool:
@@ -326,6 +314,7 @@ class Session:
 
         The session ends, even if the servers still know it. Its locks and watches refer to the lost state.
         """
+        self.data_losses += 1
         self.last_zxid = 0
         self._watches_zxid = 0
         if self.id != 0:
@@ -364,6 +353,8 @@ class Session:
             for frame in self._frames.frames():
                 if self._phase is _Phase.OPEN:
                     self._receive_reply(frame)
+                elif self._phase is _Phase.DISCARDING:
+                    raise SessionExpired("the server issued the id of an earlier session again")
                 else:
                     self._receive_handshake(frame, now)
         except FrameTooLarge as error:
@@ -484,7 +475,13 @@ class Session:
             self._expire()  # some servers open a new session if they do not know the requested one
             raise SessionExpired("the server answered with a different session than the one requested")
         new = self.id == 0
-        self.generation += new
+        if new and reply.session_id in self._used_ids:
+            self._discard(reply)
+            return
+        if new:
+            self._used_ids.append(reply.session_id)
+            self._discarded = 0
+            self.generation += 1
         self.id, self.password = reply.session_id, reply.password or NO_PASSWORD
         self._is_read_only = new and reply.read_only
         self.lease.set_granted_timeout(reply.timeout_ms / 1000, new=new)
@@ -505,6 +502,14 @@ class Session:
         if self._must_sync:
             self._send_sync()
         self._outcomes.append(ConnectionOpened(new, self.watches.persistent_watchers()))
+
+    def _discard(self, reply: ConnectReply) -> None:
+        """Close the session that `reply` has opened. The server's answer ends the connection."""
+        self._phase = _Phase.DISCARDING
+        self._discarded += 1
+        if not reply.read_only:  # the ids of read-only sessions can also repeat after an ordinary restart
+            self.data_losses += 1
+        self._outbox.append(pack_frame(_REQUEST_HEADER.pack(1, Op.CLOSE_SESSION)))
 
     def _receive_reply(self, frame: bytes) -> None:
         if len(frame) < REPLY_HEADER_BYTES:

@@ -3,8 +3,8 @@
 - The copy never has a znode without its parent. Parents are added before their children, and children are
   removed before their parents.
 - A list of children is up to date while the znode's pzxid equals its value from before the listing.
-- A znode that was deleted and recreated has a new czxid. It yields `Removed` and `Added` instead of
-  `Updated`, even if its data and version are the same.
+- A znode that was deleted and recreated yields `Removed` and `Added` instead of `Updated`, even if its data
+  and version are the same. So does a znode that was created again after the servers had lost their data.
 - To save memory and time with 100,000 znodes, equal numbers and paths share one object, and sorted lists are
   cached until they change.
 """
@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord import Node, Stat
+from coord.client.versions import identity_of, version_of
 from coord.wire.paths import join, parent_of
 
 
@@ -108,10 +109,10 @@ class TreeCopy:
         if path != self.root and parent_of(path) not in self.nodes:
             return []
         old = self.nodes.get(path)
-        if old is not None and is_same_version(old.stat, node.stat):
+        if old is not None and version_of(old) == version_of(node):
             return []  # other fields of the Stat may be new, but they cause no event
         node = Node(node.data, compact_stat(node.stat))
-        if old is not None and old.stat.czxid == node.stat.czxid:
+        if old is not None and identity_of(old.stat) == identity_of(node.stat):
             self.nodes[path] = node
             return [Updated(path, node, old)]
         changes = self.remove(path)
@@ -158,22 +159,18 @@ def compact_stat(stat: Stat) -> Stat:
     return Stat(czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, length, children, pzxid)
 
 
-def is_same_version(stat: Stat, other: Stat) -> bool:
-    """Whether both Stats describe the same znode with the same data. `version` would miss a recreation."""
-    return stat.czxid == other.czxid and stat.mzxid == other.mzxid
-
-
 def difference(old: Mapping[str, Node], new: Mapping[str, Node]) -> list[Change]:
     """Return the changes that turn `old` into `new`."""
     removed: set[str] = set()
     for path in sorted(old):  # a path sorts after that of its parent
-        if path not in new or old[path].stat.czxid != new[path].stat.czxid or parent_of(path) in removed:
+        is_kept = path in new and identity_of(old[path].stat) == identity_of(new[path].stat)
+        if not is_kept or parent_of(path) in removed:
             removed.add(path)
     changes: list[Change] = [Removed(path, old[path]) for path in sorted(removed, reverse=True)]
     for path in sorted(new):
         if path not in old or path in removed:
             changes.append(Added(path, new[path]))
-        elif not is_same_version(old[path].stat, new[path].stat):
+        elif version_of(old[path]) != version_of(new[path]):
             changes.append(Updated(path, new[path], old[path]))
     return changes
 

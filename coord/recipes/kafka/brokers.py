@@ -125,7 +125,7 @@ class _BrokerNode(EphemeralNode):
 
     async def _create_znode(self) -> Stat | None:
         session = self._zk.session
-        generation = session.generation  # an empty server can issue the same session id again
+        generation = session.generation
         await self._identity.join()
         await self._wait_for_endpoints()
         if session.generation != generation or session.id == 0:

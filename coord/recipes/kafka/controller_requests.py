@@ -123,7 +123,7 @@ class Shutdowns:
     def _is_needed(self, path: str, broker: int) -> bool:
         if broker in self._obstacles and self._delays(self._obstacles[broker], path, broker):
             return True
-        for key, (state, _, _, _) in self._cache.states.items():
+        for key, (state, _, _, _, _) in self._cache.states.items():
             if state is not None and broker in state.isr and self._delays(key, path, broker):
                 self._obstacles[broker] = key
                 return True

@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -18,6 +18,7 @@ import trio
 
 from coord import BadVersion, Client, NoNode, Stat
 from coord.client.compound_operations import read_or_watch
+from coord.client.versions import version_without_data
 from coord.internal.retry import Retry
 from coord.recipes.errors import NotLeader
 from coord.recipes.kafka.partition_rules import restarted_replicas, with_isr
@@ -59,8 +60,8 @@ class IsrWriter:
     def __init__(self, zk: Client, chroot: str) -> None:
         self._zk = zk
         self._chroot = chroot
-        self._records: dict[str, tuple[int, TopicRecord]] = {}
-        """The latest record of each topic that was needed, with its mzxid."""
+        self._records: dict[str, tuple[Hashable, TopicRecord]] = {}
+        """The latest record of each topic that was needed, with the version of its znode."""
         self._records_lock = trio.Lock()  # so that concurrent calls do not each read a large record
 
     async def apply(
@@ -131,9 +132,10 @@ class IsrWriter:
         path = self._chroot + topic_path(topic)
         if (stat := await self._zk.exists(path)) is None:
             return ()
+        version_key = version_without_data(stat, self._zk.session)
         async with self._records_lock:
-            mzxid, record = self._records.get(topic, (-1, TopicRecord({})))
-            if mzxid < stat.mzxid:
+            known_key, record = self._records.get(topic, (None, TopicRecord({})))
+            if known_key != version_key:
                 record = await self._read_record(topic, path)
         return record.replicas.get(number, ())
 
@@ -141,7 +143,7 @@ class IsrWriter:
         if (node := await read_or_watch(self._zk, self._zk.get, path, None)) is None:
             return TopicRecord({})
         record = decode_topic(topic, node[0])
-        self._records[topic] = (node[1].mzxid, record)
+        self._records[topic] = (version_without_data(node[1], self._zk.session), record)
         if len(self._records) > RECORDS_MAX:
             del self._records[next(iter(self._records))]
         return record

@@ -41,7 +41,7 @@ from coord.recipes.kafka.records import (
     state_path,
 )
 from coord.recipes.kafka.refusals import REFUSALS, Refusals
-from coord.recipes.kafka.topic_cache import StoredState, TopicCache
+from coord.recipes.kafka.topic_cache import TopicCache
 from coord.recipes.kafka.views import Registrations, read_all_registrations
 
 CONFLICTS: Final = (BadVersion, NodeExists, NoNode, NotEmpty)
@@ -128,7 +128,7 @@ class LeaderElector:
         }
         return assigned.union(
             key
-            for key, (state, _, _, _) in self._cache.states.items()
+            for key, (state, _, _, _, _) in self._cache.states.items()
             if state is not None and (state.leader in brokers or not brokers.isdisjoint(state.isr))
         )
 
@@ -241,7 +241,7 @@ class LeaderElector:
         results = await transaction.commit()
         for (key, _, new), stat in zip(updates, results, strict=False):
             assert isinstance(stat, Stat)
-            cache.store(key, StoredState(new, stat.version, stat.czxid, stat.mzxid))
+            cache.store(key, new, stat)
         cache.invalidate_states(decision.key for decision in creations)  # a create returns no Stat
 
     async def _add_creations(self, transaction: FencedTransaction, creations: Sequence[Decision]) -> None:

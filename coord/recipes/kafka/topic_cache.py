@@ -29,8 +29,9 @@ from typing import Final, NamedTuple
 
 import trio
 
-from coord import BadArguments, Client, Events, EventType, NoAuth, Node, Resynced, WatchEvent
+from coord import BadArguments, Client, Events, EventType, NoAuth, Node, Resynced, Stat, WatchEvent
 from coord.client.compound_operations import read_or_watch
+from coord.client.versions import version_without_data
 from coord.internal.retry import Retry
 from coord.recipes.caches.cache import RereadTimer
 from coord.recipes.kafka.batches import READ_BATCH, split
@@ -72,6 +73,7 @@ class StoredTopic(NamedTuple):
     version: int
     czxid: int
     mzxid: int
+    version_hash: int | None = None
 
 
 class StoredState(NamedTuple):
@@ -80,6 +82,7 @@ class StoredState(NamedTuple):
     version: int
     czxid: int
     mzxid: int
+    version_hash: int | None = None
 
 
 _UNREADABLE: Final = StoredState(None, -1, 0, 0)
@@ -195,9 +198,9 @@ class TopicCache:
 
     # -- for a consumer that writes -----------------------------------------------------------------
 
-    def store(self, key: TopicPartition, stored: StoredState) -> None:
+    def store(self, key: TopicPartition, state: PartitionState | None, stat: Stat) -> None:
         """Record the result of our own write, which then need not be read."""
-        self.states[key] = stored
+        self.states[key] = StoredState(state, stat.version, stat.czxid, stat.mzxid, self._version_hash(stat))
         self._changed[key] = None
 
     def invalidate_topic(self, topic: str) -> None:
@@ -299,12 +302,18 @@ class TopicCache:
                 self.invalidate_states([key])
                 self._must_repeat = True
 
+    def _version_hash(self, stat: Stat) -> int:
+        """Identify the znode's version. With 100,000 partitions, the hash saves much memory."""
+        return hash(version_without_data(stat, self.zk.session))
+
     def _update_topic(self, topic: str, node: Reading) -> None:
         old = self.topics.get(topic)
         if not isinstance(node, Node):
             self._remove_topic(topic, None if node is None else self._note_unreadable(node))
             return
-        if old is not None and old.mzxid == node.stat.mzxid:
+        stat = node.stat
+        version_hash = self._version_hash(stat)
+        if old is not None and old.version_hash == version_hash:
             return
         record = decode_or_reason(decode_topic, topic, node.data)
         if isinstance(record, str):
@@ -313,17 +322,17 @@ class TopicCache:
         self._changed_topics.add(topic)
         self.damaged_topics.pop(topic, None)
         previous = TopicRecord({})
-        if old is not None and (old.czxid, old.record.topic_id) == (node.stat.czxid, record.topic_id):
+        if old is not None and (old.czxid, old.record.topic_id) == (stat.czxid, record.topic_id):
             previous = old.record
             self._remove_partitions(
                 TopicPartition(topic, n) for n in previous.replicas.keys() - record.replicas
             )
         else:
             self._remove_partitions(self.partitions(topic))
-        self.topics[topic] = StoredTopic(record, node.stat.version, node.stat.czxid, node.stat.mzxid)
+        self.topics[topic] = StoredTopic(record, stat.version, stat.czxid, stat.mzxid, version_hash)
         changed = [TopicPartition(topic, number) for number in _changed_partitions(previous, record)]
         self._changed.update(dict.fromkeys(changed))
-        if node.stat.cversion or node.stat.num_children:  # otherwise events will announce the states
+        if stat.cversion or stat.num_children:  # otherwise events will announce the states
             self.invalidate_states(key for key in changed if key.partition not in previous.replicas)
 
     def _remove_topic(self, topic: str, damage: str | None) -> None:
@@ -355,10 +364,10 @@ class TopicCache:
         if not isinstance(node, Node):
             self.states[key] = _UNREADABLE
             self._set_damage(key, self._note_unreadable(node))
-        elif old is None or old.mzxid != node.stat.mzxid:
+        elif old is None or old.version_hash != self._version_hash(node.stat):
             decoded = decode_or_reason(decode_state, *key, node.data)
             state, damage = (None, decoded) if isinstance(decoded, str) else (decoded, None)
-            self.store(key, StoredState(state, node.stat.version, node.stat.czxid, node.stat.mzxid))
+            self.store(key, state, node.stat)
             self._set_damage(key, damage)
 
     # -- damage -------------------------------------------------------------------------------------

@@ -60,13 +60,18 @@ class PartyView:
 
     def after(self, earlier: PartyView) -> PartyView:
         """Return this view with the differences from `earlier`. A change of data is not a difference."""
-        now = {(member.name, member.czxid): member for member in self.members}
-        before = {(member.name, member.czxid): member for member in earlier.members}
+        now = {_registration_of(member): member for member in self.members}
+        before = {_registration_of(member): member for member in earlier.members}
         return replace(
             self,
             joined=frozenset(now[key] for key in now.keys() - before.keys()),
             left=frozenset(before[key] for key in before.keys() - now.keys()),
         )
+
+
+def _registration_of(member: Member) -> tuple[str, int, int]:
+    """Identify a registration. The czxid alone can repeat after the servers have lost their data."""
+    return member.name, member.czxid, member.session_id
 
 
 def member_znode_name(layout: Layout, guid: str, data: bytes, name: str | None) -> str:

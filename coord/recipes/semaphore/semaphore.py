@@ -30,7 +30,7 @@ Synopsis::
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -43,6 +43,7 @@ import trio
 from coord import ACL, BadVersion, Client, CoordError, GetChildren, Loss, NodeExists, NoNode, Watch
 from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
+from coord.client.versions import version_without_data
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import returns_grant, thread_safe_constructor
 from coord.internal.retry import Retry
@@ -80,6 +81,8 @@ class _Limit:
     version: int = -1
     data: bytes = b""
     mzxid: int = -1
+    version_key: Hashable = None
+    """The result of `version_without_data`."""
 
 
 @thread_safe_constructor
@@ -226,7 +229,8 @@ class Semaphore(QueuedRecipe):
         zk, limit = self._zk, self._last_read
         names, stat = await read_or_watch(zk, zk.children_with_stat, self._paths.permits, watch) or ([], None)
         # kazoo stores the limit in the parent of the permits, whose Stat shows whether it has changed.
-        if limit is None or stat is None or self._layout is not KAZOO or stat.mzxid != limit.mzxid:
+        version_key = stat and version_without_data(stat, zk.session)
+        if limit is None or stat is None or self._layout is not KAZOO or version_key != limit.version_key:
             limit = await self._current_limit()
         # In kazoo's layout, `names` shows whether Curator's parent znodes exist, which saves a request.
         if self._layout is not KAZOO or "locks" in names or "leases" in names:
@@ -300,7 +304,8 @@ class Semaphore(QueuedRecipe):
             try:
                 data, stat = await self._zk.get(path, watch=watch)
                 if data:
-                    return _Limit(self._paths.decode(data), stat.version, data, stat.mzxid)
+                    version_key = version_without_data(stat, self._zk.session)
+                    return _Limit(self._paths.decode(data), stat.version, data, stat.mzxid, version_key)
                 version: int | None = stat.version
             except ValueError as error:
                 raise SemaphoreMismatch(f"the stored limit cannot be read ({error})", path=path) from error

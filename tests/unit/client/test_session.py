@@ -115,6 +115,27 @@ def write(path: str = "/a", body: bytes = b"") -> Call:
 # -- the handshake --------------------------------------------------------------------------------------
 
 
+def test_a_new_session_with_a_used_id_is_closed_and_only_a_broken_server_is_retried_slowly() -> None:
+    session = opened()
+    session.detach()
+    session.accept_data_loss()
+    session.take_outcomes()
+    session.submit(get())
+    for is_plausible in (True, False):
+        session.attach(0.0)
+        session.outgoing(0.0)
+        session.receive(connect_reply(7), 0.0)
+        assert sent(session) == [(1, Op.CLOSE_SESSION, b"")]
+        with pytest.raises(SessionExpired):
+            session.receive(reply(1), 0.0)
+        session.detach()
+        assert (session.id, session.generation, session.take_outcomes()) == (0, 1, [])
+        assert session.should_retry_at_once == is_plausible
+    reopen(session)
+    assert (session.id, session.generation, session.should_retry_at_once) == (8, 2, False)
+    assert [op for _, op, _ in sent(session)] == [Op.GET_DATA]
+
+
 def test_the_handshake_opens_a_session() -> None:
     session = Session(12)
     session.attach(100.0)

@@ -3,43 +3,16 @@
 from __future__ import annotations
 
 import re
-from contextlib import asynccontextmanager
 
 import pytest
 import trio
 
-import coord
 from coord import READ_ACL
 from coord.recipes.kafka.records import encode_broker
-from coord.testing import embedded_server
 from recipes import BrokerRegistry, Topics, WrongCluster
+from tests.support.data_loss import client_of_server_that_loses_its_data
 from tests.support.waiting import time_limit, until
 from tests.unit.recipes.kafka_cluster import broker, controlled, info, until_led, written
-
-
-@asynccontextmanager
-async def client_of_server_that_loses_its_data():
-    """Yield a client, and a function that replaces its server by an empty one."""
-    async with trio.open_nursery() as nursery:
-
-        async def serve(port, task_status):
-            async with embedded_server(port=port, tick_time=1) as server:
-                task_status.started(server)
-                await must_stop.wait()
-            has_stopped.set()
-
-        async def lose_data():
-            nonlocal must_stop
-            must_stop.set()
-            await has_stopped.wait()
-            must_stop = trio.Event()
-            await nursery.start(serve, first.port)
-
-        must_stop, has_stopped = trio.Event(), trio.Event()
-        first = await nursery.start(serve, 0)
-        async with coord.connect(first.connect_string, timeout=6) as zk:
-            yield zk, lose_data
-        nursery.cancel_scope.cancel()
 
 
 async def test_the_first_broker_generates_an_id_in_kafkas_format(zk):

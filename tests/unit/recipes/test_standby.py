@@ -12,10 +12,10 @@ from coord.recipes.kafka.topic_cache import watch_topics
 from coord.testing import embedded_ensemble
 from coord.wire.records import Op
 from recipes import BrokerRegistry, Controller, TopicPartition, Topics
+from tests.support.data_loss import client_of_server_that_loses_its_data
 from tests.support.ensemble.lag import lagging
 from tests.support.proxy import open_proxy
 from tests.unit.recipes.kafka_cluster import broker, controlled, end_session, until_led, until_view
-from tests.unit.recipes.test_cluster_id import client_of_server_that_loses_its_data
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 

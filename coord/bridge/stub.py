@@ -29,7 +29,7 @@ TARGET: Final = Path(__file__).parent.parent / "blocking.pyi"
 HEADER: Final = """\
 # Written by `python -m coord.bridge.stub` from the sources for trio: not to be edited.
 import ssl
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, ItemsView, Iterable, Iterator, Mapping, Sequence, ValuesView
 from contextlib import AbstractContextManager
 from datetime import date, datetime, time, timedelta, tzinfo
 from types import TracebackType

@@ -18,6 +18,8 @@ Synopsis::
   the value if it differs from the previous one. A missing znode is yielded as None.
 - Watches survive a lost connection. One-shot watches end with the session, which `Watch.wait` reports.
   `States` and `Events` continue in the next session.
+- The server withholds the event of a znode that the client may not read. That uses up a one-shot watch, so a
+  `Watch` or `States` also misses later changes, until the client reconnects.
 - A watch that is no longer referenced is closed automatically, so it is safe to leave `async for … in
   zk.watch_data(path)` early.
 """
@@ -459,3 +461,8 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
 
     def resynced(self) -> None:
         self._events.put_once(Resynced())
+
+
+def is_on_coord_server(events: Events) -> bool:
+    """Whether the watch is known to be on a coord server, where no other watch can replace it."""
+    return events._connector.is_coord_server

@@ -6,6 +6,9 @@
   until the znode is created, and a later deletion keeps the last value.
 - If there is no default and the first data cannot be parsed, entering raises the parser's exception.
 - The value is kept up to date across reconnects and new sessions. Intermediate values may be missed.
+- An event that the server withholds because of an ACL uses up the watch without a trace. The znode's Stat is
+  therefore checked every `CHECK_SECONDS`. A persistent watch would survive, but it could conflict with the
+  program's own on the same path, and it would not reveal the write that was withheld.
 
 Synopsis::
 
@@ -18,24 +21,30 @@ Synopsis::
 
 from __future__ import annotations
 
+import inspect
 import json
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
 import trio
 from trio_util import AsyncValue
 
-from coord import Client, Node, NoNode, Stat
+from coord import Client, ConnectionLost, NoAuth, Node, NoNode, SessionExpired, Stat, Watch
+from coord.client.compound_operations import read_or_watch
+from coord.client.versions import version_of
 from coord.errors import NOT_PICKLABLE
 from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.proxy_markers import internal_members
+from coord.internal.retry import idempotent
 from coord.internal.tasks import background_task
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.names import checked_path
+from coord.recipes.base.read_refusal import ReadRefusal
 from coord.recipes.base.timeouts import LongWait
 
 T = TypeVar("T")
@@ -47,9 +56,25 @@ _MISSING: Final[Any] = object()
 FIRST_VALUE_SECONDS: Final = 5.0
 """After this time without a value, a warning names the path, which is probably misspelled."""
 
+CHECK_SECONDS: Final = 5.0
+"""After this time without an event, a request checks whether the server has withheld one."""
+
 
 def _always(*values: object) -> bool:
     return True
+
+
+@dataclass(eq=False)
+class _Keyed(Generic[T]):
+    """A value, and the key that decides whether waiters see it as a change."""
+
+    value: T
+    key: object
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, _Keyed):
+            return NotImplemented
+        return self.key is other.key or bool(self.key == other.key)  # NaN is not equal to itself
 
 
 @internal_members("accept", "refuse")
@@ -59,11 +84,12 @@ class LiveConfig(Generic[T]):
     def __init__(self, path: str, value: T) -> None:
         self.path: Final = path
         self.error: Exception | None = None
-        """Why the value differs from the znode's present data: the parser's exception, or `NoNode` if the
-        znode was deleted and there is no default. None while the value is up to date."""
+        """Why the value differs from the znode's present data: the parser's exception, `NoAuth` if the
+        znode cannot be read, or `NoNode` if it was deleted and there is no default. None while the value is
+        up to date."""
         self.stat: Stat | None = None
         """The Stat of the znode when the value was read, or None for the default."""
-        self._values: AsyncValue[T] = AsyncValue(value)
+        self._values: AsyncValue[_Keyed[T]] = AsyncValue(_Keyed(value, value))
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path}: {self.value!r}>"
@@ -73,34 +99,39 @@ class LiveConfig(Generic[T]):
 
     @property
     def value(self) -> T:
-        return self._values.value
+        return self._values.value.value
 
     @allows_attempts()
     async def wait_value(self, holds: Callable[[T], bool], *, held_for: Duration = 0.0) -> T:
         """Return the first value, from now on, for which ``holds(value)`` is true (and stays true for
         `held_for` seconds)."""
-        wait = partial(_wait_until, partial(self._values.wait_value, held_for=seconds_of(held_for)), holds)
+        wait_keyed = partial(self._values.wait_value, held_for=seconds_of(held_for))
+
+        async def wait() -> T:
+            return (await _wait_until(wait_keyed, holds)).value
+
         if held_for:  # `LongWait` restarts its wait once, which would reset `held_for`
             return await wait_for_others(wait)
         return await LongWait(f"a matching value of {self.path}", expected=True).wait(wait)
 
     async def wait_transition(self, holds: Callable[[T, T], bool] = _always) -> tuple[T, T]:
         """Return (value, old value) at the next change for which ``holds(value, old)`` is true."""
-        return await _wait_until(self._values.wait_transition, holds)
+        new, old = await _wait_until(self._values.wait_transition, holds)
+        return new.value, old.value
 
     def eventual_values(self, holds: Callable[[T], bool] = _always) -> AsyncIterator[T]:
         """Iterate over the current and later values. A slow reader may miss some, but never the last."""
         check_synchronous(holds, "eventual_values")
         holds = with_own_context(holds)
-        last: T = _MISSING
+        last: _Keyed[T] | None = None
 
-        def is_new(value: T) -> bool:
-            return value is not last and value != last and holds(value)  # NaN is not equal to itself
+        def wait_for_new(matches: Callable[[_Keyed[T]], bool]) -> Awaitable[_Keyed[T]]:
+            return self._values.wait_value(lambda keyed: keyed != last and matches(keyed))
 
         async def next_value() -> T:
             nonlocal last
-            last = await _wait_until(self._values.wait_value, is_new)
-            return last
+            last = await _wait_until(wait_for_new, holds)
+            return last.value
 
         return _CallIterator(next_value)
 
@@ -110,9 +141,15 @@ class LiveConfig(Generic[T]):
 
     # -- for the task that watches the znode --------------------------------------------------------
 
-    def accept(self, value: T, stat: Stat | None) -> None:
-        self.error, self.stat = None, stat
-        self._values.value = value
+    def accept(self, value: T, stat: Stat | None, key: object) -> None:
+        """Store `value`, and notify the waiters unless `key` equals that of the current value."""
+        self.error = None
+        self.stat = stat
+        keyed = _Keyed(value, key)
+        if keyed == self._values.value:
+            self._values.value.value = value
+        else:
+            self._values.value = keyed
 
     def refuse(self, error: Exception) -> None:
         self.error = error
@@ -120,15 +157,15 @@ class LiveConfig(Generic[T]):
 
 
 async def _wait_until(wait: Callable[[Callable[..., bool]], Awaitable[T]], holds: Callable[..., bool]) -> T:
-    """Return ``await wait(holds)``. The predicate `holds` runs in the task that watches the znode, so its
-    exceptions are caught there and raised here."""
+    """Call `wait` with a predicate that applies `holds` to `_Keyed` values. It runs in the task that watches
+    the znode, so its exceptions are caught there and raised here."""
     check_synchronous(holds, "a condition")
     holds = with_own_context(holds)
     errors: list[Exception] = []
 
-    def guarded(*values: object) -> bool:
+    def guarded(*arguments: _Keyed[Any]) -> bool:
         try:
-            return holds(*values)
+            return holds(*(keyed.value for keyed in arguments))
         except Exception as error:
             errors.append(error)
             return True
@@ -157,34 +194,117 @@ async def watch_config(
 
     `parse` converts the data to a value, and raises an `Exception` if the data is invalid. While the znode is
     missing, the value is `default`. Without a default, entering waits for the znode, and a later deletion
-    keeps the last value. Read errors such as `NoAuth` and `BadArguments` are raised.
+    keeps the last value. Read errors such as `NoAuth` and `BadArguments` are raised. If the znode becomes
+    unreadable later, `LiveConfig.error` shows it. In async code, the next read, as in a new session, then
+    ends the block with `NoAuth`. In a thread, the read is retried, and the block raises `NoAuth` at its end
+    if the znode is still unreadable.
     """
     check_synchronous(parse, "watch_config")
-    parse = with_own_context(parse)
     config: LiveConfig[T] = LiveConfig(checked_path(path), default)
-    ready = trio.Event()
-
-    def take(node: Node | None) -> None:
-        if node is None and default is _MISSING:
-            if ready.is_set():
-                config.refuse(NoNode(path=path, operation="watch_config"))
-            return
-        try:
-            value, stat = (default, None) if node is None else (parse(node.data), node.stat)
-        except Exception as error:
-            if default is _MISSING and not ready.is_set():
-                raise
-            config.refuse(error)
-        else:
-            config.accept(value, stat)
-        ready.set()
-
-    async def follow() -> None:
-        async with zk.watch_data(path) as nodes:
-            async for node in nodes:
-                take(node)
-
-    async with background_task(follow):
+    refusal = ReadRefusal(zk, path, logger)
+    updater = _ConfigUpdater(zk, config, parse, default, refusal)
+    async with background_task(updater.run):
         advice = ": create the znode, or pass a default to watch_config" if default is _MISSING else ""
-        await LongWait(f"the first value of {path}{advice}", FIRST_VALUE_SECONDS).wait(ready.wait)
+        await LongWait(f"the first value of {path}{advice}", FIRST_VALUE_SECONDS).wait(updater.ready.wait)
         yield config
+    await refusal.raise_if_current()
+
+
+class _ConfigUpdater(Generic[T]):
+    """Reads the znode whenever it may have changed, and passes the result to a `LiveConfig`."""
+
+    def __init__(
+        self, zk: Client, config: LiveConfig[T], parse: Callable[[bytes], T], default: T, refusal: ReadRefusal
+    ) -> None:
+        self._zk = zk
+        self._config = config
+        self._path = config.path
+        self._parse = with_own_context(parse)
+        self._is_json = inspect.unwrap(parse) is json.loads  # the bridge wraps a function that it is passed
+        self._default = default
+        self._refusal = refusal
+        self._data: bytes | None = None  # what the current value was parsed from
+        self.ready = trio.Event()
+
+    async def run(self) -> None:
+        previous: Node | None = _MISSING
+        with self._zk.watch() as watch:
+            while True:
+                try:
+                    node = await self._read(watch)
+                except NoAuth as error:
+                    if not self.ready.is_set():
+                        raise
+                    self._config.error = error
+                    await self._refusal.pause_or_raise(error)
+                    continue
+                if node != previous or self._refusal.error is not None:
+                    self._refusal.clear()
+                    self._take(node)
+                previous = node
+                with suppress(SessionExpired):
+                    await self._wait_for_change(watch, node)
+
+    @idempotent()
+    async def _read(self, watch: Watch) -> Node | None:
+        watch.clear()
+        result = await read_or_watch(self._zk, self._zk.get, self._path, watch)
+        return result and Node(*result)
+
+    async def _wait_for_change(self, watch: Watch, node: Node | None) -> None:
+        """Return when `watch` fires, or when a check shows that `node` has to be read again. A check that is
+        refused does not end an entered block, which thus survives a temporary mistake in the ACL."""
+        while True:
+            with trio.move_on_after(CHECK_SECONDS):
+                await watch.wait()
+                return
+            try:
+                if await self._needs_read(node):
+                    return
+            except ConnectionLost:
+                pass  # the next check follows
+            except NoAuth as error:
+                if not self.ready.is_set():
+                    raise
+                self._config.error = error
+                self._refusal.report(error)
+
+    async def _needs_read(self, node: Node | None) -> bool:
+        """Whether `node` is outdated, or a refusal has ended. This sets no watch, because Apache ZooKeeper
+        before 3.9 would drop the client's persistent watch on the same path."""
+        stat = await self._zk.exists(self._path)
+        if stat is None:
+            return node is not None or self._refusal.error is not None
+        is_same = node is not None and version_of(node) == version_of(Node(node.data, stat))
+        if is_same and self._refusal.error is None:
+            return False
+        with suppress(NoNode):
+            await self._zk.get(self._path)  # older servers do not check the ACL for `exists`
+        return True
+
+    def _take(self, node: Node | None) -> None:
+        if node is None and self._default is _MISSING:
+            if self.ready.is_set():
+                self._config.refuse(NoNode(path=self._path, operation="watch_config"))
+            return
+        if node is None:
+            self._data = None
+            self._config.accept(self._default, None, self._default)
+        elif node.data == self._data:
+            self._config.error = None
+            self._config.stat = node.stat
+        else:
+            self._take_new_data(node)
+        self.ready.set()
+
+    def _take_new_data(self, node: Node) -> None:
+        try:
+            value = self._parse(node.data)
+        except Exception as error:
+            if self._default is _MISSING and not self.ready.is_set():
+                raise
+            self._config.refuse(error)
+            return
+        self._data = node.data
+        # JSON is compared by its bytes, because `==` ignores the order of keys, and takes 1 for true.
+        self._config.accept(value, node.stat, node.data if self._is_json else value)

@@ -9,7 +9,8 @@ changes. A *walk* is a read of the whole tree.
   it ends. A change that was undone in the meantime is never seen.
 - Applying the events in order reproduces the copy. If a reader's backlog exceeds its limit, the events are
   dropped, and the reader gets `Resynced` followed by the difference from the last state that it received.
-- Old servers may drop a watch silently, so `RereadTimer` schedules additional walks.
+- Old Apache ZooKeeper servers may drop a watch silently, so `RereadTimer` schedules additional walks there.
+- A change of an ACL causes no event. A znode that has become unreadable is therefore retried with backoff.
 - Reads run in sequential batches (*rounds*), parents first, so a znode never reverts to an older version.
 - Data is read first. Children are listed only if the Stat shows that they exist and have changed.
 
@@ -33,7 +34,7 @@ from __future__ import annotations
 import logging
 import math
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, Mapping, Sequence, ValuesView
 from contextlib import asynccontextmanager, suppress
 from heapq import heappop, heappush
 from itertools import islice
@@ -57,6 +58,7 @@ from coord import (
 )
 from coord import Events as WatchEvents
 from coord.client.compound_operations import read_many
+from coord.client.watching import is_on_coord_server
 from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.proxy_markers import internal_members
 from coord.internal.retry import idempotent
@@ -65,9 +67,10 @@ from coord.internal.usage_hints import AsyncWithOnly
 from coord.recipes.base.acquire import SharedContextManager
 from coord.recipes.base.attempts import allows_attempts
 from coord.recipes.base.names import checked_path
+from coord.recipes.base.read_refusal import ReadRefusal
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.caches.tree import Change, TreeCopy, apply_changes, difference
-from coord.wire.paths import join
+from coord.wire.paths import join, parent_of
 
 logger = logging.getLogger("recipes.cache")
 
@@ -163,6 +166,27 @@ class CacheEvents(AsyncWithOnly, trio.abc.ReceiveChannel[Event]):
         self._changed.set()
 
 
+class _Items(ItemsView[str, Node]):
+    """A view whose loops work on the state at their start. Any thread may iterate over it."""
+
+    _mapping: CachedTree
+
+    def __iter__(self) -> Iterator[tuple[str, Node]]:
+        return iter(sorted(self._mapping.snapshot().items()))
+
+
+class _Values(ValuesView[Node]):
+    """Like `_Items`, without the paths."""
+
+    _mapping: CachedTree
+
+    def __iter__(self) -> Iterator[Node]:
+        return (node for _, node in _Items(self._mapping))
+
+    def __contains__(self, value: object) -> bool:
+        return value in self._mapping.snapshot().values()
+
+
 @internal_members("publish", "set_behind", "end")
 class CachedTree(Mapping[str, Node]):
     """The cached subtree, as a mapping from path to `Node` (data and Stat). It has only existing znodes.
@@ -193,6 +217,14 @@ class CachedTree(Mapping[str, Node]):
     def __len__(self) -> int:
         return len(self._tree.nodes)
 
+    def items(self) -> ItemsView[str, Node]:
+        """The paths and their nodes, parents first. A loop works on the state at its start."""
+        return _Items(self)
+
+    def values(self) -> ValuesView[Node]:
+        """The nodes, parents first. A loop works on the state at its start."""
+        return _Values(self)
+
     def children(self, path: str) -> list[str]:
         """The names of a znode's children, sorted. Raises KeyError if the znode is not in the cache."""
         return self._tree.children(path)
@@ -200,7 +232,7 @@ class CachedTree(Mapping[str, Node]):
     @property
     def stale(self) -> bool:
         """Whether the copy may have missed changes. This is true without a connection, after a reconnect
-        until the tree has been reread, and while the server has no quorum."""
+        until the tree has been reread, while the server has no quorum, and while the reread is refused."""
         return self._ended or self._behind or self._state.value is not SessionState.CONNECTED
 
     def snapshot(self) -> dict[str, Node]:
@@ -260,6 +292,9 @@ class Cache(SharedContextManager[CachedTree]):
     `depth` is None for the whole subtree, 0 for the znode alone, and 1 for the znode and its children. The
     znode at `path` need not exist. Entering raises `NoAuth` if it is not readable. Unreadable descendants are
     omitted and logged. A client cannot use both a cache and ``add_watch(recursive=False)`` on the same path.
+
+    If a later read of `path` is refused, the block ends with `NoAuth` in async code. In a thread, the copy is
+    `stale` while the read is retried, and the block raises `NoAuth` at its end if `path` is still unreadable.
     """
 
     def __init__(self, zk: Client, path: str, *, depth: int | None = None) -> None:
@@ -276,13 +311,15 @@ class Cache(SharedContextManager[CachedTree]):
     @asynccontextmanager
     async def _new_block(self) -> AsyncIterator[CachedTree]:
         copy = CachedTree(self._zk, self.path, self.depth)
-        updater = _CacheUpdater(self._zk, copy)
+        refusal = ReadRefusal(self._zk, self.path, logger)
+        updater = _CacheUpdater(self._zk, copy, refusal)
         try:
             async with background_task(updater.run), background_task(updater.follow_session):
                 await LongWait(f"the cache of {self.path} to be loaded").wait(updater.complete.wait)
                 yield copy
         finally:
             copy.end()
+        await refusal.raise_if_current()
 
 
 class _Listing(NamedTuple):
@@ -295,8 +332,9 @@ class _Listing(NamedTuple):
 
 
 class _CacheUpdater:
-    def __init__(self, zk: Client, copy: CachedTree) -> None:
+    def __init__(self, zk: Client, copy: CachedTree, refusal: ReadRefusal) -> None:
         self._zk = zk
+        self._refusal = refusal
         self._copy = copy
         self._tree = copy._tree
         self._unread: dict[str, bool] = {}  # path -> whether it is part of a walk
@@ -307,6 +345,9 @@ class _CacheUpdater:
         self._reread_timer = RereadTimer()
         self._rereading_since: float | None = None  # set during a walk that the timer started
         self._found_missed = False
+        self._denied: set[str] = set()  # descendants that were in the copy until they became unreadable
+        self._denied_pause = REREAD_SECONDS_MIN
+        self._retry_denied_at = math.inf
         self.complete = trio.Event()
 
     async def run(self) -> None:
@@ -315,22 +356,51 @@ class _CacheUpdater:
             while True:
                 self._drain(events)
                 if not self._walking and self._copy._state.value in _CONNECTED:
+                    self._refusal.clear()
                     self._copy.set_behind(False)
                     self.complete.set()
-                if self._unlisted:
-                    await self._list_round()
-                elif self._unread:
-                    await self._read_round()
-                else:
-                    await self._idle(events)
+                self._retry_denied()
+                try:
+                    if self._unlisted:
+                        await self._list_round()
+                    elif self._unread:
+                        await self._read_round()
+                    else:
+                        await self._idle(events)
+                except NoAuth as error:
+                    if not self.complete.is_set():
+                        raise
+                    self._restart_walk()
+                    await self._refusal.pause_or_raise(error)
+
+    def _restart_walk(self) -> None:
+        """Replace all pending reads with a new walk, because the root could not be read."""
+        self._copy.set_behind(True)
+        self._unread.clear()
+        self._order.clear()
+        self._unlisted.clear()
+        self._walking.clear()
+        self._schedule_read(self._tree.root, walk=True)
+
+    def _retry_denied(self) -> None:
+        """Schedule reads of the descendants that have become unreadable, if their pause has ended."""
+        now = trio.current_time()
+        if not self._denied:
+            self._retry_denied_at = math.inf
+        elif now >= self._retry_denied_at:
+            self._denied_pause = min(2 * self._denied_pause, REREAD_SECONDS_MAX)
+            self._retry_denied_at = now + self._denied_pause
+            for path in self._denied:
+                self._schedule_read(path, walk=False)
 
     async def _idle(self, events: WatchEvents) -> None:
-        """Wait for an event, or start a walk when the timer expires."""
+        """Wait for an event, or start a walk when the timer expires. Return early if a retry is due."""
         now = trio.current_time()
         if self._rereading_since is not None:
             self._reread_timer.note_read(took=now - self._rereading_since, missed=self._found_missed)
             self._rereading_since = None
-        with trio.move_on_after(self._reread_timer.seconds) as waiting:
+        seconds = math.inf if is_on_coord_server(events) else self._reread_timer.seconds
+        with trio.move_on_at(self._retry_denied_at), trio.move_on_after(seconds) as waiting:
             self._handle_event(await events.receive())
         if waiting.cancelled_caught and not self._copy.stale:  # if stale, a reconnect starts the walk
             self._rereading_since, self._found_missed = trio.current_time(), False
@@ -399,6 +469,9 @@ class _CacheUpdater:
         results = await self._read([GetChildren(path) for path in paths], ZNODES_PER_REQUEST)
         changes: list[Change] = []
         for path, listing, names in zip(paths, listings, results, strict=True):
+            if isinstance(names, NoAuth) and path == self._tree.root:
+                self._publish(changes)
+                raise names
             if isinstance(names, list) and path in self._tree.nodes:
                 changes += self._tree.prune_children(path, names, listing.pzxid)
                 for child in (join(path, name) for name in names):
@@ -414,9 +487,15 @@ class _CacheUpdater:
             if isinstance(result, NoAuth) and path == self._tree.root:
                 raise result
             if not isinstance(result, NoNode):
-                logger.warning("skipping a znode in the cache of %s: %s", self._tree.root, result)
+                return self._skip(path, result)
+            self._denied.discard(path)
+            if walk and path in self._tree.nodes and path != self._tree.root:
+                # After a data loss, the parent can have other children although its pzxid is the same.
+                self._unlisted.setdefault(parent_of(path), _Listing(walk=False, pzxid=0))
+                self._walking.add(parent_of(path))
             return self._tree.remove(path)
         assert isinstance(result, tuple)
+        self._denied.discard(path)
         old, node = self._tree.nodes.get(path), Node(*result)
         changes = self._tree.update(path, node)
         is_new = old is None or old.stat.czxid != node.stat.czxid
@@ -431,6 +510,17 @@ class _CacheUpdater:
                     self._schedule_read(child, walk=True)
         self._finish_walk(path)
         return changes
+
+    def _skip(self, path: str, error: CoordError) -> list[Change]:
+        """Remove an unreadable znode and its descendants from the copy, and return the changes."""
+        if path not in self._denied:
+            logger.warning("skipping a znode in the cache of %s: %s", self._tree.root, error)
+        removals = self._tree.remove(path)
+        if removals:
+            self._denied.update(removal.path for removal in removals)
+            self._denied_pause = REREAD_SECONDS_MIN
+            self._retry_denied_at = trio.current_time() + REREAD_SECONDS_MIN
+        return removals
 
     def _finish_walk(self, path: str) -> None:
         """Remove `path` from the walk, unless its parent, read in the same round, has scheduled it again."""
@@ -455,6 +545,7 @@ class RereadTimer:
     client watches the cache's path in another way, the server silently drops the cache's watch, and setting
     it again would drop the other one. A cache therefore polls until an event carries a zxid, which shows that
     the server is 3.9 or later. The interval doubles until a reread finds a missed change, which resets it.
+    `Cache` does not use the timer on a coord server.
     """
 
     def __init__(self) -> None:

@@ -18,7 +18,7 @@ A subclass can override `_create_znode`, `_name_taken` and `_already_kept`.
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Hashable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -43,6 +43,7 @@ from coord import (
     SessionState,
     Stat,
 )
+from coord.client.versions import identity_of
 from coord.internal.backoff import Backoff
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
@@ -117,6 +118,8 @@ class EphemeralNode:
         """The zxid that created the current or most recent znode."""
         self.sessions: Final[set[int]] = set()
         """The ids of all sessions in which the znode may have been created."""
+        self._created: dict[int, Hashable] = {}
+        """By session id, the identity of the znode that the last attempt is known to have created."""
         self._zk = zk
         self._parent = path.rpartition("/")[0] or "/"
         self._acl = acl
@@ -152,6 +155,7 @@ class EphemeralNode:
         retry, backoff = Retry(), Backoff()
         while True:
             self.sessions.add(self._zk.session.id)
+            self._created.pop(self._zk.session.id, None)
             with retry:
                 try:
                     stat = await self._create_znode()
@@ -162,6 +166,7 @@ class EphemeralNode:
                     stat = await self._resolve_conflict(retry.maybe_applied)
                 if stat is not None and stat.ephemeral_owner == self._zk.session.id:
                     self.sessions.add(stat.ephemeral_owner)
+                    self._created[stat.ephemeral_owner] = identity_of(stat)
                     self.czxid.value = stat.czxid
                     self.present.value = True
                     return OwnZnode(self.path, stat.czxid, stat.ephemeral_owner)
@@ -230,12 +235,19 @@ class EphemeralNode:
                     await release_shared_name(self._zk, self.path, abandoned)
             elif owner == self._zk.session.id and maybe_ours:
                 return stat
-            elif owner and owner in self.sessions:  # left by an earlier session of ours
+            elif owner and self._is_left_by_us(stat):
                 await self._zk.delete(self.path)
                 return None
         if await self._outlives_takeover(self.path, stat):
             raise self._name_taken()
         return None
+
+    def _is_left_by_us(self, stat: Stat) -> bool:
+        """Whether an earlier session of ours has created the znode. The owner alone does not show that,
+        because a server that has lost its data can give our old session id to another client."""
+        identity = identity_of(stat)
+        owner = stat.ephemeral_owner
+        return owner in self.sessions and self._created.get(owner, identity) == identity
 
     async def _outlives_takeover(self, path: str, stat: Stat) -> bool:
         """Wait until another owner's znode is gone, for `takeover_seconds` or for as long as a dead session

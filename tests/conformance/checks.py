@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import pickle
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
@@ -24,7 +24,7 @@ from coord.recipes.base.attempts import CONTENTION_SECONDS
 from coord.testing import conformance as general
 from coord.testing.scene import SESSION_SECONDS, STEP_SECONDS, TIMEOUT_SECONDS
 from recipes import CURATOR, KAZOO, GrantLost, LayoutConflict
-from tests.conformance.adapters import BAD_DATA
+from tests.conformance.adapters import ADAPTERS, BAD_DATA
 from tests.conformance.flavors import FLAVORS, current_actor
 from tests.conformance.neighbors import neighbors_of
 from tests.conformance.waiting_calls import calls_of
@@ -49,6 +49,8 @@ class Rule(Enum):
     GRANTS = "A block is never entered with a lost grant, and `lost` is true before anyone else can acquire."
     CANCELLATION = "A timeout or cancellation loses nothing and consumes nothing."
     EXPIRY = "After a session expires, the recipe restores itself or raises, and its state is true meanwhile."
+    REPLACEMENT = "If an empty server repeats the old zxids, the recipe becomes current or raises."
+    REFUSAL = "If access is denied in a new session, the recipe raises, or says so and recovers afterwards."
     RESTART = "A restarted participant that has a name is counted once."
     RESTART_COST = "A restart of a participant or of the server costs only what it must."
     LIMITS = "A changed limit takes effect as documented, in both directions, for running and new processes."
@@ -67,14 +69,16 @@ class Check:
     flavors: tuple[str, ...]
     nightly: tuple[str, ...]
     """The flavors in which only the nightly run includes it."""
+    among: Sequence[type]
+    """The adapters from which `applies_to` selects."""
 
 
 CHECKS: list[Check] = []
 
 
-def check(rule, applies_to=lambda adapter: True, flavors=tuple(FLAVORS), nightly=()):
+def check(rule, applies_to=lambda adapter: True, flavors=tuple(FLAVORS), nightly=(), among=ADAPTERS):
     def register(function):
-        CHECKS.append(Check(rule, function, applies_to, flavors, nightly))
+        CHECKS.append(Check(rule, function, applies_to, flavors, nightly, among))
         return function
 
     return register

@@ -32,7 +32,7 @@ import coord
 import recipes
 from coord import aio, blocking
 from coord.testing.scene import TIMEOUT_SECONDS
-from tests.conformance import adapters, base_adapters
+from tests.conformance import adapters, base_adapters, readers
 from tests.support.waiting import WAIT_SECONDS
 
 current_actor = ContextVar("current_actor", default=None)
@@ -108,8 +108,12 @@ class Flavor:
 
     def start(self, adapter, program, zk, path, options):
         """Run the method with the name `program` of the class `adapter`, in this flavor."""
-        own = getattr(self.adapters, adapter.__name__)
+        own = self.translated(adapter)
         return self.Actor(self, lambda actor: getattr(own(self.api, zk, path, actor, options), program)())
+
+    def translated(self, adapter):
+        """Return this flavor's version of the class `adapter`."""
+        return adapter
 
     def settle(self):
         """Let the actors react to everything that has reached them, as far as this can be observed."""
@@ -258,7 +262,7 @@ def without_async(source):
 def _blocking_adapters():
     """The adapters as a user would write them for threads: the same source without `async` and `await`."""
     module = ModuleType(f"{adapters.__name__}_for_threads")
-    for file in (base_adapters.__file__, adapters.__file__):
+    for file in (base_adapters.__file__, adapters.__file__, readers.__file__):
         source = Path(file).read_text(encoding="utf-8")
         source = re.sub(rf"from {base_adapters.__name__} import .*", "", source)  # they share one namespace
         exec(compile(without_async(source), file, "exec", dont_inherit=True), vars(module))
@@ -301,6 +305,9 @@ class Threads(Flavor):
         super().__init__(portal)
         self.adapters = _blocking_adapters()
         self._resumed = None
+
+    def translated(self, adapter):
+        return getattr(self.adapters, adapter.__name__)
 
     def set(self, event):
         event.set()

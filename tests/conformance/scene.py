@@ -47,12 +47,8 @@ class World:
         self.stack = stack
         self.clock = MockClock()
         self.portal = stack.enter_context(as_default(stack.enter_context(Portal(clock=self.clock))))
-        serve = partial(embedded_server, tick_time=SESSION_SECONDS, max_session_timeout=PEER_SESSION_SECONDS)
-        self.server = stack.enter_context(wrap_context_manager(self.portal, serve))
-        self._started = time.time()
-        self.hosts = self.server.connect_string
-        connect = partial(coord.connect, self.hosts, timeout=PEER_SESSION_SECONDS)
-        self.zk = stack.enter_context(wrap_context_manager(self.portal, connect))
+        self._server_stack = stack.enter_context(ExitStack())
+        self._start_server(port=0)
         self.flavors = {
             name: stack.enter_context(closing(flavor(self.portal))) for name, flavor in FLAVORS.items()
         }
@@ -62,6 +58,24 @@ class World:
         self.client = None
         """The subject's client. Connecting takes longer than most checks, so it is kept until a fault."""
         stack.callback(self.close_client)
+
+    def _start_server(self, port):
+        """Start an empty server, and connect the peers' client to it."""
+        settings = {"tick_time": SESSION_SECONDS, "max_session_timeout": PEER_SESSION_SECONDS}
+        serve = partial(embedded_server, port=port, **settings)
+        self.server = self._server_stack.enter_context(wrap_context_manager(self.portal, serve))
+        self._started = time.time()
+        self.portal.call_sync(self.server.put_clock_forward, self.clock.current_time())
+        self.hosts = self.server.connect_string
+        connect = partial(coord.connect, self.hosts, timeout=PEER_SESSION_SECONDS)
+        self.zk = self._server_stack.enter_context(wrap_context_manager(self.portal, connect))
+
+    def replace_server(self):
+        """Replace the server by an empty one on the same port. The peers get a new client."""
+        port = self.server.port
+        self._server_stack.close()
+        self.portal.call(advance, 1)  # a replacement takes time, so its znodes have later timestamps
+        self._start_server(port)
 
     def close_client(self):
         client, self.client = self.client, None
@@ -166,6 +180,7 @@ class Scene(scene.Scene):
         self.path = f"{self.root}/recipe"
         self.world.portal.call(self.world.zk.create, self.root)
         self.actors = []
+        self._peer_actors = []
         self._stack = ExitStack()
         return self
 
@@ -217,7 +232,9 @@ class Scene(scene.Scene):
     def start(self, program="use", *, as_peer=False, path=None, **options):
         """Run a method of the adapter as the subject, or as a peer."""
         if as_peer:
-            return self._start(self.world.flavors["trio"], self.world.zk, program, self.path, options)
+            peer = self._start(self.world.flavors["trio"], self.world.zk, program, self.path, options)
+            self._peer_actors.append(peer)
+            return peer
         return self._start(self.flavor, self.client.zk, program, path or self.path, options)
 
     def start_waiting(self, program="use", **options):
@@ -239,6 +256,9 @@ class Scene(scene.Scene):
             return all(actor.done for actor in actors)
 
         self.run_until(have_ended, "the end of the cancelled actors")
+
+    def stop_peers(self):
+        self.stop(*self._peer_actors)
 
     def occupy(self):
         """Start a peer that makes the subject wait."""
@@ -308,6 +328,15 @@ class Scene(scene.Scene):
 
     def expire_session(self):
         self.world.portal.call(self.world.server.expire_session, self.client.session_id)
+
+    def replace_server(self):
+        """End the peers, and continue on an empty server. As after `crash`, the subject's client is cut off,
+        and the next actor gets a new one. The scene must have a world of its own."""
+        self.crash()
+        self.stop_peers()
+        self.world.replace_server()
+        self.server = self.world.server
+        self.portal.call(self.world.zk.create, self.root)
 
     def lapse(self):
         """Move the clock, without running any task, to where grants have lapsed but sessions are alive."""

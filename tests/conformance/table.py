@@ -7,8 +7,7 @@ any check must be in `NOT_APPLICABLE`, with the reason.
 from __future__ import annotations
 
 import recipes
-from tests.conformance import cleanup, limits, restarts  # noqa: F401  # they register their checks
-from tests.conformance.adapters import ADAPTERS
+from tests.conformance import cleanup, limits, new_sessions, restarts  # noqa: F401  # they register checks
 from tests.conformance.checks import CHECKS, Rule
 
 NOT_RECIPES = {
@@ -30,6 +29,10 @@ NOT_RECIPES = {
 
 RECIPES = sorted(set(recipes.__all__) - {name for names in NOT_RECIPES.values() for name in names.split()})
 
+WITHOUT_CLIENT_STATE = {
+    "Each call reads the stored lease, and the object remembers nothing between calls.": "Lease MultiLease",
+}
+
 NOT_APPLICABLE = {
     Rule.GRANTS: {
         "It gives out nothing that excludes others.": """Barrier Cache Counter Discovery Party
@@ -37,6 +40,8 @@ NOT_APPLICABLE = {
         "A permit is consumed when it is granted, so it cannot be lost.": "RateLimiter",
         "A lease ends at a time of day, and does not depend on a session or a block.": "Lease MultiLease",
     },
+    Rule.REPLACEMENT: WITHOUT_CLIENT_STATE,
+    Rule.REFUSAL: WITHOUT_CLIENT_STATE,
     Rule.RESTART: {
         "It has no participants.": "Barrier Cache Counter ServiceProvider Topics watch_config",
         "It does not count its participants. A restarted one waits until its old grant has expired.": """
@@ -70,4 +75,4 @@ def exempt_from(rule):
 def cases(rule, flavor):
     """The pairs of a check and an adapter that make up a rule's column in one flavor."""
     checks = [check for check in CHECKS if check.rule is rule and flavor in check.flavors]
-    return [(check, adapter) for check in checks for adapter in ADAPTERS if check.applies_to(adapter)]
+    return [(check, adapter) for check in checks for adapter in check.among if check.applies_to(adapter)]

@@ -13,7 +13,7 @@ import json
 import re
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 
 import pytest
@@ -54,7 +54,9 @@ def world():
     ],
 )
 def test_the_recipe_follows_the_rule(world, check, adapter, flavor):
-    with Scene(world, adapter, flavor) as scene:
+    needs_own_world = check.rule in (Rule.REPLACEMENT, Rule.REFUSAL)
+    own_or_shared = open_world() if needs_own_world else nullcontext(world)
+    with own_or_shared as chosen, Scene(chosen, adapter, flavor) as scene:
         check.run(scene)
 
 

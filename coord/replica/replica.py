@@ -46,6 +46,7 @@ from coord.limits import (
     REPORT_INTERVAL_TICKS,
 )
 from coord.replica.audit import Audit
+from coord.replica.clients.blocked_connections import BlockedConnections
 from coord.replica.clients.connected_clients import ConnectedClients
 from coord.replica.clients.connection import Connection
 from coord.replica.clients.context import ConnectionContext
@@ -160,6 +161,7 @@ class Replica:
         self.submitted = SubmittedRequests()
         self.requests = RequestRouter(context, self.submitted, boot)
         self.syncs = Syncs(context)
+        self._blocked = BlockedConnections(context, self.syncs)
         # `local` holds the local sessions, which are not replicated.
         self.local, self.read_only = LocalSessions(context, self.requests), ReadOnlyMode(context, boot)
         self.handshakes = Handshakes(context, self.requests, self.local, self.read_only)
@@ -701,6 +703,7 @@ class Replica:
             # A member that started with an empty disk regains its vote (admission) only after a new entry.
             self.submitted.add_leader_request(Op.NOOP, b"")
         if self._ticks % REPORT_INTERVAL_TICKS == 0:
+            self._blocked.check(is_applying=not self.is_consistent)
             self._level_warnings.warn_if_raised()  # if the ensemble's feature level has increased
             if self.peer.leading:  # an established leader that is not transferring its leadership
                 self._initial_entries.update()

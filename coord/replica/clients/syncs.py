@@ -13,12 +13,15 @@ one. After a leader change, unanswered requests are sent to the new leader.
 from __future__ import annotations
 
 from collections import deque
+from typing import Final
 
 from coord.replica.clients.connection import Connection
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.members.replica_messages import Sync, Synced, send_message, send_to_leader
 from coord.zab.interfaces import Link
 from coord.zab.leading import Leading
+
+_PROBE_TOKEN: Final = 0  # the tokens of clients' syncs start at 1
 
 
 class Syncs:
@@ -30,6 +33,8 @@ class Syncs:
         self._received: list[tuple[Link | None, int]] = []  # as leader, this iteration's (link, token)
         self._in_round: deque[tuple[int, int, Link | None, int]] = deque()  # (round, zxid, link, token)
         self._last_token = 0
+        self.leader_zxid = 0
+        """The zxid in the current leader's last reply to a `probe`, or 0."""
 
     @property
     def awaiting_quorum(self) -> int:
@@ -46,6 +51,10 @@ class Syncs:
         self._unsent.append(connection)
         return False
 
+    def probe(self) -> None:
+        """Ask the leader how far the ensemble has committed. The reply updates `leader_zxid`."""
+        send_to_leader(self._peer, Sync(_PROBE_TOKEN))
+
     def resend(self) -> None:
         """Send the unanswered requests to the new leader."""
         for token in self._waiting:
@@ -56,6 +65,7 @@ class Syncs:
         self._received.clear()
         self._in_round.clear()
         self._confirmed.clear()
+        self.leader_zxid = 0
 
     def on_request(self, token: int, link: Link | None) -> None:
         """As leader, handle a request from a follower (`link`) or from this member (None). The leader and the
@@ -70,7 +80,10 @@ class Syncs:
 
     def on_reply(self, token: int, zxid: int) -> None:
         """Record the leader's confirmation that nothing after `zxid` was committed when it was asked."""
-        self._confirmed.append((zxid, token))
+        if token == _PROBE_TOKEN:
+            self.leader_zxid = zxid
+        else:
+            self._confirmed.append((zxid, token))
 
     def confirm(self) -> None:
         """Send new requests, and answer the confirmed and applied syncs. Called in each iteration."""

@@ -13,6 +13,7 @@ import socket
 import sys
 import tempfile
 from contextlib import ExitStack, suppress
+from functools import partial
 from threading import RLock
 from typing import Final
 
@@ -31,6 +32,7 @@ from coord.client.cleanup.table import Entry, SessionTable
 from coord.internal.child_python import BASIC_VARIABLES, child_environment, interpreter, posix_spawn
 from coord.internal.fork_check import call_after_fork, detect_fork
 from coord.internal.signal_safe import call_isolated, call_locked
+from coord.internal.thread_group import ThreadGroup
 from coord.internal.urgent_warning import warn
 
 logger = logging.getLogger("coord.client")
@@ -157,7 +159,7 @@ class CleanupProcess:
         """Reap `child`, and warn when the cleanup process ends. An exception would abort the trio run."""
         if child:
             with suppress(ChildProcessError, RuntimeError):  # the program has reaped it, or has no threads
-                await trio.to_thread.run_sync(os.waitpid, child, 0, abandon_on_cancel=True)
+                await ThreadGroup("reaping").run(partial(os.waitpid, child, 0))
         detached.set()
         if self._is_watched.get() or not self._has_socket():
             return

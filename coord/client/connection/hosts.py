@@ -10,6 +10,8 @@ per client, so that clients spread over the servers. A failed round is followed 
   lost connection or an expired session.
 - All names are resolved again for each round, concurrently, so that a slow lookup does not delay the others.
 - Each name has at most one lookup in flight, so that threads do not pile up if the resolver hangs.
+- If a lookup fails or is slow, a client that has a session tries the name's last known addresses. These are
+  *unconfirmed*: they may belong to another ensemble by now, so they serve only to resume the session.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ import re
 import socket
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from importlib.util import find_spec
 from math import inf
 from random import Random
@@ -30,6 +33,7 @@ import trio
 from coord.client.local import local_server
 from coord.errors import BadArguments, LocalServerFailed, how_to_install
 from coord.internal.local_directory import CannotServe
+from coord.internal.thread_group import ThreadGroup
 
 logger = logging.getLogger("coord.client")
 
@@ -56,6 +60,8 @@ _HOST = re.compile(r"(?:\[(?P<v6>[0-9A-Fa-f:.%\w]+)\]|(?P<name>[^\s:\[\]]+))(?::
 
 _WITH_PORT = re.compile(r":\d+$")
 
+_lookup_threads: Final = ThreadGroup("lookups")
+
 
 class Host(NamedTuple):
     name: str
@@ -75,8 +81,11 @@ class Address(NamedTuple):
 
     host: Host
     ip: str  # empty if the name is not resolved
+    is_confirmed: bool = True  # false if the address is known only from an earlier lookup
 
     def __str__(self) -> str:
+        if not self.is_confirmed:
+            return f"{self.host} (last known address {self.ip})"
         is_plain = self.ip in ("", self.host.name) or self.host.port in (SRV_PORT, LOCAL_PORT)
         return str(self.host) if is_plain else f"{self.host} ({self.ip})"
 
@@ -200,6 +209,10 @@ class HostProvider:
         self.resumes_at = -inf  # when the next round starts; inf during a round
         self._random = random
         self._lookups: dict[Host, _Lookup] = {}
+        self._known: dict[Host, list[Address]] = {}  # the result of each name's last successful lookup
+        self._srv_targets: dict[Host, list[Host]] = {}  # the same for SRV records
+        self._untried_fallbacks: list[Host] = []  # their known addresses are tried if their lookups are slow
+        self._attempt: tuple[Address, trio.CancelScope] | None = None  # the latest connection attempt
         self._warned_hosts: set[Host] = set()  # hosts for which a warning was logged
         self._lookup_finished = trio.Event()  # set when any lookup has ended
         self._untried: list[Host] = []  # still to be tried in this round
@@ -210,14 +223,15 @@ class HostProvider:
         self._short_connections = 0  # consecutive ones
         self._session_timeout = inf
 
-    async def next(self, nursery: trio.Nursery) -> Address | None:
+    async def next(self, nursery: trio.Nursery, *, has_session: bool = False) -> Address | None:
         """Return the next address to try, or None at the end of a failed round. The call after that waits for
-        the backoff first. Names are resolved in the background, in `nursery`."""
+        the backoff first. Names are resolved in the background, in `nursery`. Only a client that
+        `has_session` gets unconfirmed addresses."""
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
             await trio.sleep(self._pause_after_connection(duration))
-        while not self._next_addresses:
+        while (address := self._pop_address(has_session)) is None:
             now = trio.current_time()
             if now >= self.resumes_at:
                 self._begin_round(nursery, now)
@@ -226,18 +240,27 @@ class HostProvider:
                 await self._select_host(host)
             elif self.resumes_at < inf:  # in the backoff between two rounds
                 await self._wait_for_lookup(self.resumes_at)
+            elif self._untried_fallbacks:
+                self._fall_back(self._untried_fallbacks.pop(0))
             elif now < self._round_deadline:
-                await self._wait_for_lookup(self._round_deadline)
+                await self._wait_for_slow_lookups(now, has_session)
             else:
                 self.resumes_at = now + self._backoff()
                 return None
-        return self._next_addresses.pop()
+        return address
+
+    def begin_attempt(self, address: Address, timeout: trio.CancelScope) -> None:
+        """Record a connection attempt. Its `timeout` expires early if a lookup finds that the host has moved,
+        because an abandoned address often does not answer at all."""
+        self._attempt = address, timeout
 
     def replace(self, hosts: list[Host]) -> None:
         """Use these hosts from now on, and try them at once."""
         distinct = list(dict.fromkeys(hosts))
         self.hosts = self._random.sample(distinct, len(distinct))
         self._lookups = {host: lookup for host, lookup in self._lookups.items() if host in distinct}
+        self._srv_targets = {host: targets for host, targets in self._srv_targets.items() if host in distinct}
+        self._forget_removed_hosts()
         self._untried.clear()
         self._next_addresses.clear()
         self.resumes_at = -inf
@@ -274,16 +297,21 @@ class HostProvider:
         if host.port == LOCAL_PORT:
             return [Address(host, host.name)]
         if host.port == SRV_PORT:
-            return await self._resolve_all(await _look_up_srv(host.name))
+            self._srv_targets[host] = [Host(*server) for server in await _look_up_srv(host.name)]
+            self._forget_removed_hosts()
+            return await self._resolve_all(self._srv_targets[host])
         try:
-            entries = await trio.socket.getaddrinfo(host.name, host.port, type=socket.SOCK_STREAM)
+            ips = await _look_up_ips(host)
         except RuntimeError as error:  # trio could not start the thread for the lookup
             raise OSError(str(error)) from error
-        ips = list(dict.fromkeys(str(entry[4][0]) for entry in entries))
         self._random.shuffle(ips)
-        return [Address(host, ip) for ip in ips]
+        addresses = [Address(host, ip) for ip in ips]
+        self._known[host] = addresses
+        if self._attempt is not None and self._is_outdated(self._attempt[0]):
+            self._attempt[1].deadline = -inf
+        return addresses
 
-    async def _resolve_all(self, servers: list[tuple[str, int]]) -> list[Address]:
+    async def _resolve_all(self, servers: list[Host]) -> list[Address]:
         """Return all addresses that resolve, in random order. Raises like `resolve` if there are none."""
         addresses: list[Address] = []
         failures: list[OSError | UnicodeError] = []
@@ -296,7 +324,7 @@ class HostProvider:
 
         async with trio.open_nursery() as nursery:
             for server in servers:
-                nursery.start_soon(add, Host(*server))
+                nursery.start_soon(add, server)
         if not addresses:
             raise failures[0]
         self._random.shuffle(addresses)
@@ -307,9 +335,12 @@ class HostProvider:
     def _begin_round(self, nursery: trio.Nursery, now: float) -> None:
         self.resumes_at = inf
         self._round_deadline = now + LOOKUP_TIMEOUT_SECONDS
+        # A slow lookup may have succeeded just after the last round. Its result must still be tried.
+        unused = {host for host in self._untried if self._lookups[host].addresses}
         self._untried = self.hosts.copy()
+        self._untried_fallbacks = self.hosts.copy()
         for host in self.hosts:
-            if host not in self._lookups or self._lookups[host].finished:
+            if host not in self._lookups or (self._lookups[host].finished and host not in unused):
                 self._lookups[host] = _Lookup(now + SLOW_LOOKUP_SECONDS)
                 nursery.start_soon(self._look_up, host, self._lookups[host])
 
@@ -324,10 +355,22 @@ class HostProvider:
             await self._wait_for_lookup(lookup.slow_at)
             return
         self._untried.remove(host)
+        self._move_to_end(host)
+        self._round_deadline = -inf  # one lookup has finished, so do not wait for slow ones
+        resolved = {address.host for address in lookup.addresses}
+        unconfirmed = [address for address in self._last_known(host) if address.host not in resolved]
+        self._next_addresses = unconfirmed + lookup.addresses
+
+    def _move_to_end(self, host: Host) -> None:
         self.hosts.remove(host)
         self.hosts.append(host)
-        self._round_deadline = -inf  # one lookup has finished, so do not wait for slow ones
-        self._next_addresses = lookup.addresses.copy()
+
+    def _pop_address(self, has_session: bool) -> Address | None:
+        while self._next_addresses:
+            address = self._next_addresses.pop()
+            if address.is_confirmed or (has_session and not self._is_outdated(address)):
+                return address
+        return None
 
     def _backoff(self) -> float:
         """Return the seconds until the next round, which grow exponentially and have jitter."""
@@ -349,6 +392,39 @@ class HostProvider:
             return self._random.uniform(0, PAUSE_SECONDS_FIRST)
         longest = min(_longest_pause(doublings), self._session_timeout * RECONNECT_PAUSE_MAX)
         return longest * self.jitter()
+
+    # -- last known addresses -------------------------------------------------------------------------
+
+    def _last_known(self, host: Host) -> list[Address]:
+        """Return the addresses that earlier lookups have found, as unconfirmed addresses."""
+        targets = self._srv_targets.get(host, [host])
+        known = [address for target in targets for address in self._known.get(target, ())]
+        return [address._replace(is_confirmed=False) for address in known]
+
+    def _is_outdated(self, address: Address) -> bool:
+        """Whether `address` is unconfirmed, and a later lookup has not returned it."""
+        known = self._known.get(address.host, ())
+        return not address.is_confirmed and Address(address.host, address.ip) not in known
+
+    def _fall_back(self, host: Host) -> None:
+        """Queue the last known addresses if the host's lookup is slow. The host keeps its turn in the round,
+        so that the result of the lookup is tried, too."""
+        if host in self._untried and (known := self._last_known(host)):
+            self._random.shuffle(known)
+            self._next_addresses = known
+            self._move_to_end(host)
+
+    async def _wait_for_slow_lookups(self, now: float, has_session: bool) -> None:
+        """Wait until a lookup finishes, the round ends, or the last known addresses are due again."""
+        if has_session and any(map(self._last_known, self._untried)):
+            await self._wait_for_lookup(min(self._round_deadline, now + self._backoff()))
+            self._untried_fallbacks = self._untried.copy()
+        else:
+            await self._wait_for_lookup(self._round_deadline)
+
+    def _forget_removed_hosts(self) -> None:
+        current = {target for host in self.hosts for target in self._srv_targets.get(host, [host])}
+        self._known = {host: addresses for host, addresses in self._known.items() if host in current}
 
     # -- names ----------------------------------------------------------------------------------------
 
@@ -394,6 +470,35 @@ def _unwrap_connect_error(error: OSError) -> OSError:
         if isinstance(first, OSError) and first.errno and not isinstance(first, socket.gaierror)
         else error
     )
+
+
+async def _look_up_ips(host: Host) -> list[str]:
+    """Resolve a name as `trio.socket.getaddrinfo` does, but without the default thread limiter."""
+    look_up = partial(trio.socket.getaddrinfo, host.name, host.port, type=socket.SOCK_STREAM)
+    if _is_ip(host.name) or _has_custom_resolver():  # trio starts no thread for these
+        entries = await look_up()
+    elif host.name.isascii():
+        name = host.name.encode()
+        entries = await _lookup_threads.run(
+            partial(socket.getaddrinfo, name, host.port, 0, socket.SOCK_STREAM)
+        )
+    else:  # Only trio encodes the name by IDNA 2008. A separate run has its own default limiter.
+        entries = await _lookup_threads.run(partial(trio.run, look_up))
+    return list(dict.fromkeys(str(entry[4][0]) for entry in entries))
+
+
+def _is_ip(name: str) -> bool:
+    try:
+        socket.getaddrinfo(name.encode(), None, flags=socket.AI_NUMERICHOST)
+    except socket.gaierror:
+        return False
+    return True
+
+
+def _has_custom_resolver() -> bool:
+    resolver = trio.socket.set_custom_hostname_resolver(None)  # trio has no function that only reads it
+    trio.socket.set_custom_hostname_resolver(resolver)
+    return resolver is not None
 
 
 async def _look_up_srv(name: str) -> list[tuple[str, int]]:

@@ -7,7 +7,7 @@ A *round* is one connection attempt to every address. Sans-I/O: times are second
 - A server refuses a client that has seen a newer zxid than its own. Such a server is *behind*: it either lags
   briefly or has lost its data. The data counts as lost only if all hosts have been behind for several rounds
   and for a whole session timeout. A server that does not reply, or whose name cannot be resolved, may still
-  have the data.
+  have the data. The server at an unconfirmed address may belong to another ensemble, and is ignored.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Outage:
     def record_failure(self, address: Address, why: str, *, reachable: bool = False) -> bool:
         """Record a failed attempt, and return whether it should be logged."""
         self._reasons[address] = why
-        if reachable:
+        if reachable and address.is_confirmed:
             self.reachable.add(address)
         if (address, why) in self._logged or len(self._logged) == LOGGED_FAILURES_MAX:
             return False
@@ -97,10 +97,12 @@ class Outage:
         because a host may listen on only one, as `localhost` often does."""
         families: dict[Host, dict[bool, bool]] = {}
         for address in tried:
+            if not address.is_confirmed:
+                continue
             by_family = families.setdefault(address.host, {})
             is_v6 = ":" in address.ip
             by_family[is_v6] = by_family.get(is_v6, True) and address in self._rounds_behind
-        return all(any(by_family.values()) for by_family in families.values())
+        return bool(families) and all(any(by_family.values()) for by_family in families.values())
 
 
 def _format_reasons(reasons: dict[Address, str]) -> str:

@@ -7,15 +7,19 @@ from __future__ import annotations
 
 import os
 import re
+from functools import partial
 from typing import Final
 
 import trio
 
 from coord.errors import BadArguments
 from coord.internal.local_directory import connect_in, peer_credentials
+from coord.internal.thread_group import ThreadGroup
 
 PREFIX: Final = "local:"
 POLL_SECONDS: Final = 0.02  # between connection attempts while another program starts the server
+
+_launch_threads: Final = ThreadGroup("launches")
 
 
 def resolve(hosts: str | os.PathLike[str]) -> str:
@@ -75,7 +79,7 @@ async def open_stream(directory: str, *, may_start: bool = True) -> trio.SocketS
         except (FileNotFoundError, ConnectionRefusedError):
             if not may_start:
                 raise
-            if not await trio.to_thread.run_sync(start, data_dir, abandon_on_cancel=True):
+            if not await _launch_threads.run(partial(start, data_dir)):
                 await trio.sleep(POLL_SECONDS)
         else:
             if peer_credentials(sock).user not in (0, os.geteuid()):

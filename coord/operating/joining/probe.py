@@ -229,8 +229,8 @@ def _preferred_clone(
 
 
 def _is_at(peer: ProbeResponse, line: Member) -> bool:
-    host, ip = peer.address
-    return line.host in (host.name, ip) and line.election_port == host.port
+    host = peer.address.host
+    return line.host in (host.name, peer.address.ip) and line.election_port == host.port
 
 
 def _membership(info: PeerInfo) -> Membership:

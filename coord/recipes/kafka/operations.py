@@ -10,10 +10,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 
-import trio
-
 from coord import Client, NoNode
 from coord.internal.retry import idempotent
+from coord.internal.thread_group import computations
 from coord.internal.values import Duration
 from coord.recipes.base.timeouts import WaitLimit
 from coord.recipes.errors import BadRecord
@@ -97,7 +96,7 @@ class TopicOperations(ABC):
             check_int("the replication factor", replication, 1)
             in_sync = await self._in_sync_replicas(topic)
             compute = partial(move_plans.plan_replication, await self._targets(), racks, in_sync, replication)
-        return await trio.to_thread.run_sync(compute, abandon_on_cancel=True)  # a large plan takes seconds
+        return await computations.run(compute)  # a large plan takes seconds
 
     async def _in_sync_replicas(self, topic: str) -> dict[TopicPartition, Replicas]:
         report = await self.describe([topic])

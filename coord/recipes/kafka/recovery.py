@@ -15,6 +15,7 @@ import trio
 from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode
 from coord.client.compound_operations import get_many, read_or_watch
 from coord.internal.retry import Retry
+from coord.internal.thread_group import computations
 from coord.recipes.kafka import batches, records, views
 from coord.recipes.kafka.cluster_id import read_cluster_id, write_cluster_id
 from coord.recipes.kafka.damage import decode_or_reason, read_znodes
@@ -73,7 +74,7 @@ async def recover(
 async def _compute(function: Callable[[], T], inventory_bytes: int) -> T:
     if inventory_bytes <= _INLINE_BYTES_MAX:
         return function()
-    return await trio.to_thread.run_sync(function, abandon_on_cancel=True)
+    return await computations.run(function)
 
 
 def _parse(files: Mapping[str, bytes]) -> list[Inventory]:

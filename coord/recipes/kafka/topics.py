@@ -41,6 +41,7 @@ import trio
 from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, Watch
 from coord.client.compound_operations import read_or_watch
 from coord.internal.retry import Retry, idempotent
+from coord.internal.thread_group import computations
 from coord.internal.urgent_warning import warn
 from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.names import stripped_path
@@ -584,7 +585,7 @@ async def _assign_randomly(
     )
     if partitions * len(racks) <= _INLINE_ASSIGNMENT_MAX:
         return compute()
-    return await trio.to_thread.run_sync(compute, abandon_on_cancel=True)
+    return await computations.run(compute)
 
 
 def _split_election(partitions: Iterable[TopicPartition]) -> list[list[TopicPartition]]:

@@ -75,6 +75,15 @@ async def test_a_killed_server_is_replaced(directory: Path) -> None:
         assert (zk.session.id, grant.lost) == (session, False)
 
 
+async def test_the_start_does_not_wait_for_the_default_thread_limiter(directory: Path) -> None:
+    limiter = trio.to_thread.current_default_thread_limiter()
+    limiter.total_tokens = 1
+    async with limiter:
+        with trio.fail_after(20):
+            async with coord.connect(f"local:{directory}") as zk:
+                assert await zk.create("/a") == "/a"
+
+
 async def test_two_hundred_clients(directory: Path) -> None:
     """More than `maxClientCnxns` allows to one host."""
     connected = 0

@@ -48,6 +48,7 @@ from coord.client.protocol.calls import (
 )
 from coord.client.protocol.lease import PING_TIMEOUT
 from coord.client.protocol.request_gate import ServerKind
+from coord.client.protocol.resumption import ResumptionCheck
 from coord.client.protocol.session import Session
 from coord.client.protocol.watch_table import WatchReceiver, WatchTable
 from coord.errors import (
@@ -343,7 +344,7 @@ class Connector:
                         if self._handoff.is_taken_over:
                             await self._handoff.until_returned()
                             self._core.take_back()
-                        address = await self._addresses.next(nursery)
+                        address = await self._addresses.next(nursery, has_session=self._core.id != 0)
                         if address is None:
                             await self._end_failed_round()
                         else:
@@ -463,9 +464,10 @@ class Connector:
         core = self._core
         transport: Transport | None = None
         try:
-            with trio.fail_after(self._connect_timeout):
+            with trio.fail_after(self._connect_timeout) as timeout:
+                self._addresses.begin_attempt(address, timeout)
                 transport = transport_of(await self._open_stream(address))
-                await self._handshake(transport)
+                await self._handshake(transport, address)
             self._end_after_exit(address.host)
             self._addresses.succeeded(core.lease.timeout)
             self._outage.reset()
@@ -495,13 +497,14 @@ class Connector:
             logger.info("no connection to %s: %s", address, why)
         self.session.outage = self._outage.text
 
-    async def _handshake(self, transport: Transport) -> None:
+    async def _handshake(self, transport: Transport, address: Address) -> None:
+        check = None if address.is_confirmed else ResumptionCheck(self._core.id)
         self.session.wake_up()  # accounts for a system suspend
         self._core.attach(trio.current_time())  # queues the ConnectRequest
         while not self._core.connected:
             transport.send(self._core.outgoing(trio.current_time()))
             await transport.drained()
-            await self._receive(transport)
+            await self._receive(transport, check)
 
     async def _run_connection(self, transport: Transport, host: Host) -> None:
         async with trio.open_nursery() as nursery:
@@ -538,10 +541,12 @@ class Connector:
         while True:
             await self._receive(transport)
 
-    async def _receive(self, transport: Transport) -> None:
+    async def _receive(self, transport: Transport, check: ResumptionCheck | None = None) -> None:
         data = await transport.receive()
         if not data:
             raise ConnectionLost("the server closed the connection")
+        if check is not None:
+            check.receive(data)
         try:
             self._core.receive(data, trio.current_time())
         finally:

@@ -12,6 +12,9 @@ On the same file system, files are hard-linked, which takes no space until the s
 snapshot is copied if the archive has none, if its log has a gap, or if the log since its last snapshot has
 become larger than a new snapshot. The archive therefore grows at most twice as fast as the log, and a restore
 has to replay only a limited amount of log.
+
+The log after a gap also needs a base snapshot: the oldest one from which it can be replayed. The first log of
+a restored, salvaged or migrated server follows a gap, too.
 """
 
 from __future__ import annotations
@@ -115,13 +118,17 @@ def archive(
     directory: Path, snapshot_dir: Path, segments: Sequence[Path], reached: int, upto: int = 1 << 63
 ) -> int:
     """Update the archive in `directory`, with no snapshot after the zxid `upto`. Return the zxid of the
-    snapshot that was copied, or 0. Raises `StorageFailed` and `StorageDamaged`."""
+    newest snapshot if it was copied, or 0. Raises `StorageFailed` and `StorageDamaged`."""
     make_directory(directory)
     remove_temporary_files(directory)
-    is_contiguous = _is_contiguous(segments[0], directory, reached)
+    follows_gap = not _is_contiguous(segments[0], directory, reached)
+    has_gap = follows_gap
     for path in segments:
-        is_contiguous = _archive_segment(path, directory) and is_contiguous
-    return _archive_snapshot(snapshot_dir, directory, upto, is_needed=not is_contiguous)
+        if follows_gap:  # The snapshot comes first, because a retry sees no gap before an archived segment.
+            _archive_base_snapshot(path, snapshot_dir, directory, upto)
+        follows_gap = not _archive_segment(path, directory)
+        has_gap = has_gap or follows_gap
+    return _archive_snapshot(snapshot_dir, directory, upto, is_needed=has_gap)
 
 
 def _is_contiguous(first: Path, directory: Path, reached: int) -> bool:
@@ -139,6 +146,24 @@ def _archive_segment(path: Path, directory: Path) -> bool:
     except FileGone:
         return (directory / path.name).exists()
     return True
+
+
+def _archive_base_snapshot(segment: Path, snapshot_dir: Path, directory: Path, upto: int) -> None:
+    """Archive the oldest valid snapshot from which the log that begins with `segment` can be replayed."""
+    try:
+        preceding_zxid = read_header(segment)
+    except FileGone:
+        return
+    with snapshots.prevent_purge(snapshot_dir):
+        usable = [
+            found for found in snapshots.all_valid(snapshot_dir) if preceding_zxid <= found.zxid <= upto
+        ]
+        if not usable:
+            return
+        oldest = usable[-1]
+        pin = snapshots.pin(oldest.path)
+    with pin:
+        _link_or_copy(oldest.path, directory)
 
 
 def _archive_snapshot(snapshot_dir: Path, directory: Path, upto: int, *, is_needed: bool) -> int:

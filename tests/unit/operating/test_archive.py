@@ -110,6 +110,59 @@ def test_a_snapshot_closes_a_gap(tmp_path: Path) -> None:
     assert sessions_at(directory, 2) == 2
 
 
+def purge_log(disk: Disk, upto: int) -> list[Path]:
+    """Purge the log, but no snapshot. Return the closed segments that remain."""
+    delete_large_files(disk.log.purge(upto))
+    return disk.write(0)
+
+
+def archived_snapshots(directory: Path) -> list[int]:
+    return sorted(snapshot.zxid for snapshot in snapshots.all_valid(directory))
+
+
+@pytest.mark.parametrize("earlier_segments", [0, 1], ids=["switched on late", "switched off for a while"])
+def test_the_log_after_a_gap_can_be_restored_from_its_start(tmp_path: Path, earlier_segments: int) -> None:
+    disk, directory = Disk(tmp_path), tmp_path / "archive"
+    if earlier_segments:
+        archive(directory, disk.snapshots, disk.write(earlier_segments), 0)
+    disk.write(5 - earlier_segments)
+    archive(directory, disk.snapshots, purge_log(disk, 6), 0)
+    assert [sessions_at(directory, zxid) for zxid in range(6, 16)] == list(range(6, 16))
+    assert replay(find_files(directory), until_ms=7999)[0].zxid == 7
+    assert archived_snapshots(directory) == [3] * earlier_segments + [6, 15]
+    with pytest.raises((DataNotFound, StorageDamaged)):
+        sessions_at(directory, 5)
+
+
+def test_a_log_without_a_gap_needs_no_older_snapshot(tmp_path: Path) -> None:
+    disk, directory = Disk(tmp_path), tmp_path / "archive"
+    archive(directory, disk.snapshots, disk.write(3), 0)
+    archive(directory, disk.snapshots, purge_log(disk, 3), 0)  # The server has restarted.
+    assert archived_snapshots(directory) == [9]
+
+
+def test_the_next_snapshot_replaces_a_damaged_one_after_a_gap(tmp_path: Path) -> None:
+    disk, directory = Disk(tmp_path), tmp_path / "archive"
+    disk.write(4)
+    os.truncate(disk.snapshots / "snapshot.0000000000000003", 40)
+    archive(directory, disk.snapshots, purge_log(disk, 3), 0)
+    assert sessions_at(directory, 7) == 7
+
+
+def test_a_failed_update_does_not_hide_a_gap_from_the_next(tmp_path: Path) -> None:
+    disk, directory = Disk(tmp_path), tmp_path / "archive"
+    disk.write(3)
+    closed = purge_log(disk, 3)
+    directory.mkdir()
+    obstacle = directory / closed[1].name
+    obstacle.symlink_to("x" * 300)  # Every access fails, because this name is too long.
+    with pytest.raises(StorageFailed):
+        archive(directory, disk.snapshots, closed, 0)
+    obstacle.unlink()
+    archive(directory, disk.snapshots, closed, 0)
+    assert sessions_at(directory, 4) == 4
+
+
 def test_segments_that_are_purged_while_the_archive_is_written(tmp_path: Path) -> None:
     """That is harmless if they are already archived. Otherwise, the next snapshot closes the gap."""
     disk, directory = Disk(tmp_path), tmp_path / "archive"
@@ -121,7 +174,7 @@ def test_segments_that_are_purged_while_the_archive_is_written(tmp_path: Path) -
     closed = disk.write(2)
     delete_large_files(closed[1:5])
     assert archive(directory, disk.snapshots, closed, 12) == 18
-    assert sessions_at(directory, 18) == 18
+    assert [sessions_at(directory, zxid) for zxid in range(15, 19)] == [15, 16, 17, 18]
     with pytest.raises(StorageDamaged, match="follows zxid 0xf"):
         sessions_at(directory, 14)
 
@@ -138,7 +191,8 @@ def test_a_segment_that_is_purged_while_it_is_copied(tmp_path: Path, monkeypatch
     monkeypatch.setattr(os, "link", purge)
     disk, directory = Disk(tmp_path), tmp_path / "archive"
     assert archive(directory, disk.snapshots, disk.write(2), 0) == 6
-    assert [path.name for path in directory.iterdir()] == ["snapshot.0000000000000006"]
+    names = sorted(path.name for path in directory.iterdir())
+    assert names == ["snapshot.0000000000000003", "snapshot.0000000000000006"]
 
 
 def test_a_file_that_is_purged_while_it_is_replayed(tmp_path: Path) -> None:

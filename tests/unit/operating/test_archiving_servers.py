@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import shutil
+from functools import partial
 from pathlib import Path
 
 import pytest
+import trio
 
 import coord
+from coord.__main__ import main
 from coord.operating.backups import archiver
 from coord.operating.backups.archive_reader import DataNotFound, find_files, replay
 from coord.storage import snapshots
@@ -25,9 +28,9 @@ def frequent_archiving(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archiver, "POLL_SECONDS", 0.05)
 
 
-async def serve(data: Path, archive: Path | None, name: str, size: int = 1) -> None:
+async def serve(data: Path, archive: Path | None, name: str, size: int = 1, **options: int) -> None:
     """Run `size` servers until the new znode `name` is in their snapshots, and in the archive if any."""
-    settings = {"data_dir": data, "archive_dir": archive, "snap_count": 10}
+    settings = {"data_dir": data, "archive_dir": archive, "snap_count": 10, **options}
     servers = embedded_server(**settings) if size == 1 else embedded_ensemble(size, **settings)
     async with servers as running, coord.connect(running.connect_string) as zk:
         await zk.create(f"/{name}")
@@ -81,6 +84,41 @@ async def test_an_archive_that_is_switched_on_and_off_keeps_one_history(tmp_path
     await serve(data, None, "third")
     await serve(data, archive, "fourth")
     assert [path.name for path in archive.glob("*/*")] == ["0"]
+
+
+def zoo_cfg(data: Path) -> str:
+    path = data.with_suffix(".cfg")
+    path.write_text(f"dataDir={data}\nclientPort=2181\n")
+    return str(path)
+
+
+@pytest.mark.parametrize("origin", ["restore", "salvage", "migrate", "archive switched off"])
+def test_the_first_write_after_a_gap_can_be_restored(tmp_path: Path, origin: str) -> None:
+    old = tmp_path / "old"
+    data = tmp_path / "new" if origin in ("restore", "migrate") else old
+    archive = tmp_path / "archive"
+    trio.run(serve, old, archive if origin == "archive switched off" else None, "earlier")
+    if origin == "restore":
+        assert main(["restore", str(old), zoo_cfg(data)]) == 0
+    elif origin == "salvage":
+        assert main(["salvage", "--write", zoo_cfg(data)]) == 0
+    elif origin == "migrate":
+        assert main(["migrate", zoo_cfg(old), "--to-zookeeper", str(tmp_path / "zookeeper")]) == 0
+        (exported,) = tmp_path.glob("zookeeper/version-2/snapshot.*")
+        assert main(["migrate", str(exported), zoo_cfg(data)]) == 0
+    else:
+        for number in range(4):  # The server purges log segments that the archive lacks.
+            trio.run(serve, data, None, f"unarchived-{number}")
+    # The archiver starts only when a newer snapshot exists, as it does if it polls at its usual interval.
+    serve_without_purging = partial(serve, data, autopurge_snap_retain_count=100)
+    trio.run(serve_without_purging, None, "first")
+    trio.run(serve_without_purging, archive, "second")
+
+    files = find_files(archive)
+    created = replay(files)[0].tree.nodes["/first"].czxid
+    before = replay(files, created - 1)[0].tree.nodes
+    assert "/earlier" in before
+    assert "/first" not in before
 
 
 async def test_an_upgraded_server_continues_its_archive(tmp_path: Path) -> None:

@@ -777,6 +777,9 @@ def decode_multi_reply(body: bytes, position: int = 0) -> list[tuple[int, int, A
         op, done, err = _read_multi_header(reader)
         if done:
             return results
+        if err and op in MULTI_READ_OPS:  # ClickHouse Keeper keeps a failed read's opcode, and sends no body.
+            results.append((Op.ERROR, err, ErrorReply(err)))
+            continue
         reply = REPLY_OF.get(op)
         if reply is None:
             raise ProtocolError(f"operation {op} in a multi's reply")

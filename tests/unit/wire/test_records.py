@@ -316,6 +316,17 @@ def test_a_failed_multi_on_the_wire() -> None:
     ]
 
 
+def test_a_failed_read_without_a_body() -> None:
+    """In ClickHouse Keeper's source, a failed read keeps its opcode, and has no error record."""
+    found = GetDataReply(b"data", Stat(*range(11)))
+    results = [(Op.GET_DATA, -101, b""), (Op.GET_DATA, 0, found.encode()), (Op.GET_CHILDREN, -102, b"")]
+    assert decode_multi_reply(encode_multi_reply(results)) == [
+        (Op.ERROR, -101, ErrorReply(-101)),
+        (Op.GET_DATA, 0, found),
+        (Op.ERROR, -102, ErrorReply(-102)),
+    ]
+
+
 def test_an_operation_that_multi_does_not_know() -> None:
     body = encode_multi([(Op.EXISTS, PathWatchRequest("/a", False))])
     for allowed in (MULTI_READ_OPS, MULTI_WRITE_OPS):

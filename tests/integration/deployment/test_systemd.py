@@ -26,6 +26,11 @@ def unit() -> ConfigParser:
     return parsed
 
 
+def test_the_server_outlives_a_child_that_is_killed_for_lack_of_memory() -> None:
+    """systemd's default policy, `stop`, would end the server together with its snapshot process."""
+    assert unit()["Service"]["OOMPolicy"] == "continue"
+
+
 @pytest.mark.slow
 @pytest.mark.needs(missing_program("systemd-analyze"))
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:

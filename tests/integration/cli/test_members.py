@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from functools import partial
 from pathlib import Path
 
@@ -59,6 +60,24 @@ async def test_leadership_transfer_while_clients_write(ensemble: EnsembleProcess
                 ]
             await all_write()
             nursery.cancel_scope.cancel()
+
+
+@pytest.mark.slow
+async def test_the_exit_status_of_sync_shows_whether_there_is_a_leader(tmp_path: Path) -> None:
+    """The manual recommends `coord sync /` for scripts, because `coord members` succeeds without a leader."""
+
+    async def status_of(*arguments: str) -> int:
+        command = [sys.executable, "-m", "coord", "--server", ensemble.hosts(), *arguments]
+        return (await trio.run_process(command, check=False)).returncode
+
+    with time_limit("the end of the test"):
+        async with EnsembleProcesses(tmp_path, config={"readonlymode.enabled": "true"}) as ensemble:
+            leader = await ensemble.until_all_serve()
+            assert await status_of("sync", "/") == 0
+            for follower in set(ensemble.ids) - {leader}:
+                ensemble.kill(follower)
+            assert await status_of("--timeout", "3", "sync", "/") == 3
+            assert await status_of("members") == 0
 
 
 @pytest.mark.slow

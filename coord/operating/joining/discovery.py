@@ -32,6 +32,7 @@ from coord.limits import FEATURE_LEVEL_MAX, MEMBER_CONNECT_SECONDS
 from coord.replica.members.deployment import share_join_host
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected
 from coord.server.network.handshake import UNKNOWN_ID, Identity, dial_back_result, initiate_client_handshake
+from coord.server.network.member_names import Resolver
 from coord.server.network.member_sockets import CONNECT_ERRORS, describe_connect_error
 from coord.server.network.member_tls import MemberTls
 
@@ -139,6 +140,7 @@ class Discovery:
         self._hosts = hosts
         self._me = Identity(config.my_id or UNKNOWN_ID, config.member_secret)
         self._tls = MemberTls(config, trio.current_time)
+        self._resolver = Resolver()
         self.advertised: Member | None = None
         """This server's address. If it has a host name, peers check the certificate against that."""
         self.is_for_a_copy = False
@@ -233,13 +235,13 @@ class Discovery:
 
     async def _probe_host(self, host: Host, own_info: OwnPeerInfo, results: ProbeResults) -> None:
         try:
-            with trio.fail_after(MEMBER_CONNECT_SECONDS):
-                entries = await trio.socket.getaddrinfo(host.name, host.port, type=trio.socket.SOCK_STREAM)
+            # A probe reports what the name resolves to now, so it never uses an earlier result.
+            ips = await self._resolver.look_up(host.name)
         except CONNECT_ERRORS as error:
             results.unreachable[host.name] = f"the name does not resolve: {describe_connect_error(error)}"
             return
         async with trio.open_nursery() as nursery:
-            for ip in {str(entry[4][0]) for entry in entries}:
+            for ip in ips:
                 results.resolved.add(ip)
                 nursery.start_soon(self._probe_ip, Address(host, ip), own_info, results)
 

@@ -49,9 +49,9 @@ class ConnectionLog:
         """By member id, why the member is currently unreachable."""
         return {member: next(reversed(reasons)) for (member, _), reasons in self._problems.items()}
 
-    def record_address(self, other: int, stream: trio.SocketStream) -> None:
+    def record_address(self, other: int, address: str) -> None:
         """Remember the member's address, so that a rejected connection from there can be attributed to it."""
-        self._addresses[other] = remote_host(stream)
+        self._addresses[other] = address
 
     def reached(self, other: int, purpose: Purpose) -> None:
         if self._problems.pop((other, purpose), None) is not None:

@@ -9,7 +9,8 @@ and end, and `update` carries that out in each loop iteration.
 - A link that the peer's current role does not know is closed, so no link outlives a role.
 - A follower without a link to its leader keeps trying to open one.
 - The peer is notified at once when a link closes, so a crashed process is detected without a timeout.
-- Host names are resolved for each attempt, and a member also listens on any new address of its own name.
+- Host names are resolved for each attempt (see `member_names`).
+- A member also listens on any new address of its own name.
 - A copy of this ensemble on other machines is rejected, and so is a second server with an id in use.
 - A client that connects to the election port and knows the members' secret is served there.
 """
@@ -52,8 +53,10 @@ from coord.server.network.handshake import (
 )
 from coord.server.network.member_addresses import MemberAddresses, UpstreamChooser, advertised_host
 from coord.server.network.member_connections import MemberLink, VoteConnection
+from coord.server.network.member_names import MemberNames, Resolver
 from coord.server.network.member_sockets import (
     CONNECT_ERRORS,
+    connect_to_any,
     describe_connect_error,
     listen,
     listen_on_new_addresses,
@@ -99,7 +102,9 @@ class MemberNetwork:
         self._peer = peer
         self._config = config
         self._me = Identity(config.my_id, config.member_secret)
-        self._tls = MemberTls(config, trio.current_time)
+        self._resolver = Resolver()
+        self._names = MemberNames(self._resolver)
+        self._tls = MemberTls(config, trio.current_time, self._resolver)
         self._upstream = UpstreamChooser(config, peer)
         self._own_info: OwnPeerInfo = lambda: replace(own_info(), dials_back=True)
         self._on_handshake = on_handshake or _ignore_handshake
@@ -131,6 +136,7 @@ class MemberNetwork:
         """Listen and connect until cancelled. Raises `OSError` if a port cannot be opened."""
         if self._config.reader_of:  # a read replica only connects to the leader
             async with trio.open_nursery() as self._nursery:
+                self._nursery.start_soon(self._resolver.look_up_in_advance, self._hosts_of_voters)
                 self.update()
                 task_status.started()
                 await trio.sleep_forever()
@@ -158,8 +164,14 @@ class MemberNetwork:
                 nursery.start_soon(trio.serve_listeners, handlers[observer_port], observers)
             if host and not is_ip_address(host):
                 nursery.start_soon(listen_on_new_addresses, host, votes, handlers, self._is_member_missing)
+            nursery.start_soon(self._resolver.look_up_in_advance, self._hosts_of_voters)
             self.update()
             task_status.started()
+
+    def _hosts_of_voters(self) -> set[str]:
+        """Return the hosts of the members that may become this member's leader."""
+        voters = {*self._peer.quorum.voters} - {self._peer.my_id}
+        return {address.host for voter in voters for address in self._addresses.candidates(voter)}
 
     def _is_member_missing(self) -> bool:
         """Whether some member has no connection to this one, perhaps because this one's address changed."""
@@ -179,6 +191,7 @@ class MemberNetwork:
         if self._connected_to is not self._peer.configurations.members:
             self._connected_to = self._peer.configurations.members
             self._close_vote_connections()
+            self._resolver.backoff.end_pause()  # resolve the name of a new voter at once
         for ended in self._links.keys() - role.links:
             self._links[ended].close("")
         if self._config.observer_master_port:
@@ -283,12 +296,14 @@ class MemberNetwork:
         member = addresses[attempt % len(addresses)]
         port = port or (member.election_port if purpose is Purpose.ELECTION else member.peer_port)
         try:
+            ips = await self._names.addresses(other, member.host, self._addresses.source_hosts.get(other))
             with trio.fail_after(MEMBER_CONNECT_SECONDS):
-                stream = await self._open(other, member.host, port)
+                stream = await connect_to_any(ips, port)
         except CONNECT_ERRORS as error:
             self.log.unreachable(other, purpose, describe_connect_error(error))
             return None
-        self.log.record_address(other, stream)
+        ip = remote_host(stream)
+        self.log.record_address(other, ip)
         wrapped = self._environment.wrap_member_stream(other, stream)
         try:
             set_socket_options(stream)
@@ -301,20 +316,14 @@ class MemberNetwork:
         except BaseException as error:
             await trio.aclose_forcefully(wrapped)
             if isinstance(error, (PeerRejected, OSError)):
+                self._names.record_rejection(other, ip)
                 self.log.unreachable(other, purpose, str(error), rejected=True)
                 return None
             raise
+        self._names.record_success(other, member.host, ip)
         self.log.reached(other, purpose)
         self._attempts[other, purpose] -= 1  # this address works, so try it first next time
         return wrapped
-
-    async def _open(self, other: int, host: str, port: int) -> trio.SocketStream:
-        try:
-            return await trio.open_tcp_stream(host, port)
-        except RuntimeError:  # no thread can be started for the DNS lookup
-            if other not in self._addresses.source_hosts:
-                raise
-            return await trio.open_tcp_stream(self._addresses.source_hosts[other], port)
 
     # -- incoming connections --------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""Socket helpers for the connections between members: listening, TCP options, and explanations of errors."""
+"""Socket helpers for the connections between members: listening, connecting, TCP options and errors."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ log = logging.getLogger("coord.peers")
 Handler: TypeAlias = Callable[[trio.SocketStream], Awaitable[None]]
 
 RESOLVE_SECONDS: Final = 2.0
-"""The pause between two lookups of a member's own name."""
+"""The pause between two lookups of a name that is resolved periodically."""
+NEXT_ADDRESS_SECONDS: Final = 0.25
+"""How long an attempt to connect runs before the next address is tried as well, as in RFC 8305."""
 
 CONNECT_ERRORS = (OSError, UnicodeError, RuntimeError, trio.TooSlowError)
 """`UnicodeError` means an invalid name (zk..example), and `RuntimeError` no thread for the DNS lookup."""
@@ -36,7 +38,7 @@ _ADDRESS_UNAVAILABLE = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 async def listen(stack: AsyncExitStack, host: str | None, port: int) -> list[trio.SocketListener]:
     """Listen on each address of `host` that is local, or on all interfaces if `host` is None."""
     try:
-        sockets = _listen_on(await _addresses_of(host, port) if host else ["0.0.0.0"], port)
+        sockets = _listen_on(await addresses_of(host) if host else ["0.0.0.0"], port)
     except OSError as error:
         reason = error.strerror if isinstance(error, gaierror) else strerror(error.errno or 0)
         where = f"{host or '*'}:{port}"
@@ -98,7 +100,7 @@ async def listen_on_new_addresses(
             await trio.sleep(RESOLVE_SECONDS)
             addresses: list[str] = []
             with suppress(*CONNECT_ERRORS):
-                addresses = await _addresses_of(host, 0) if is_due() else []
+                addresses = await addresses_of(host) if is_due() else []
             for address in sorted({*addresses} - bound):
                 with suppress(OSError):  # the address is not local, or not yet
                     await nursery.start(serve, address)
@@ -120,11 +122,42 @@ def _listen_on(addresses: Iterable[str], port: int) -> list[socket]:
     return sockets
 
 
-async def _addresses_of(host: str, port: int) -> list[str]:
-    results = await trio.socket.getaddrinfo(host, port, type=trio.socket.SOCK_STREAM)
+async def addresses_of(host: str) -> list[str]:
+    """Look up the host, without a timeout. A link-local address includes its zone."""
+    results = await trio.socket.getaddrinfo(host, 0, type=trio.socket.SOCK_STREAM)
     return list(
         dict.fromkeys(getnameinfo(address, NI_NUMERICHOST | NI_NUMERICSERV)[0] for *_, address in results)
     )
+
+
+async def connect_to_any(addresses: Sequence[str], port: int) -> trio.SocketStream:
+    """Connect to the first IP address that answers, as `trio.open_tcp_stream` does for the addresses of a
+    name. Raises `OSError`."""
+    streams: list[trio.SocketStream] = []
+    errors: list[BaseException] = []
+
+    async def attempt(address: str, failed: trio.Event) -> None:
+        try:
+            streams.append(await trio.open_tcp_stream(address, port))
+        except OSError as error:
+            errors.extend(_causes(error))
+            failed.set()
+        else:
+            nursery.cancel_scope.cancel()
+
+    try:
+        async with trio.open_nursery() as nursery:
+            for address in addresses:
+                failed = trio.Event()
+                nursery.start_soon(attempt, address, failed)
+                with trio.move_on_after(NEXT_ADDRESS_SECONDS):
+                    await failed.wait()
+        if streams:
+            return streams.pop(0)
+        raise OSError(f"cannot connect to port {port}") from BaseExceptionGroup("all attempts failed", errors)
+    finally:
+        for unused in streams:
+            unused.socket.close()
 
 
 def set_socket_options(stream: trio.SocketStream) -> None:
@@ -149,8 +182,11 @@ def describe_connect_error(error: Exception) -> str:
         return "no answer"
     if isinstance(error, UnicodeError):
         return "invalid host name"
-    causes = error.__cause__.exceptions if isinstance(error.__cause__, BaseExceptionGroup) else [error]
-    return "; ".join(sorted({_error_text(cause) for cause in causes}))
+    return "; ".join(sorted({_error_text(cause) for cause in _causes(error)}))
+
+
+def _causes(error: Exception) -> Sequence[BaseException]:
+    return error.__cause__.exceptions if isinstance(error.__cause__, BaseExceptionGroup) else [error]
 
 
 def _error_text(cause: BaseException) -> str:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable, Collection
-from contextlib import suppress
 
 import trio
 
@@ -21,6 +20,7 @@ from coord.limits import PEER_HANDSHAKE_SECONDS, RECEIVE_BYTES_MAX
 from coord.replica.members.peer_info import PeerRejected
 from coord.security.certificates import matches_host, name_to_check
 from coord.security.tls_context import ReloadingContext, create_client_context, create_server_context
+from coord.server.network.member_names import Resolver
 from coord.server.network.tls_layer import HANDSHAKE_RECORD, TlsLayer
 
 
@@ -83,11 +83,14 @@ class TlsStream(trio.abc.Stream):
 
 
 class MemberTls:
-    def __init__(self, config: Config, seconds: Callable[[], float]) -> None:
+    def __init__(
+        self, config: Config, seconds: Callable[[], float], resolver: Resolver | None = None
+    ) -> None:
         """`seconds` is a clock, for reloading the certificates. Raises `ConfigError` if they are unusable."""
         self._settings = settings = config.quorum_tls
         self._accepts_plaintext = not config.ssl_quorum or config.port_unification
         self._seconds = seconds
+        self._resolver = resolver or Resolver()
         self._connecting = (  # the TLS context for outgoing connections
             ReloadingContext(create_client_context, settings) if settings and config.ssl_quorum else None
         )
@@ -146,19 +149,18 @@ class MemberTls:
             raise PeerRejected(
                 f"the peer's certificate is not valid for {wanted} (ssl.quorum.clientHostnameVerification)"
             )
-        if address not in await _addresses_of(possible):
+        if not await self._resolves_to(possible, address):
             raise PeerRejected(
                 f"the peer connects from {address}, but {wanted} does not resolve to that address"
             )
 
-
-async def _addresses_of(hosts: Collection[str]) -> set[str]:
-    addresses: set[str] = set()
-    with trio.move_on_after(PEER_HANDSHAKE_SECONDS):
+    async def _resolves_to(self, hosts: Collection[str], address: str) -> bool:
+        """Whether one of the hosts has the address. If a lookup fails, the host's last result counts."""
         for host in hosts:
-            with suppress(OSError, UnicodeError, RuntimeError):
-                addresses |= {str(address[0]) for *_, address in await trio.socket.getaddrinfo(host, None)}
-    return addresses
+            resolved = await self._resolver.current_or_last(host)
+            if address.partition("%")[0] in {ip.partition("%")[0] for ip in resolved}:
+                return True
+        return False
 
 
 async def _complete_tls_handshake(stream: TlsStream) -> TlsStream:

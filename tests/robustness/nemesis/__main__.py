@@ -7,10 +7,10 @@ Usage::
     python -m tests.robustness.nemesis --kills 20  # only kills the leader, repeatedly
 
 A seed chooses the `faults`. Members are killed, paused, restarted or partitioned, also in one direction only.
-Disks hang, slow down, fill up or are wiped. The network slows down. The ensemble is reconfigured, also during
-other faults. After each fault everything is healed, and the ensemble must serve again within seconds. Clients
-read and write throughout (`workload`), and their history is checked at the end. Timing depends on the
-machine, so a seed repeats the faults but not the history.
+Disks hang, slow down, fill up or are wiped. The network slows down. Name lookups fail or hang. The ensemble
+is reconfigured, also during other faults. After each fault everything is healed, and the ensemble must serve
+again within seconds. Clients read and write throughout (`workload`), and their history is checked at the end.
+Timing depends on the machine, so a seed repeats the faults but not the history.
 
 The report gives the longest time without an acknowledged write for each kind of fault, and the failover times
 after the leader was killed, paused or shut down. If a guarantee was violated, the exit status is 1 and the
@@ -73,7 +73,13 @@ class Nemesis:
         config |= settings or {}
         self._encryption = Encryption(directory) if tls else None
         self.ensemble = EnsembleProcesses(
-            directory, members, config, proxied=not tls, spares=spares, encryption=self._encryption
+            directory,
+            members,
+            config,
+            proxied=not tls,
+            named=True,
+            spares=spares,
+            encryption=self._encryption,
         )
         self.journal = Journal()
         self.pauses: dict[str, list[float]] = {}

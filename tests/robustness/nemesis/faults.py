@@ -231,6 +231,17 @@ class Faults:
     def _cut_off(self, group: Sequence[int]) -> None:
         self.ensemble.proxy.separate(group, [member for member in self.ensemble.ids if member not in group])
 
+    # -- the name service ------------------------------------------------------------------------------
+
+    async def _kill_leader_without_lookups(self) -> None:
+        """The other members must serve again while their lookups still fail or hang."""
+        leader = await self.ensemble.leader()
+        self.random.choice((self.ensemble.fail_lookups, self.ensemble.hang_lookups))()
+        self.ensemble.kill(leader)
+        await self.ensemble.until_all_serve(self.timeout)
+        served = trio.current_time()
+        await self.ensemble.until(lambda: self.journal.written[-1:] > [served], "a write", self.timeout)
+
     # -- reconfiguration -------------------------------------------------------------------------------
 
     async def _change_members(self) -> None:
@@ -290,6 +301,7 @@ KINDS: dict[str, tuple[Callable[[Faults], Awaitable[None]], int]] = {
     "delay some ways": (Faults._delay_some_ways, 2),
     "slow down a network": (Faults._slow_down_network, 2),
     "reset connections": (Faults._reset_some, 2),
+    "kill the leader while lookups fail or hang": (Faults._kill_leader_without_lookups, 3),
     "change the members": (Faults._change_members, 4),
     "change the members during a fault": (Faults._change_members_during_fault, 4),
 }

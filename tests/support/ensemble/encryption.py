@@ -9,6 +9,7 @@ from pathlib import Path
 
 import coord
 from tests.support.certificates import Authority
+from tests.support.ensemble.faulty_disk import name_of
 from tests.support.servers import HOST, own_host
 
 MEMBERS_MAX = 9
@@ -27,7 +28,9 @@ class Encryption:
 
     def renew(self) -> None:
         """Replace all certificates and keys atomically, as a certificate manager does."""
-        hosts = HOST, "localhost", *map(own_host, range(1, MEMBERS_MAX + 1))
+        ids = range(1, MEMBERS_MAX + 1)
+        member_names = [name_of(member, host) for member in ids for host in (HOST, own_host(member))]
+        hosts = HOST, "localhost", *map(own_host, ids), *member_names
         for file, names in (self._members, hosts), (self._clients, ()):
             os.replace(self._authority.issue(*names), file)
 

@@ -1,4 +1,4 @@
-"""`coord serve` with a disk that can fail: ``python faulty_disk.py zoo.cfg``
+"""`coord serve` with a disk and a resolver that can fail: ``python faulty_disk.py zoo.cfg``
 
 It replaces the calls that write and sync files, and then runs the command. The replaced calls read the file
 ``disk`` next to zoo.cfg, which `EnsembleProcesses` writes. Without that file the disk is healthy::
@@ -8,11 +8,19 @@ It replaces the calls that write and sync files, and then runs the command. The 
     fail 28    each write and each sync fails with this errno
 
 What was written before a failure stays. A process that coord starts to make a snapshot has a healthy disk.
+
+If the file ``names`` exists next to zoo.cfg at startup, a stub replaces the system's resolver, and no name
+service is queried. A name such as ``127.0.0.1.member-2.test`` resolves to the address with which it begins.
+The file is empty while lookups work::
+
+    hang       lookups block until the file changes, and then fail
+    fail       lookups fail at once
 """
 
 from __future__ import annotations
 
 import os
+import socket
 import sys
 import time
 from collections.abc import Callable
@@ -22,6 +30,7 @@ from pathlib import Path
 from coord.__main__ import main
 
 DISK = "disk"
+NAMES = "names"
 POLL_SECONDS = 0.01
 
 
@@ -45,10 +54,30 @@ def call_with_fault(file: Path, call: Callable[..., int | None], *arguments: obj
     return call(*arguments)
 
 
+def name_of(member: int, address: str) -> str:
+    """Return a name for the member that the stub resolves to `address`."""
+    return f"{address}.member-{member}.test"
+
+
+def resolve(file: Path, host, port, family=0, type=0, proto=0, flags=0):  # noqa: A002 (as in socket)
+    """`socket.getaddrinfo` with the fault that the control file specifies."""
+    name = host.decode() if isinstance(host, bytes) else host
+    if name and name.endswith(".test") and not flags & socket.AI_NUMERICHOST:
+        if read_fault(file):
+            while read_fault(file) == ["hang"]:
+                time.sleep(POLL_SECONDS)
+            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+        name = name.partition(".member-")[0]
+    return GETADDRINFO(name, port, family, type, proto, flags | socket.AI_NUMERICHOST)
+
+
 WRITE = os.pwrite
+GETADDRINFO = socket.getaddrinfo
 
 if __name__ == "__main__":
     config = Path(sys.argv[1])
     for name in ("pwrite", "fdatasync", "fsync"):
         setattr(os, name, partial(call_with_fault, config.with_name(DISK), getattr(os, name)))
+    if config.with_name(NAMES).exists():
+        socket.getaddrinfo = partial(resolve, config.with_name(NAMES))
     sys.exit(main(["serve", str(config)]))

@@ -12,7 +12,7 @@ Synopsis::
 Disks can hang, be slow or fail (see `faulty_disk`). With `proxied`, members reach each other through a
 `MemberProxy`, which can block or delay their messages. `spares` are additional servers that no member's
 zoo.cfg lists: they follow without a vote until `change_members` adds them. Each server logs to
-``N/server.log``.
+``N/server.log``. With `named`, members list each other by host names, whose lookups can fail or hang.
 
 A silent member is considered failed after half a `tickTime`, and a silent session after its timeout. Both are
 long here, so that a busy machine triggers neither. Tests that wait for these timeouts pass
@@ -82,6 +82,7 @@ class EnsembleProcesses:
         config: Mapping[str, str] | None = None,
         *,
         proxied: bool = False,
+        named: bool = False,
         spares: int = 0,
         encryption: Encryption | None = None,
     ) -> None:
@@ -91,6 +92,7 @@ class EnsembleProcesses:
         self._addresses: dict[int, str] = {}
         self.proxy = MemberProxy()
         self._proxied = proxied
+        self._named = named
         self._extra = {**(config or {}), **(encryption.config if encryption else {})}
         self.encryption = encryption
         self._servers: dict[int, ServerProcess] = {}
@@ -137,6 +139,12 @@ class EnsembleProcesses:
                 listen_addresses[member] = listen_addresses[member].replace(HOST, "0.0.0.0")
                 self._addresses[member] = await self.proxy.add_member(member, *ports)
             self._write_id(member)
+            if self._named:
+                address, _, listed_ports = self._addresses[member].partition(":")
+                self._addresses[member] = f"{faulty_disk.name_of(member, address)}:{listed_ports}"
+                if not self._proxied:
+                    listen_addresses[member] = self._addresses[member]
+        self._set_lookup_fault("")
         for member, server in self._servers.items():
             others = {f"server.{other}": self._addresses[other] for other in self.initial_members}
             server.config |= {**others, f"server.{member}": listen_addresses[member]}
@@ -247,6 +255,21 @@ class EnsembleProcesses:
     def _disk_file(self, member: int) -> Path:
         return self.directory / str(member) / faulty_disk.DISK
 
+    def fail_lookups(self) -> None:
+        """Every lookup of a member's name fails at once. The ensemble must be `named`."""
+        assert self._named
+        self._set_lookup_fault("fail")
+
+    def hang_lookups(self) -> None:
+        """Every lookup of a member's name blocks until `revive`. The ensemble must be `named`."""
+        assert self._named
+        self._set_lookup_fault("hang")
+
+    def _set_lookup_fault(self, fault: str) -> None:
+        if self._named:
+            for member in self.ids:
+                (self.directory / str(member) / faulty_disk.NAMES).write_text(fault)
+
     def wipe(self, member: int, *, new_machine: bool = False) -> None:
         """Delete the member's data, except for its id and zoo.cfg. With `new_machine`, also delete the member
         list that it has saved next to zoo.cfg."""
@@ -267,6 +290,7 @@ class EnsembleProcesses:
     def revive(self) -> None:
         """End all faults: all members run, on healthy disks, and are connected."""
         self.proxy.heal()
+        self._set_lookup_fault("")
         for member in self.ids:
             self.heal_disk(member)
         self.resume(*self._paused.copy())

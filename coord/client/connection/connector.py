@@ -209,7 +209,7 @@ class Connector:
         if self._transport is transport or direct_calls.take(call.xid) is None:
             return True
         # The connection ended during the send, before the trio thread could see the call.
-        if call.repeatable:  # a read, which can be sent again
+        if call.repeatable or transport.has_shutdown_notice:  # it can be sent again
             return False
         if self.closed:
             call.error = self.closed_error(call.path, call.operation)
@@ -550,6 +550,7 @@ class Connector:
         try:
             self._core.receive(data, trio.current_time())
         finally:
+            transport.has_shutdown_notice = self._core.failing_over
             self._last_woken = self.dispatch()
 
     async def _send_loop(self, transport: Transport, *, host: Host) -> None:

@@ -30,11 +30,14 @@ events runs, so its buffer must hold the events in twice this many bytes (`watch
 
 
 class Transport(ABC):
-    __slots__ = ("_unsent", "read_ownership")
+    __slots__ = ("_unsent", "has_shutdown_notice", "read_ownership")
 
     def __init__(self) -> None:
         self._unsent = b""
         self.read_ownership: ReadOwnership | None = None  # exists if direct reads are enabled
+        self.has_shutdown_notice = False
+        """Whether the server has sent its shutdown notice, and so has applied no unanswered request. Other
+        threads read this, because the session forgets the notice when it has connected again."""
 
     @property
     def has_unsent(self) -> bool:

@@ -322,3 +322,51 @@ def test_a_write_reports_that_its_client_was_closed_just_before_sending(world: W
                 zk.create("/a")
         finally:
             sys.setprofile(before)
+
+
+@pytest.mark.parametrize("flavor", ["blocking", "aio"])
+@pytest.mark.parametrize("is_announced", [True, False], ids=["stop", "kill"])
+def test_a_write_that_is_sent_as_the_server_ends_is_resent_only_after_a_shutdown_notice(
+    world: World, in_thread: InThread, flavor: str, is_announced: bool
+) -> None:
+    about_to_send, may_send = threading.Event(), threading.Event()
+    outcomes: list[object] = []
+
+    def pause(frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and frame.f_code.co_name == "send_from_thread":
+            sys.setprofile(None)
+            about_to_send.set()
+            wait_until(may_send.is_set)
+
+    @contextmanager
+    def paused_before_sending() -> Iterator[None]:
+        sys.setprofile(pause)
+        try:
+            yield
+        except coord.ConnectionLost:
+            outcomes.append("lost")
+
+    def write_in_thread() -> None:
+        zk.get("/")  # from then on, threads may send
+        with paused_before_sending():
+            outcomes.append(zk.set("/", b"").version)
+
+    async def write_in_task() -> None:
+        async with aio.connect(world.hosts) as client:
+            await client.get("/")
+            with paused_before_sending():
+                outcomes.append((await client.set("/", b"")).version)
+
+    with blocking.connect(world.hosts) as zk:
+        writer = in_thread(write_in_thread if flavor == "blocking" else lambda: asyncio.run(write_in_task()))
+        wait_until(about_to_send.is_set)
+        ending = world.portal.submit(world.server.stop if is_announced else world.server.kill)
+        world.pass_time_until(ending.done)  # during a direct read, the client cannot disconnect
+        world.portal.call(world.server.start)
+        # The new connection makes the session forget the notice.
+        clients = 1 if flavor == "blocking" else 2
+        world.pass_time_until(lambda: len(world.server.server.replica.context.by_session) >= clients)
+        may_send.set()
+        world.pass_time_until(lambda: not writer.is_alive())
+        assert outcomes == [1 if is_announced else "lost"]
+        assert zk.get("/")[1].version == int(is_announced)

@@ -58,7 +58,7 @@ from coord.replica.clients.long_reads import (
     restore_watches,
 )
 from coord.replica.clients.passwords import NO_PASSWORD
-from coord.replica.clients.pipeline import Pipeline
+from coord.replica.clients.pipeline import Pipeline, may_show_writes
 from coord.replica.clients.request_limits import (
     has_many_quotas,
     is_at_ephemeral_limit,
@@ -117,9 +117,7 @@ _SET_DATA = int(Op.SET_DATA)
 _SASL = int(Op.SASL)
 _SESSION_MOVED = int(ErrorCode.SESSION_MOVED)
 _EXISTS = int(Op.EXISTS)
-_BEFORE_ANNOUNCEMENT = frozenset({_AUTH, _SASL, *SETS_WATCHES})  # a client sends these before its name
 _NO_REPLIES: dict[bytes, bytes] = {}
-_PROBE = PathRequest(ACK_PROBE_PATH).encode()
 _HEADER_BYTES = 8
 _unpack_header = struct.Struct(">ii").unpack_from
 
@@ -133,6 +131,8 @@ class Connection:
     """The opcodes that go through the log for this kind of session."""
     client_name = b""
     """The name that the client has announced, or else its address. It is empty until the first request."""
+    _accepts_notice = False  # the client is coord's, or has sent a request other than authentication
+    _is_notice_deferred = False  # the shutdown notice waits only for `_accepts_notice`
     _needs_noop = False
     """Whether the first read is still to come, and must wait for the writes of an earlier connection."""
 
@@ -179,7 +179,7 @@ class Connection:
     @property
     def congested(self) -> bool:
         """Whether the transport should stop reading, so that requests do not pile up."""
-        if self.phase is _OPENING or self.context.draining:
+        if self.phase is _OPENING or (self.context.draining and not self._is_notice_deferred):
             return True
         if self._outbox_full:  # keep receiving the client's pings
             return len(self._frames) >= RECEIVE_BYTES_MAX
@@ -294,6 +294,8 @@ class Connection:
         self._frames.receive(data)
         if self.context.draining:
             self.stalled = True
+            if self._is_notice_deferred and self.phase is _OPEN:
+                self._finish_draining()
             return
         try:
             if self.phase is _OPEN:
@@ -332,7 +334,7 @@ class Connection:
                 except struct.error:
                     raise _missing_header(frame) from None
                 recent.received += 1
-                if not self.client_name and op not in _BEFORE_ANNOUNCEMENT:
+                if not self.client_name and op not in (_AUTH, _SASL):
                     self._name_client(op, frame[8:])
                 is_logged = op in self.logged_ops or (op == _CLOSE_SESSION and (pipeline or self._needs_noop))
                 if is_logged and not pipeline.barriers:
@@ -361,6 +363,9 @@ class Connection:
     def _name_client(self, op: int, body: bytes) -> None:
         """Name the client after its first request. A later announcement has no effect, so each connection
         costs the other members at most one update."""
+        self._accepts_notice = True
+        if op in SETS_WATCHES:  # a client restores its watches before it sends its name
+            return
         announced = read_announcement(body) if op == _EXISTS else b""
         self.client_name = announced or name_of_address(*self.address)
         if self.context.by_session.get(self.session_id) is self:  # the session is a replicated one
@@ -411,7 +416,7 @@ class Connection:
         self._inspects_writes = None  # an auth may add many identities
         if op == _AUTH and not self.auth.receive_packet(self, xid, frame[8:]):
             return 1
-        if self._needs_noop and _may_show_writes(op, frame[8:]):
+        if self._needs_noop and may_show_writes(op, frame[8:]):
             self._queue_noop()
         cost = estimate_cost(context, self, op, frame[8:]) if op in MAY_BE_LONG else 0
         is_long = cost > CHEAP_COST_MAX or (op == _MULTI_READ and pipeline.largest_write > 0)
@@ -534,11 +539,17 @@ class Connection:
         self._submit_held()
 
     def _finish_draining(self) -> None:
-        """Tell the client that all accepted requests are answered, and to send others to another member."""
-        self.is_drained = True
-        zxid = self.context.machine.zxid
-        self.send(pack_reply_header(REPLY_HEADER_BYTES, Xid.PING, zxid, SHUTDOWN_NOTICE_ERROR))
-        self.close("")
+        """Tell the client that all accepted requests are answered, and to send others to another member. If
+        it may be kazoo that is still authenticating, keep reading until it sends another kind of request."""
+        if self._accepts_notice or self.auth.serve_during_shutdown(self, self._frames):
+            self.is_drained = True
+            zxid = self.context.machine.zxid
+            self.send(pack_reply_header(REPLY_HEADER_BYTES, Xid.PING, zxid, SHUTDOWN_NOTICE_ERROR))
+            self.close("")
+        else:
+            self._is_notice_deferred = True
+            self.stalled = False
+            self.mark_dirty()  # the transport checks whether it may read again
 
     def _answer_head(self) -> None:
         xid, op, request, received_at, _, identities, _ = self._pipeline.take()
@@ -690,6 +701,7 @@ class Connection:
         request, self.sends_read_only = decode_connect_request(frame)
         if request.password == CLIENT_MARKER:
             self._protocol_version = COORD_PROTOCOL_VERSION
+            self._accepts_notice = True
         self.phase = ConnectionPhase.OPENING
         return request
 
@@ -782,15 +794,6 @@ class Connection:
         if not self.is_dirty:
             self.is_dirty = True
             self.context.dirty.append(self)
-
-
-def _may_show_writes(op: int, body: bytes) -> bool:
-    """Whether a client can conclude from the reply that a write has not taken effect."""
-    if op == _EXISTS:
-        return not read_announcement(body)
-    if op == _SYNC:
-        return body != _PROBE
-    return op != _PING and op not in _BEFORE_ANNOUNCEMENT
 
 
 def _missing_header(frame: bytes) -> ProtocolError:

@@ -10,15 +10,18 @@ from collections import deque
 from collections.abc import Iterator
 from itertools import groupby
 
+from coord.wire.client_names import read_announcement
 from coord.wire.jute import INT
 from coord.wire.log_entry import Identities
-from coord.wire.records import WRITES, Op
+from coord.wire.records import ACK_PROBE_PATH, WRITES, Op, PathRequest
 
 PipelineEntry = tuple[int, int, bytes | None, int, int, Identities, bool]
 """A request: its xid, its opcode, its opcode and body as bytes (None for a write that was submitted), the
 time of its arrival, its weighted size, the client's identities at that time, and whether it is a barrier."""
 
 _SYNC = int(Op.SYNC)
+_PROBE = PathRequest(ACK_PROBE_PATH).encode()
+_SHOW_NO_WRITES = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.SET_WATCHES, Op.SET_WATCHES2})
 
 
 class Pipeline(deque[PipelineEntry]):
@@ -106,3 +109,12 @@ class Pipeline(deque[PipelineEntry]):
                 writes.append((logged_op, request[4:], identities))
         for identities, group in groupby(writes, lambda write: write[2]):
             yield identities, [(op, body) for op, body, _ in group]
+
+
+def may_show_writes(op: int, body: bytes) -> bool:
+    """Whether a client can conclude from the reply that a write has not taken effect."""
+    if op == Op.EXISTS:
+        return not read_announcement(body)
+    if op == Op.SYNC:
+        return body != _PROBE
+    return op not in _SHOW_NO_WRITES

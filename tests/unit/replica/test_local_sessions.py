@@ -261,6 +261,7 @@ def test_closing_on_another_connection_ends_a_session_whose_upgrade_is_in_flight
 def test_a_member_that_ends_upgrades_its_sessions() -> None:
     member = a_member()
     talker, session = opened(member)
+    talker.send(Op.PING)  # the shutdown notice waits for a first request
     member.replica.clients.drain()
     assert talker.connection.phase is ConnectionPhase.OPEN
     member.run_iteration()

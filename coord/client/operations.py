@@ -531,7 +531,7 @@ class Operations:
     def transaction(self) -> Transaction:
         """Return a transaction, whose changes are applied atomically. Add the changes and then call `commit`,
         or use the transaction with `async with`."""
-        return Transaction(self._connector.request, self._chroot, self._default_acl)
+        return Transaction(self._connector.request, self._chroot, self._default_acl, client=self)
 
     # -- requests -------------------------------------------------------------------------------------
 

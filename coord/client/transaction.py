@@ -62,7 +62,10 @@ class Transaction(AsyncWithOnly):
         ask: Callable[[Call], Awaitable[bytes]],
         chroot: Chroot,
         default_acl: Sequence[ACL] | None = None,
+        *,
+        client: object = None,
     ) -> None:
+        self._client = client  # a recipe adds operations only to the transactions of its own client
         self._request = ask  # sends a call, and returns its reply frame
         self._chroot = chroot
         self._default_acl = default_acl

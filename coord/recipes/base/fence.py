@@ -12,7 +12,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Any, Self
 
-from coord import BadVersion, NoNode, Stat, Transaction
+from coord import BadVersion, Client, NoNode, Stat, Transaction
 from coord.internal.usage_hints import AsyncWithOnly
 from coord.recipes.base.exit_status import is_successful_exit
 from coord.recipes.errors import GrantLost
@@ -24,7 +24,8 @@ class CollectedWrites(AsyncWithOnly, ABC):
     """A transaction that is committed at the end of its block. `results` has one item for each added write,
     or is empty if the reply was lost."""
 
-    def __init__(self) -> None:
+    def __init__(self, client: object) -> None:
+        self._client = client
         self.done = False
         self.results: list[str | Stat | None] = []
         self._writes: list[Write] = []
@@ -62,6 +63,23 @@ class CollectedWrites(AsyncWithOnly, ABC):
             await self.commit()
 
 
+def check_can_add(transaction: Transaction | CollectedWrites, zk: Client, path: str) -> None:
+    """Raise unless the recipe at `path`, which uses the client `zk`, can add writes to the transaction."""
+    if not isinstance(transaction, (Transaction, CollectedWrites)):
+        raise TypeError(
+            f"expected a transaction, got {type(transaction).__name__}: pass the result of `transaction()` "
+            "or `consume()` as the first argument"
+        )
+    if transaction._client is not zk:
+        raise ValueError(
+            f"expected a transaction of the client that {path} uses, got one of another client: "
+            "use the same client for both"
+        )
+    is_committed = transaction._committed if isinstance(transaction, Transaction) else transaction.done
+    if is_committed:
+        raise RuntimeError("the transaction was already committed: create a new one")
+
+
 class FencedTransaction(CollectedWrites):
     """A transaction that first checks a grant's znode. `results` has one item for each added operation."""
 
@@ -76,7 +94,7 @@ class FencedTransaction(CollectedWrites):
     ) -> None:
         """If the server rejects the check, ``lost(reason)`` creates the error. `ensure` raises if the grant
         is known to be gone. It is needed if another client could have recreated `path` in the meantime."""
-        super().__init__()
+        super().__init__(transaction._client)
         self._transaction = transaction
         self._ensure = ensure
         self._lost = lost

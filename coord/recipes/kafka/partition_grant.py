@@ -174,7 +174,7 @@ class _LeaderTransaction(CollectedWrites):
     """A transaction that checks the version of the partition's state, which it reads first."""
 
     def __init__(self, grant: PartitionGrant) -> None:
-        super().__init__()
+        super().__init__(grant._client)
         self._grant = grant
 
     async def commit(self) -> list[str | Stat | None]:

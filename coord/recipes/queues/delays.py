@@ -27,6 +27,17 @@ REFUSED_SECONDS: Final = 60.0  # how long a consumer leaves the items that it ma
 CLOCK_SECONDS: Final = 60.0  # how often it rereads the leader's clock while items are waiting
 
 
+async def _leader_time_ms(zk: Client, layout: QueueLayout) -> int:
+    """Return the leader's time in milliseconds. Raises `NoNode` if the parent is missing."""
+    return (await zk.set(layout.delayed, b"")).mtime
+
+
+async def delayed_prefix(zk: Client, layout: QueueLayout, rank: str, delay: float) -> str:
+    """The path to create for an item that is due in `delay` seconds, without the number."""
+    due_ms = await _leader_time_ms(zk, layout) + 1 + math.ceil(delay * 1000)  # the timestamp was rounded down
+    return child_path(layout.delayed, f"{due_ms:015d}-{rank}")
+
+
 class DelayedItems:
     def __init__(self, zk: Client, layout: QueueLayout, acl: Sequence[ACL] | None) -> None:
         self._zk = zk
@@ -37,16 +48,11 @@ class DelayedItems:
         self._unreadable: set[str] = set()
 
     async def _read_clock(self) -> int:
-        """Return the leader's time in milliseconds. Raises `NoNode` if the parent is missing."""
-        now_ms = (await self._zk.set(self._layout.delayed, b"")).mtime
+        """Like `_leader_time_ms`, but also remember the offset from trio's clock."""
+        now_ms = await _leader_time_ms(self._zk, self._layout)
         self._clock_read_at = trio.current_time()
         self._clock_offset = now_ms / 1000 - self._clock_read_at
         return now_ms
-
-    async def prefix(self, rank: str, delay: float) -> str:
-        """The path to create for an item that is due in `delay` seconds, without the number."""
-        due_ms = await self._read_clock() + 1 + math.ceil(delay * 1000)  # the timestamp was rounded down
-        return child_path(self._layout.delayed, f"{due_ms:015d}-{rank}")
 
     async def move_due(self, *, force: bool = False) -> float:
         """Move the first due items into the queue, and return when the next is due, on trio's clock. Without

@@ -58,22 +58,24 @@ from coord import (
     RequestTooLarge,
     SessionState,
     Stat,
+    Transaction,
     Watch,
 )
 from coord.client.compound_operations import first_children, read_or_watch
 from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry, idempotent
-from coord.internal.values import Duration, bytes_of, seconds_of
+from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_names import KAZOO, Layout
 from coord.recipes.base.contender_queue import ContenderQueue
 from coord.recipes.base.exit_status import DelayedExit
+from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import RELEASE_SECONDS, OwnZnode, hold_grant, release_znode
 from coord.recipes.base.reentrancy import Caller, current_owner
 from coord.recipes.base.stopping import admit_work, working_on_item
 from coord.recipes.base.timeouts import LongWait, WaitLimit
-from coord.recipes.errors import ItemLost, LayoutConflict, OutcomeUnknown
-from coord.recipes.queues.delays import DELAY_MAX, DelayedItems
+from coord.recipes.errors import ItemLost, LayoutConflict
+from coord.recipes.queues.delays import DelayedItems
 from coord.recipes.queues.front import Listing, QueueFront
 from coord.recipes.queues.item import LOCK_VERSION, Item, ItemClaim
 from coord.recipes.queues.layout import (
@@ -83,6 +85,7 @@ from coord.recipes.queues.layout import (
     queue_layout,
     unclaimed_entries,
 )
+from coord.recipes.queues.putting import Producer
 from coord.recipes.queues.retries import DeadLetters, RetryBackoff, tries_of
 
 logger = logging.getLogger("recipes")
@@ -179,34 +182,26 @@ class Queue:
         """Like `put`, for several items: all of them or none, in this order."""
         if isinstance(items, (bytes, bytearray, str)):
             raise TypeError(f"put_all expects several items, got {type(items).__name__}: use `put` for one")
-        if not 0 <= (delay := seconds_of(delay)) <= DELAY_MAX:
-            raise ValueError(
-                f"delay must be from 0 to {DELAY_MAX:g} seconds, got {delay} (queue {self.path})"
-            )
-        rank, parent = self._layout.prefix(priority), self._layout.entries
-        entries, retry = [self._layout.pack(bytes_of(data)) for data in items], Retry()
-        while entries:
-            with Retry():  # suppresses transient errors; after `SessionExpired`, nothing was put
-                await self._check_layout()
-                try:
-                    prefix = await self._delayed.prefix(rank, delay) if delay else child_path(parent, rank)
-                    transaction = self._zk.transaction()
-                    for raw in entries:
-                        transaction.create(prefix, raw, acl=self._acl, sequential=True)
-                    if delay:  # idle consumers watch only the entries
-                        transaction.create(child_path(parent, "wake"))
-                        transaction.delete(child_path(parent, "wake"))
-                    with retry:
-                        paths = (await transaction.commit())[: len(entries)]
-                        return [str(path).rpartition("/")[2] for path in paths]
-                except NoNode:
-                    # Create them on demand, because the server may delete an empty container at any time.
-                    await self._make_parents()
-                    if delay:
-                        await self._zk.ensure_path(self._layout.delayed, acl=self._acl)
-            if retry.maybe_applied and not at_least_once:
-                raise OutcomeUnknown(path=self.path, operation="put")
-        return []
+        return await self._producer().put_all(items, priority, delay, at_least_once=at_least_once)
+
+    async def put_in(
+        self,
+        transaction: Transaction | CollectedWrites,
+        data: bytes | str,
+        priority: int | None = None,
+        *,
+        delay: Duration = 0,
+    ) -> None:
+        """Like `put`, but add the item to a transaction: the item exists if and only if that commits.
+
+        This call sends requests that prepare the queue, and the `delay` counts from it. If the queue's path
+        is deleted afterwards, the commit raises `NoNode` and applies nothing. Raises ValueError for a
+        transaction of another client, and RuntimeError for one that was already committed.
+        """
+        await self._producer().put_in(transaction, data, priority, delay)
+
+    def _producer(self) -> Producer:
+        return Producer(self._zk, self.path, self._layout, self._acl, self._check_layout, self._make_parents)
 
     async def _check_layout(self, watch: Watch | None = None) -> None:
         """Raise `LayoutConflict` if the path has items that we would never see. `watch` fires when some may

@@ -126,6 +126,7 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.party.provider import ServiceProvider
     from coord.recipes.primitives import ContenderQueue, EphemeralNode
     from coord.recipes.queues.item import Item
+    from coord.recipes.queues.pending import PendingItem
     from coord.recipes.queues.queue import Queue
     from coord.recipes.rate_limiter import RateLimiter
     from coord.recipes.read_write_lock import ReadWriteLock
@@ -218,6 +219,7 @@ __all__ = [
     "Party",
     "PartyChanges",
     "PartyView",
+    "PendingItem",
     "PermitLost",
     "Queue",
     "RateLimiter",

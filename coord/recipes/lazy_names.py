@@ -45,6 +45,7 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.party.provider": "ServiceProvider",
     "coord.recipes.primitives": "ContenderQueue EphemeralNode",
     "coord.recipes.queues.item": "Item",
+    "coord.recipes.queues.pending": "PendingItem",
     "coord.recipes.queues.queue": "Queue",
     "coord.recipes.rate_limiter": "RateLimiter",
     "coord.recipes.read_write_lock": "ReadWriteLock",

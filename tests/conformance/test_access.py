@@ -49,7 +49,7 @@ OBSERVERS = {
     "Lock": [("contenders",), ("locked",)],
     "MultiLease": [("holders",)],
     "Party": [("members",)],
-    "Queue": [("size",), ("aside",)],
+    "Queue": [("size",), ("aside",), ("pending",)],
     "ReadWriteLock": [("contenders",), ("locked",)],
     "Semaphore": [("contenders",), ("holders",)],
     "Timetable": [("jobs",), ("history", "job")],

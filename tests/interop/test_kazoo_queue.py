@@ -103,6 +103,58 @@ async def test_an_item_held_by_one_is_not_given_to_the_other(server: ServerProce
         assert await queue.size() == 0
 
 
+async def test_an_item_that_kazoo_holds_is_not_removed(server: ServerProcess, path: str) -> None:
+    async with coord.connect(server.hosts) as zk:
+        queue = Queue(zk, path)
+        with kazoo_client(server.hosts) as client:
+            theirs = client.LockingQueue(path)
+            await trio.to_thread.run_sync(theirs.put_all, [b"one", b"two"], 7)
+            assert await trio.to_thread.run_sync(theirs.get, WAIT_SECONDS) == b"one"
+            one, two = await queue.pending()
+            assert (one.data, one.priority, one.tries, one.state) == (b"one", 7, 0, "held")
+            assert not await queue.remove(one.name)
+            assert await queue.remove(two.name)
+            assert await trio.to_thread.run_sync(theirs.consume)
+        assert await queue.pending() == []
+
+
+async def test_kazoo_skips_an_item_that_is_removed_after_its_listing(
+    server: ServerProcess, path: str
+) -> None:
+    async with coord.connect(server.hosts) as zk:
+        queue = Queue(zk, path)
+        first, _ = await queue.put_all([b"one", b"two"])
+        with kazoo_client(server.hosts) as client:
+            theirs = client.LockingQueue(path)
+            take = theirs._take
+            removed = []
+
+            def remove_and_take(name: str) -> object:
+                theirs._take = take
+                removed.append((name, trio.from_thread.run(queue.remove, name)))
+                return take(name)
+
+            theirs._take = remove_and_take
+            assert await trio.to_thread.run_sync(theirs.get, WAIT_SECONDS) == b"two"
+            assert removed == [(first, True)]
+            assert await trio.to_thread.run_sync(theirs.consume)
+        assert await zk.children(f"{path}/taken") == []
+
+
+async def test_kazoo_takes_the_items_of_a_transaction(server: ServerProcess, path: str) -> None:
+    async with coord.connect(server.hosts) as zk:
+        queue = Queue(zk, path)
+        async with zk.transaction() as transaction:
+            await queue.put_in(transaction, b"second")
+            await queue.put_in(transaction, b"first", 7)
+        with kazoo_client(server.hosts) as client:
+            theirs = client.LockingQueue(path)
+            for data in (b"first", b"second"):
+                assert await trio.to_thread.run_sync(theirs.get, WAIT_SECONDS) == data
+                assert await trio.to_thread.run_sync(theirs.consume)
+        assert await queue.size() == 0
+
+
 async def test_kazoo_gets_a_delayed_item_only_after_it_was_moved(server: ServerProcess, path: str) -> None:
     async with coord.connect(server.hosts) as zk:
         queue = Queue(zk, path)

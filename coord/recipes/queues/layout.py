@@ -143,6 +143,20 @@ def rank_of(name: str) -> str:
     return name[: entry.start("number")]
 
 
+def is_delayed(name: str) -> bool:
+    """Whether this is the name of an item that was put with a delay and has not been moved yet."""
+    return _DELAYED.match(name) is not None
+
+
+def priority_of(name: str) -> int | None:
+    """The priority in the name of an entry or a delayed item; None in a Curator queue without priorities."""
+    delayed = _DELAYED.match(name)
+    kind, _, digits = rank_of(delayed["entry"] if delayed else name).rstrip("-").partition("-")
+    if kind == "entry":
+        return int(digits)
+    return int.from_bytes(bytes.fromhex(digits[1:]), signed=True) if digits else None
+
+
 def unclaimed_entries(names: Iterable[str], taken: Collection[str]) -> list[str]:
     """Return the entries without a lock znode in `taken`, sorted."""
     locked = frozenset(taken)

@@ -85,6 +85,7 @@ from coord.recipes.queues.layout import (
     queue_layout,
     unclaimed_entries,
 )
+from coord.recipes.queues.pending import PendingItem, list_pending, remove_item
 from coord.recipes.queues.putting import Producer
 from coord.recipes.queues.retries import DeadLetters, RetryBackoff, tries_of
 
@@ -247,6 +248,28 @@ class Queue:
         if others and len(names) < stat.num_children:
             return await self._count_entries(INT32_MAX)
         return stat.num_children - others
+
+    # -- listing and removing -----------------------------------------------------------------------
+
+    @idempotent()
+    async def pending(self, limit: int = 100) -> list[PendingItem]:
+        """Return the first `limit` items without taking them: by priority and arrival, and then the delayed
+        items by due time. The result is not an atomic snapshot. In Curator's layout, held items are
+        recognized only with `lock_path`. Raises ValueError unless `limit` is an integer of at least 0."""
+        if not isinstance(limit, int) or limit < 0:
+            raise ValueError(f"limit must be an integer of at least 0, got {limit!r} (queue {self.path})")
+        await self._check_layout()
+        return await list_pending(self._zk, self._layout, self._backoff, limit)
+
+    async def remove(self, name: str) -> bool:
+        """Remove the item with this name from `put` or `pending`; returns whether this call removed it.
+
+        Returns False if a consumer holds the item, if it is gone, or if its delay has ended and it has a new
+        name. Raises `OutcomeUnknown` if a reply was lost and the item is gone, because a consumer may have
+        taken it. Raises ValueError for an invalid name, and in Curator's layout without `lock_path`.
+        """
+        await idempotent()(self._check_layout)()
+        return await remove_item(self._zk, self._layout, self._acl, name)
 
     # -- dead letters -------------------------------------------------------------------------------
 

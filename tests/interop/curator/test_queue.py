@@ -76,6 +76,31 @@ async def test_each_item_goes_to_one_consumer_of_either(zk: Client, curator: Cur
     assert takers["they"] > 0
 
 
+async def test_an_item_that_curator_holds_is_not_removed(zk: Client, java: CuratorClient) -> None:
+    slow, second, _ = await ours(zk).put_all([b"slow", b"second", b"third"])
+    consumer = await java.queue(PATH, lock_path=LOCKS, consumes=True)
+    await consumer.start()
+    assert await consumer.event() == ["item", "slow"]
+    assert [item.state for item in await ours(zk).pending()] == ["held", "ready", "ready"]
+    assert not await ours(zk).remove(slow)
+    assert await ours(zk).remove(second)  # Curator has already listed it
+    await consumer.go()
+    assert await consumer.event() == ["item", "third"]
+    await until_empty(zk)
+    await consumer.close()
+
+
+async def test_curator_takes_the_items_of_a_transaction(zk: Client, java: CuratorClient) -> None:
+    async with zk.transaction() as transaction:
+        await ours(zk).put_in(transaction, b"one")
+        await ours(zk).put_in(transaction, b"two")
+    consumer = await java.queue(PATH, lock_path=LOCKS, consumes=True)
+    await consumer.start()
+    assert [await consumer.event() for _ in range(2)] == [["item", "one"], ["item", "two"]]
+    await until_empty(zk)
+    await consumer.close()
+
+
 async def test_priorities_are_the_same_numbers(zk: Client, java: CuratorClient) -> None:
     order = [-5, -1, 0, 3, 3, 70, 2**31 - 1]
     theirs = await java.priority_queue(PATH, lock_path=LOCKS)

@@ -269,6 +269,10 @@ async def queue(c: Any, zk: Any) -> None:
     async with items.take(timeout=5) as item:
         assert item.data == b"2"
     assert await items.size() == 1
+    (last,) = await items.pending()
+    assert (last.data, last.priority, last.tries, last.state) == (b"3", 100, 0, "ready")
+    assert await items.remove(last.name) is True
+    assert await items.remove(last.name) is False
 
 
 async def counter(c: Any, zk: Any) -> None:

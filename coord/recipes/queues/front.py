@@ -4,6 +4,9 @@
   item that it could take. The same code works on the complete listings of Apache ZooKeeper.
 - A consumer takes the first usable entry, unless it has just lost races against consumers that are still
   active. It then chooses at random among the first entries of the same priority.
+- If the first usable entries are failing items, `retries.Turns` chooses between them and the first fresh one.
+- A consumer normally reads only the entry that it claims. If that entry turns out to be failing, others
+  probably are, too, so the consumer reads the next entries in batches. It keeps none of their data.
 """
 
 from __future__ import annotations
@@ -12,14 +15,15 @@ import math
 import random
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import islice
 from typing import Final, NamedTuple
 
 import trio
 
-from coord import Client, Watch
-from coord.client.compound_operations import first_children
-from coord.recipes.queues.layout import INT32_MAX, front_entries, unclaimed_entries
-from coord.recipes.queues.retries import RetryBackoff
+from coord import Client, GetData, Stat, Watch
+from coord.client.compound_operations import first_children, read_many
+from coord.recipes.queues.layout import INT32_MAX, child_path, front_entries, rank_of, unclaimed_entries
+from coord.recipes.queues.retries import RetryBackoff, Turn, Turns, tries_of
 
 SPARE_ENTRIES: Final = 8
 """How many more entries a consumer lists than it expects to need."""
@@ -31,6 +35,12 @@ CHOICE_DECAY: Final = 0.95
 """The factor by which the number of candidates shrinks after a successful claim."""
 RACE_SECONDS: Final = 1.0
 """How long a lost race affects the choice."""
+BATCH_ENTRIES: Final = 32
+"""The largest number of entries that are read in one request."""
+BATCH_BYTES: Final = 512 * 1024
+"""The size of a batch if its entries are as large as the largest one of the previous read."""
+RANKS_MAX: Final = 1000
+"""For how many priorities a consumer remembers whose turn it is."""
 
 _OWN_CHANGES: Final = 2  # a consumer creates and deletes one lock between two listings
 
@@ -40,17 +50,22 @@ class Listing(NamedTuple):
 
     unclaimed: list[str]
     ready: list[str]
-    """Those that are not known to be in backoff."""
+    """Those that are not known to be in backoff, starting with the one whose turn it is."""
 
 
 class QueueFront:
     """What one `Queue` object knows about the first of the `entries` and about its competitors."""
 
-    def __init__(self, zk: Client, entries: str, backoff: RetryBackoff) -> None:
+    def __init__(self, zk: Client, entries: str, backoff: RetryBackoff, tries: int | None) -> None:
         self._zk = zk
         self._entries = entries
         self._backoff = backoff
-        self._skipped = 0  # the number of unusable children in the last listing
+        self._tries = tries
+        self._turns: dict[str, Turns] = {}  # by rank
+        self._candidates: list[str] = []  # the first ready entries of the last listing
+        self._outdated: set[str] | None = None  # if not None, these and all unknown entries are to be read
+        self._entry_bytes = 0  # the size of the largest entry of the last read
+        self._skipped = 0  # the number of children that the last listing had to pass
         self._chosen: list[str] = []  # the entries that our tasks are claiming
         self._choice = 1.0
         self._race_lost_at = -math.inf
@@ -75,10 +90,100 @@ class QueueFront:
                 self._lock_changes = parent.cversion
             is_complete = len(names) >= stat.num_children
             ready = self._backoff.due(unclaimed, None if is_complete else max(names))
-            if ready or is_complete:
-                self._skipped = len(names) - len(ready)
+            failing, following = await self._scan(ready)
+            if following or is_complete:
+                ready = [name for name in ready if not self._backoff.is_delayed(name)]
+                self._skipped = len(names) - len(ready) + len(failing)
+                ready = self._in_turn(ready, failing, following)
+                self._candidates = ready[:BATCH_ENTRIES]
+                self._outdated = None
                 return Listing(unclaimed, ready)
             count *= GROWTH
+
+    async def _scan(self, names: list[str]) -> tuple[list[str], str | None]:
+        """Return the due failing items at the start of `names`, which all have one priority, and the due
+        entry at which the scan has stopped. That is None if later entries could affect the choice."""
+        failing: list[str] = []
+        for index, name in enumerate(names):
+            if failing and rank_of(name) != rank_of(failing[0]):
+                return failing, name
+            if self._needs_read(name):
+                await self._read_batch(names[index : index + BATCH_ENTRIES])
+            if self._backoff.is_delayed(name):
+                continue
+            if not self._backoff.is_failing(self._backoff.tries(name)):
+                return failing, name
+            if not failing and self._turns_of(name).current is Turn.FIRST:
+                return failing, name
+            failing.append(name)
+        return failing, None
+
+    def _needs_read(self, name: str) -> bool:
+        return self._outdated is not None and (name in self._outdated or self._backoff.tries(name) is None)
+
+    async def _read_batch(self, names: list[str]) -> None:
+        """Update the backoff of the first `names` that need it."""
+        count = max(1, BATCH_BYTES // max(1, self._entry_bytes))
+        batch = list(islice(filter(self._needs_read, names), count))
+        results = await read_many(self._zk, [GetData(child_path(self._entries, name)) for name in batch])
+        self._entry_bytes = 0
+        for name, result in zip(batch, results, strict=True):
+            stat = result[1] if isinstance(result, tuple) else None
+            if stat is not None:
+                self._entry_bytes = max(self._entry_bytes, stat.data_length)
+            if stat is not None and tries_of(stat) < (self._tries or math.inf):
+                self._backoff.note(name, stat)
+            else:  # the attempt to claim it handles the error, or dead-letters it without a delay
+                self._backoff.note_fresh(name)
+        if self._outdated:
+            self._outdated.difference_update(batch)
+
+    def _turns_of(self, name: str) -> Turns:
+        rank = rank_of(name)
+        if rank not in self._turns:
+            if len(self._turns) >= RANKS_MAX:
+                self._turns.clear()
+            self._turns[rank] = Turns()
+        return self._turns[rank]
+
+    def _in_turn(self, ready: list[str], failing: list[str], following: str | None) -> list[str]:
+        """Reorder the entries of the first priority in `ready`, given the result of `_scan`."""
+        if not failing:
+            return ready
+        turns = self._turns_of(failing[0])
+        rank = rank_of(failing[0])
+        preferred = sorted(failing, key=self._backoff.delay_end)
+        if following is None or rank_of(following) != rank:
+            turns.note_no_fresh_item()
+        elif turns.current is Turn.FRESH:
+            preferred = [name for name in ready if name >= following and rank_of(name) == rank]
+        elif self._backoff.tries(following):  # an immediate retry does not wait for its turn
+            preferred.insert(0, following)
+        position = {name: index for index, name in enumerate(preferred)}
+        return sorted(ready, key=lambda name: position.get(name, len(position)))
+
+    def note_entry(self, name: str, stat: Stat) -> bool:
+        """Record the state of the chosen entry; returns whether the choice stands. It does not if the item is
+        delayed, or if the choice relied on a wrong number of tries."""
+        expected = self._backoff.tries(name) or 0
+        tries = tries_of(stat)
+        is_delayed = self._backoff.note(name, stat)
+        if tries > expected and self._backoff.is_failing(tries):
+            self._outdated = set(self._candidates) - {name}
+            self._entry_bytes = stat.data_length
+            return False
+        return not is_delayed and (tries >= expected or not self._turns)
+
+    def note_claim(self, name: str, tries: int) -> None:
+        """Record that try number `tries` of an item begins."""
+        if turns := self._turns.get(rank_of(name)):
+            turns.note_claim(is_failing=self._backoff.is_failing(tries - 1))
+
+    def note_failure(self, name: str, tries: int) -> None:
+        """Record that try number `tries` of an item has failed."""
+        self._backoff.note_failure(name, tries)
+        if self._backoff.is_failing(tries - 1):
+            self._turns_of(name).note_failed_retry()
 
     @contextmanager
     def choose(self, ready: Sequence[str]) -> Iterator[str]:

@@ -143,7 +143,7 @@ class Queue:
         """Create the state that depends on trio's clock. With a `LazyClient`, a queue outlives a trio run."""
         self._clock = clock
         self._backoff = RetryBackoff(self._longest_delay)
-        self._front = QueueFront(self._zk, self._layout.entries, self._backoff)
+        self._front = QueueFront(self._zk, self._layout.entries, self._backoff, self._tries)
         self._delayed = DelayedItems(self._zk, self._layout, self._acl)
         self._layout_checked = -math.inf
 
@@ -324,7 +324,7 @@ class Queue:
                 await self._refund(claim.name, claim.version, claim.lock.path, claim.lock.attempt_id)
                 return
             if not item.consumed:
-                self._backoff.note_failure(item.name, item.tries)
+                self._front.note_failure(item.name, item.tries)
             if item._has_lock:
                 await release_znode(self._zk, claim.lock)
 
@@ -390,6 +390,7 @@ class Queue:
                     with self._front.choose(ready) as name:
                         claim = await self._read_and_claim(name, taken, deadline, ignore_delay=ignore_delay)
                         if claim is not None:
+                            self._front.note_claim(name, claim.tries)
                             return claim
 
     async def _read_and_claim(
@@ -408,11 +409,11 @@ class Queue:
         return claim
 
     async def _should_skip(self, name: str, raw: bytes, stat: Stat, *, ignore_delay: bool) -> bool:
-        """Whether to skip this item because it is delayed or has no tries left, which dead-letters it."""
+        """Whether to skip this item because it is not its turn, or it has no tries left and is set aside."""
         exhausted = self._tries is not None and tries_of(stat) >= self._tries
         if exhausted and await self._dead_letters.add(name, raw, stat):
             return True
-        return self._backoff.note(name, stat) and not ignore_delay
+        return not self._front.note_entry(name, stat) and not ignore_delay
 
     async def _wait_for_items(
         self, taken: str, consumer: _IdleConsumer, long_wait: LongWait, deadline: float

@@ -8,13 +8,18 @@ entry's version counts the tries, and its mtime shows when the last try began.
   because nobody records the end of a crashed try. The doubling delay eventually exceeds the length of a try.
 - The server's clock may differ from ours, so a delay never lasts longer than if it had started when we first
   saw the item. If our clock is ahead, the doubling delay eventually exceeds the difference.
+- An item is *failing* once it has used up its immediate retries. Failing items that are due take turns with
+  the *fresh* items of their priority, which are all the others (`Turns`).
 """
 
 from __future__ import annotations
 
 import logging
+import math
+import random
 import time
 from collections.abc import Collection, Iterable, Sequence
+from enum import Enum, auto
 from typing import Final
 
 import trio
@@ -62,12 +67,31 @@ class RetryBackoff:
         now = trio.current_time()
         if self._clock_offset is None:  # measured once, so that delays follow trio's clock in tests
             self._clock_offset = time.time() - now
-        tries, until = self._known.get(name, (0, now))
+        tries, _ = self._known.setdefault(name, (0, now))
         if tries != tries_of(stat):
             seconds = retry_delay(tries_of(stat), self._longest)
             until = now + min(seconds, stat.mtime / 1000 + seconds - (now + self._clock_offset))
             self._known[name] = tries_of(stat), until
-        return until > now
+        return self.is_delayed(name)
+
+    def note_fresh(self, name: str) -> None:
+        """Record an entry as if it had never been tried."""
+        self._known[name] = 0, -math.inf
+
+    def tries(self, name: str) -> int | None:
+        """Return the item's number of tries when it was last seen, or None if the item is unknown."""
+        return self._known[name][0] if name in self._known else None
+
+    def is_failing(self, tries: int | None) -> bool:
+        """Whether an item is delayed after this many tries."""
+        return retry_delay(tries or 0, self._longest) > 0
+
+    def is_delayed(self, name: str) -> bool:
+        return self.delay_end(name) > trio.current_time()
+
+    def delay_end(self, name: str) -> float:
+        """Return when the item is due, on trio's clock. An unknown item has always been due."""
+        return self._known[name][1] if name in self._known else -math.inf
 
     def note_failure(self, name: str, tries: int) -> None:
         self._known[name] = tries, trio.current_time() + retry_delay(tries, self._longest)
@@ -85,7 +109,49 @@ class RetryBackoff:
 
     def earliest(self, names: Iterable[str]) -> tuple[str, float]:
         """Return the item among `names` whose delay ends first, and that time on trio's clock."""
-        return min(((name, self._known[name][1]) for name in names), key=lambda pair: pair[1])
+        return min(((name, self.delay_end(name)) for name in names), key=lambda pair: pair[1])
+
+
+class Turn(Enum):
+    """Which item of one priority a consumer takes next."""
+
+    FRESH = auto()
+    """The first fresh item."""
+    OVERDUE = auto()
+    """The failing item that has been due for the longest time."""
+    FIRST = auto()
+    """The first item that is due, which can be found without listing all failing items."""
+
+
+class Turns:
+    """Shares one consumer's time between the failing and the fresh items of one priority.
+
+    After a failing item has failed again, fresh items get as much time as that try took, and at least one
+    try. Then the most overdue item follows. From there on, items are taken in order until a retry fails.
+    The first turn is random, so that consumers that live for only one item also serve both kinds.
+    """
+
+    def __init__(self) -> None:
+        self.current = random.choice([Turn.FRESH, Turn.OVERDUE])
+        self._retry_began = trio.current_time()
+        self._fresh_until = -math.inf
+
+    def note_claim(self, *, is_failing: bool) -> None:
+        if is_failing:
+            self._retry_began = trio.current_time()
+            if self.current is Turn.OVERDUE:
+                self.current = Turn.FIRST
+        elif self.current is Turn.FRESH and trio.current_time() >= self._fresh_until:
+            self.current = Turn.OVERDUE
+
+    def note_failed_retry(self) -> None:
+        now = trio.current_time()
+        self.current = Turn.FRESH
+        self._fresh_until = now + (now - self._retry_began)
+
+    def note_no_fresh_item(self) -> None:
+        if self.current is Turn.FRESH:
+            self.current = Turn.OVERDUE
 
 
 _SEPARATOR: Final = "."

@@ -49,6 +49,10 @@ class Network:
         """The ids of the members that currently apply no commits."""
         self.cut_off: set[str] = set()
         """The names of the clients whose traffic is dropped."""
+        self.stopped: set[str] = set()
+        """The names of the clients that a scenario has frozen or crashed. Their traffic is also dropped."""
+        self.after_transaction: dict[str, Callable[[Connection], None]] = {}
+        """For the name of a client, a function that is called once when it has sent its next transaction."""
         self.names: list[str] = []
         self.newest_holder = AsyncValue("")
         """The name of the client that has received a grant most recently."""
@@ -105,6 +109,8 @@ class Connection(trio.abc.Stream):
             self._network.messages[Op(op).name] += 1
             self._network.note(f"{self._name} sends {Op(op).name} (xid {xid}) {frame[8:120]!r}")
             await self._forward(pack_frame(frame))
+            if op == Op.MULTI and self._name in self._network.after_transaction:
+                self._network.after_transaction.pop(self._name)(self)
             self._break_by_chance("move after a request", self._network.move_after_other)
 
     async def _forward(self, data: bytes) -> None:
@@ -155,12 +161,16 @@ class Connection(trio.abc.Stream):
         if not self._is_broken and self._network.random.random() < probability:
             self._network.faults[fault] += 1
             self._network.note(f"{self._name}: {fault}")
-            self._is_broken = True
-            self._receiving.cancel()
+            self.break_off()
+
+    def break_off(self) -> None:
+        """Deliver no further frame in either direction. The client sees the end of the stream."""
+        self._is_broken = True
+        self._receiving.cancel()
 
     def _is_cut_off(self) -> bool:
         """Once a frame was dropped, all later ones are, because TCP leaves no gaps."""
-        self._loses_frames |= self._name in self._network.cut_off
+        self._loses_frames |= self._name in self._network.cut_off or self._name in self._network.stopped
         return self._loses_frames
 
     async def aclose(self) -> None:

@@ -31,6 +31,7 @@ from recipes import (
 )
 from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS
 from tests.robustness.simulation.recipes.partition_leaders import partition_leaders
+from tests.robustness.simulation.recipes.pipeline import pipeline
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
 from tests.support import waiting
 
@@ -416,4 +417,5 @@ SCENARIOS: Final[dict[str, Callable[[Workload], Awaitable[None]]]] = {
     "partition leaders": partition_leaders,
     "lock per key": lock_per_key,
     "hold limits": hold_limits,
+    "pipeline": pipeline,
 }

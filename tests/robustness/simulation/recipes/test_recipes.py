@@ -13,6 +13,7 @@ import pytest
 
 from tests.robustness.simulation.mutant_list import ROOT, mutants
 from tests.robustness.simulation.mutants import verdict
+from tests.robustness.simulation.recipes.pipeline import FAULT_WEIGHTS
 from tests.robustness.simulation.recipes.scenarios import SCENARIOS
 from tests.support.extent import extent, nightly_only
 from tests.support.seed_search import run_until_seen
@@ -42,6 +43,9 @@ def test_every_recipe_keeps_its_guarantee():
     results = ["exclusive grants", "shared grants", "permits", "transactions", "resumed sessions"]
     events = [*faults, *results, "barrier passages", "double barrier passages", "leader writes"]
     events += ["renewals", "replaced hung holders"]
+    events += ["pipeline results", "jobs enqueued without a reply", "refused commits of a frozen leader"]
+    for role in ("leader", "first stage", "second stage"):
+        events += [f"{fault} of a {role}" for fault in FAULT_WEIGHTS if fault != "none"]
     run_until_seen(events, run_batch, at_most=10)
 
 

@@ -98,8 +98,9 @@ class Janitor:
         """For recipes: delete the znode through `attempt`, which is repeated after a lost connection."""
         self._add(_Job(path, None, None, self._client.session.generation, attempt))
 
-    def send_delete(self, path: str) -> None:
-        """For recipes: like `delete`, but the first attempt precedes the client's later requests."""
+    def send_delete(self, path: str) -> trio.Event:
+        """For recipes: like `delete`, but the first attempt precedes the client's later requests. The
+        returned event is set once the socket has accepted that attempt, or the connection has ended."""
         request = self._client._delete(path)
         request.connector.submit(request.call)
 
@@ -110,6 +111,7 @@ class Janitor:
                 await self._client.delete(path)
 
         self.defer(path, wait_for_reply)
+        return request.connector.flush(request.call)
 
     async def idle(self) -> None:
         """Wait until all jobs have ended, or the client is closed."""

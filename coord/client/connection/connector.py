@@ -102,6 +102,7 @@ class Connector:
         self._scope = trio.CancelScope(shield=True)
         self._wake = trio.Event()  # wakes the send loop
         self._transport: Transport | None = None
+        self._flushes: dict[Call, trio.Event] = {}  # the events of `flush` that are not set yet
         self._hosts_changed = False
         # Disconnects while another client in this process has resumed the session.
         self._handoff = SessionHandoff(lambda: self._wake.set())
@@ -176,7 +177,11 @@ class Connector:
             self.dispatch()
         elif more_follow:
             pass
-        elif self._transport is not None and self._last_woken <= FEW_CALLERS and self._core.all_answered:
+        elif (
+            self._transport is not None
+            and self._last_woken <= FEW_CALLERS
+            and not self._core.oldest_in_flight
+        ):
             self._send_now(self._transport)
         else:
             self._wake.set()
@@ -185,6 +190,25 @@ class Connector:
     def send_soon(self) -> None:
         """Have the send loop send all submitted calls, in the next event loop iteration."""
         self._wake.set()
+
+    def flush(self, call: Call) -> trio.Event:
+        """Send the submitted `call` without waiting for a batch. The returned event is set once the socket
+        has accepted the call, or the connection has ended. With TLS or a backlog, that happens later."""
+        sent = self._flushes.setdefault(call, trio.Event())
+        transport = self._transport
+        if transport is not None and call.is_unsent:
+            self._send_now(transport)
+        if transport is None or (transport.sends_immediately and not transport.has_unsent):
+            self._finish_flushes()
+        if not sent.is_set():
+            self._wake.set()
+        return sent
+
+    def _finish_flushes(self) -> None:
+        """Set the events of `flush` that are due. Call this only while the transport has nothing to send."""
+        for call in list(self._flushes):
+            if self._transport is None or not call.is_unsent:
+                self._flushes.pop(call).set()
 
     def submit_from_thread(self, call: Call, reader: DirectReader | None = None) -> bool:
         """Send `call` directly from a thread other than the trio thread. Return False if it must be submitted
@@ -519,6 +543,7 @@ class Connector:
                     self._log_disconnect("timed out while sending to the server")
                 finally:
                     self._transport = None  # new requests wait for the next connection
+                    self._finish_flushes()
                     nursery.cancel_scope.cancel(reason="the connection is over")
 
             self._transport = transport
@@ -570,6 +595,8 @@ class Connector:
                     transport.send(core.outgoing(trio.current_time()))
                 if transport.has_unsent:
                     await self._drain(transport)
+                self._finish_flushes()
+            self._finish_flushes()
 
     async def _send_until_tick(self, transport: Transport) -> None:
         """Send each new batch that needs no waiting, until the send loop has something else to do. One timer
@@ -582,8 +609,8 @@ class Connector:
                 core.tick(now := trio.current_time())
                 if core.has_outgoing and not transport.has_unsent:
                     transport.send(core.outgoing(now))
-                must_wait = transport.has_unsent or core.has_outgoing
-                if must_wait or core.next_tick < due or self._hosts_changed or self._handoff.is_taken_over:
+                has_work = transport.has_unsent or core.has_outgoing or self._flushes
+                if has_work or core.next_tick < due or self._hosts_changed or self._handoff.is_taken_over:
                     return
 
     async def _drain(self, transport: Transport) -> None:

@@ -389,10 +389,11 @@ class LiveSession:
         return is_connected and self._core.lease.received_at >= self._silence_noted_at
 
     def silent_seconds(self) -> float | None:
-        """Return how long the server has sent nothing, or None if it has answered every request."""
-        if self._core.all_answered:
+        """Return how long the server has sent nothing although it owes a reply, or None if it owes none."""
+        oldest = self._core.oldest_in_flight
+        if oldest is None:
             return None
-        return trio.current_time() - self._core.lease.received_at
+        return trio.current_time() - max(oldest.sent_at, self._core.lease.received_at)
 
     def note_silence(self) -> None:
         """Record that a wait for a reply has timed out, so that several brief waits do not add up."""

@@ -114,6 +114,11 @@ class Call:
         self.waiter: Any = None  # the function that the connector calls when the call has finished
 
     @property
+    def is_unsent(self) -> bool:
+        """Whether the submitted call is still waiting to be sent for the first time."""
+        return self.sent_at == -inf and not (self.finished or self.abandoned)
+
+    @property
     def has_failed(self) -> bool:
         """Whether the finished call has an error, or is a transaction that was rolled back."""
         is_rolled_back = self.op == Op.MULTI and self.reply.startswith(_FAILED_OPERATION, REPLY_HEADER_BYTES)

@@ -176,8 +176,8 @@ class Session:
         return 0 < self._discarded <= len(self._used_ids)
 
     @property
-    def all_answered(self) -> bool:
-        return not self._pending
+    def oldest_in_flight(self) -> Call | None:
+        return self._pending[0] if self._pending else None
 
     @property
     def idle(self) -> bool:

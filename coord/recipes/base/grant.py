@@ -12,7 +12,8 @@ A recipe obtains the znode, usually from `contender_queue`, and runs the user's 
 - Releasing never waits for a connection, or for a server that is known to be silent. Otherwise the client
   makes one short, shielded attempt. Its *janitor* then retries in the background if needed. If the server
   denies the delete, the block raises `NoAuth`, because the znode still excludes everyone else.
-- With ``wait_for_release=False``, the janitor also awaits the first attempt, and logs a denial.
+- With ``wait_for_release=False``, the block waits only until the socket has accepted the delete. The janitor
+  awaits the reply, and logs a denial.
 - Only the `Grant` object records what is held, and it is not valid after the block.
 
 All tasks of a client share its session, so a znode's owner does not identify the task that created it. If a
@@ -83,7 +84,7 @@ def abandoned_attempt_id(data: bytes) -> bytes | None:
 
 
 RELEASE_SECONDS: Final = 1.0
-"""How long leaving a block may wait for the reply to the delete."""
+"""How long leaving a block may wait for the delete to be sent or answered."""
 
 PENDING_RELEASES_MAX: Final = 100
 """With this many deletes in the background, even a release with ``wait_for_release=False`` waits."""
@@ -422,9 +423,20 @@ async def _release_unless_given_up(
         return None
     if not wait and _can_release_in_background(client, own_znode):
         with suppress(CoordError):  # the client is being closed, or belongs to the parent process
-            client.janitor.send_delete(own_znode.path)
+            await _send_release(client, own_znode)
         return None
     return await release_znode(client, own_znode)
+
+
+async def _send_release(client: Client, own_znode: OwnZnode) -> None:
+    """Give the delete to the socket, because the program may exit or block its event loop next."""
+    sent = client.janitor.send_delete(own_znode.path)
+    if sent.is_set():
+        return
+    with trio.move_on_after(RELEASE_SECONDS, shield=True) as wait:
+        await sent.wait()
+    if wait.cancelled_caught:
+        client.session.note_silence()
 
 
 def _can_release_in_background(client: Client, own_znode: OwnZnode) -> bool:

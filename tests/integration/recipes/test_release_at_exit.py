@@ -1,4 +1,4 @@
-"""A program that exits right after a release with `wait_for_release=False` leaves no lock behind."""
+"""A program that exits or computes right after a release with `wait_for_release=False` keeps no lock."""
 
 from __future__ import annotations
 
@@ -6,10 +6,15 @@ import subprocess
 import sys
 
 import pytest
+import trio
 
+import coord
+import recipes
 from coord.blocking import Lock, connect
+from tests.support.certificates import Authority
+from tests.support.servers import HOST, Flavour, ServerProcess, free_port
 from tests.support.threaded_server import ThreadedServer
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 BEGINNING = """
 import asyncio, sys, trio, coord, recipes
@@ -33,3 +38,37 @@ def test_the_lock_is_free_after_the_exit(program):
         command = [sys.executable, "-c", BEGINNING + program, server.address]
         subprocess.run(command, check=True, timeout=WAIT_SECONDS)
         assert not Lock(zk, "/order").locked()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_encrypted", [False, True])
+@pytest.mark.parametrize("backlog_bytes", [0, 500_000])
+def test_a_busy_client_sends_the_release_before_the_block_ends(tmp_path, is_encrypted, backlog_bytes):
+    authority = Authority(tmp_path)
+    port = free_port()
+    config = {
+        "secureClientPort": str(port),
+        "secureClientPortAddress": HOST,
+        "ssl.keyStore.location": str(authority.issue(HOST)),
+        "ssl.trustStore.location": str(authority.file),
+    }
+    tls = coord.TlsSettings.from_files(ca=authority.file, cert=authority.issue()) if is_encrypted else None
+
+    async def write(zk, task_status):
+        task_status.started()
+        await zk.set("/order", bytes(backlog_bytes))
+
+    async def release_and_compute(hosts):
+        async with coord.connect(hosts, tls=tls, timeout=30) as zk, trio.open_nursery() as nursery:
+            async with recipes.Lock(zk, "/order", wait_for_release=False) as grant:
+                for _ in range(3):
+                    await nursery.start(write, zk)
+                zk.janitor.send_delete("/missing")  # a request is certainly in flight
+            wait_until(lambda: other.exists(grant.path) is None, timeout=5)  # blocks the event loop
+
+    with (
+        ServerProcess(tmp_path / "server", config, flavour=Flavour.COORD) as server,
+        connect(server.hosts) as other,
+    ):
+        other.create("/order")
+        trio.run(release_and_compute, f"{HOST}:{port}" if is_encrypted else server.hosts)

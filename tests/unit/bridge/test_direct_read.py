@@ -221,7 +221,7 @@ def test_a_thread_is_woken_if_the_trio_thread_has_received_its_answer(
             in_thread(lambda: zk.get("/"))
             wait_until(
                 lambda: (
-                    not connector._core.all_answered and None in connector._transport.read_ownership._owner
+                    connector._core.oldest_in_flight and None in connector._transport.read_ownership._owner
                 )
             )
         join(alone)

@@ -1,4 +1,4 @@
-"""`wait_for_release=False`: the block ends once the delete is queued."""
+"""`wait_for_release=False`: the block ends once the socket has accepted the delete."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ import trio
 
 import coord
 from coord import ACL, Id, Perms
+from coord.limits import PENDING_REQUESTS_MAX
 from coord.recipes.base.grant import PENDING_RELEASES_MAX, RELEASE_SECONDS
 from coord.testing import embedded_ensemble
 from coord.wire.records import Op
 from recipes import Lock, LockLost, Once, ReadWriteLock, with_lock
 from tests.support.ensemble.lag import lagging
 from tests.support.proxy import open_proxy
+from tests.unit.client.scripted import client_of, open_scripted
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -139,3 +141,16 @@ async def test_constant_releases_do_not_delay_an_attempt_of_once(hosts, zk):
             async with Once(zk, "/job").turn("today", wait=False) as grant:
                 assert grant is None
         nursery.cancel_scope.cancel()
+
+
+async def test_a_delete_behind_a_full_window_is_awaited_until_the_connection_ends():
+    async with open_scripted() as server, client_of(server) as zk:
+        server.unanswered.add(Op.DELETE)
+        for _ in range(PENDING_REQUESTS_MAX + 1):
+            sent = zk.janitor.send_delete(PATH)
+        await trio.sleep(0.1)
+        assert not sent.is_set()
+        server.unanswered.clear()
+        await server.drop()
+        with trio.fail_after(0.1):
+            await sent.wait()

@@ -8,7 +8,7 @@ A recipe turns the two arguments into a `WaitLimit`, and never interprets them i
   failure is a `trio.TooSlowError`. With ``wait=False``, it is `trio.WouldBlock` or `ConnectionLost`.
 - A positive timeout is a deadline. Once it has passed, nested calls fail; they do not make an attempt.
 - The limit applies until the user's block begins. Afterwards, a call that has failed may wait briefly for the
-  server, to explain its error or to clean up. If one such wait times out, the others are skipped.
+  server, to explain its error or to clean up. Once the server is silent, the other waits are skipped.
 
 A typical error is "/jobs was not granted within 5 s: held by session …".
 """
@@ -44,6 +44,10 @@ LONG_WAIT_SECONDS: Final = 60.0
 
 REASON_SECONDS: Final = 0.5
 """How long a timeout error may be delayed to look up its reason, such as the current holder."""
+
+SILENCE_SECONDS: Final = 0.45
+"""How long a server that owes a reply must have sent nothing before a timeout error blames it. This is less
+than `REASON_SECONDS`, so that an unanswered lookup is enough."""
 
 MARGIN_SECONDS_MAX: Final = 0.25
 """The usual `WaitLimit.margin`, which is also at most half of the timeout."""
@@ -224,16 +228,20 @@ async def _timeout_reason(zk: Client, reason: Describe | None) -> str:
 
 async def _reason_after_wait(zk: Client) -> str:
     """Return why the steps that follow a successful wait timed out, without asking the server."""
-    silent_seconds = zk.session.silent_seconds()
-    if silent_seconds is None:
+    if zk.session.silent_seconds() is None:
         return "the client has not yet confirmed the session; try again, or use a longer timeout"
-    if silent_seconds >= REASON_SECONDS:
-        return _report_silence(zk)
+    if silence := _report_silence(zk):
+        return silence
     zk.session.note_silence()  # the server may have just stopped, so the cleanup must not wait for it
     return "a request was still in progress; try again, or use a longer timeout"
 
 
 def _report_silence(zk: Client) -> str:
-    """Record that the server has not replied in time, and return that as the reason for a timeout."""
+    """If the server is silent, record that and return it as the reason for a timeout. Otherwise return "".
+
+    A slow lookup does not prove silence: it may need several round trips to a distant server.
+    """
+    if (zk.session.silent_seconds() or 0) < SILENCE_SECONDS:
+        return ""
     zk.session.note_silence()
     return f"{zk.session.server} does not answer"

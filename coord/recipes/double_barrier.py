@@ -237,15 +237,8 @@ class DoubleBarrier(SharedContextManager[Grant]):
         ):
             raise RuntimeError(f"this task is already inside {self!r}")
         claim.check_deadlock(is_bounded=False)
-        own_paths: set[str] = set()
-        reason = partial(self._describe_arrivals, own_paths)
         with claim:
-            async with limit.enforce(
-                self._zk, self.path, f"did not reach {self.count} members", reason=reason
-            ):
-                own_znode, horizon = await self._enter(
-                    bytes_of(self.data if data is None else data), own_paths
-                )
+            own_znode, horizon = await self._enter(bytes_of(self.data if data is None else data), limit)
             what = f"place in the double barrier {self.path}"
             async with hold_grant(
                 self._zk,
@@ -271,27 +264,32 @@ class DoubleBarrier(SharedContextManager[Grant]):
 
     # -- entering -----------------------------------------------------------------------------------
 
-    async def _enter(self, data: bytes, own_paths: set[str]) -> tuple[OwnZnode, int]:
+    async def _enter(self, data: bytes, limit: WaitLimit) -> tuple[OwnZnode, int]:
         """Wait until we are in a round. Returns our znode and the round's horizon.
 
-        The path of each znode that we try to create is added to `own_paths`.
+        A timeout describes the members before our znode is deleted. Otherwise, members that time out together
+        would each find that the others are gone.
         """
         node = _MemberNode(self, data)
+        own_paths = {node.path}
+        failure = f"did not reach {self.count} members"
+        reason = partial(self._describe_arrivals, own_paths)
         long_wait = LongWait(partial(self._describe_wait, own_paths))
-        while True:
-            own_paths.add(node.path)
-            try:
-                own_znode = await node.create()
-                if (admitted := await self._wait_while_present(own_znode, long_wait)) is not None:
-                    return admitted
-            except BaseException:
-                await node.delete()
-                raise
+        try:
+            async with limit.enforce(self._zk, self.path, failure, reason=reason):
+                while True:
+                    own_znode = await node.create()
+                    if (admitted := await self._wait_while_present(own_znode, long_wait)) is not None:
+                        return admitted
+                    await node.delete()
+                    node = _MemberNode(self, data, node.before)
+                    own_paths.add(node.path)
+        except BaseException:
             await node.delete()
-            node = _MemberNode(self, data, node.before)
+            raise
 
     async def _describe_arrivals(self, own_paths: set[str]) -> str:
-        """Count and name the members. The caller counts once, even if a timeout has deleted its znode."""
+        """Count and name the members. The caller counts once, whether or not its znode exists."""
         others = {name for name in await self._children() - {READY} if self._below + name not in own_paths}
         ambiguous = sorted(name for name in others if not is_coord_member(name))
         others -= await filter_persistent(self._zk, self.path, ambiguous)

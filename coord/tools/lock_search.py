@@ -41,6 +41,9 @@ those that are long enough to contain a GUID."""
 _IDLE_QUEUE: Final = re.compile(r"(?P<queue>.*[^/.]|/)-waiting-[0-9]")
 """The path at which the idle consumers of a `Queue` wait (`QueueLayout.idle_queues`)."""
 
+_PLAIN_GUID: Final = re.compile(r"[0-9a-f]{32}|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+"""The name of a participant in kazoo's or Curator's double barrier."""
+
 
 class LockSearch:
     """Finds the locks at and below `root`, in the order of a `SearchWalk`.
@@ -147,6 +150,7 @@ async def read_lock_status(
     if paths.mixed and not await _is_kazoo_semaphore(zk, path):  # other znodes are named by GUIDs, too
         paths = LockPaths(path)
     queue_names = names if paths.queue == path else await _children(zk, paths.queue, watch)
+    queue_names = [name for name in queue_names if not _is_participant_name(name)]
     permit_holders: list[ContenderStatus] = []
     if paths.permits is not None:
         permit_names = names if paths.permits == path else await _children(zk, paths.permits, watch)
@@ -160,6 +164,11 @@ async def read_lock_status(
     queued = await _read_contenders(zk, paths.queue, entries)
     participants = await _read_participants(zk, path, names) if with_participants else ()
     return LockStatus(path, (*permit_holders, *queued), round(time.time() * 1000), participants=participants)
+
+
+def _is_participant_name(name: str) -> bool:
+    """Whether a double barrier uses this name. If it ends in ten digits, they are not a sequence number."""
+    return is_coord_member(name) or _PLAIN_GUID.fullmatch(name) is not None
 
 
 async def _read_participants(zk: Client, path: str, names: Sequence[str]) -> tuple[ContenderStatus, ...]:

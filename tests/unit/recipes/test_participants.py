@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from coord.tools.lock_listing import locks
-from recipes import DoubleBarrier
+from recipes import DoubleBarrier, Lock
 from tests.integration.cli.recorder import Recorder
 from tests.unit.recipes.faults import open_world
 from tests.unit.recipes.test_double_barrier import PATH, Member, until_members
@@ -74,3 +74,48 @@ async def test_coord_locks_shows_participants_but_no_holders() -> None:
             assert fields["holders"] == fields["waiting"] == []
             assert [participant["name"] for participant in fields["participants"]] == ["a"]
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("is_named", [True, False])
+async def test_the_earliest_of_simultaneous_timeouts_names_all_participants(is_named: bool) -> None:
+    errors = []
+
+    async def work(name: str) -> None:
+        barrier = DoubleBarrier(world.zk, PATH, 8, name, name=name if is_named else None)
+        with pytest.raises(trio.TooSlowError) as caught:
+            async with barrier.enter(timeout=5):
+                pass
+        errors.append(str(caught.value))
+
+    async with open_world(0) as world:
+        async with trio.open_nursery() as nursery:
+            for number in range(7):
+                nursery.start_soon(work, f"worker-{number}")
+        assert "7 arrived" in errors[0]
+        assert errors[0].count("worker-") == (7 if is_named else 6)
+        assert await DoubleBarrier(world.zk, PATH, 8).participants() == []
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        f"member-{'a' * 22}0123456789",
+        f"member-{'a' * 32}-worker-0000000001",
+        f"{'a' * 22}0123456789",
+        "aaaaaaaa-aaaa-aaaa-aaaa-aa0123456789",
+    ],
+    ids=["unnamed", "named", "kazoo", "curator"],
+)
+async def test_a_participant_whose_name_ends_in_ten_digits_is_not_a_holder(zk, name: str) -> None:
+    await zk.ensure_path(PATH)
+    await zk.create(f"{PATH}/{name}", ephemeral=True)
+    output = Recorder()
+    assert await locks(zk, output, PATH) == 1
+    assert output.results[-1].json()["holders"] == []
+
+
+async def test_a_lock_with_an_unknown_layout_still_has_a_holder(zk) -> None:
+    await zk.ensure_path(PATH)
+    await zk.create(f"{PATH}/{'a' * 32}0000000001", ephemeral=True)
+    assert await Lock(zk, PATH).locked()
+    assert await locks(zk, Recorder(), PATH) == 0

@@ -247,6 +247,26 @@ async def double_barrier(c: Any, zk: Any) -> None:
         assert (participant.name, participant.data) == ("a", b"host")
 
 
+async def enqueuing_in_transactions(c: Any, zk: Any) -> None:
+    first, second = c.Queue(zk, "/first"), c.Queue(zk, "/second")
+    async with zk.transaction() as transaction:
+        await first.put_in(transaction, b"1")
+    async with c.Lock(zk, "/lock") as grant, grant.transaction() as fenced:
+        await first.put_in(fenced, b"2", 200)
+    async with first.take() as item, item.consume() as consumption:
+        await second.put_in(consumption, item.data)
+        await second.put_in(consumption, b"later", delay=3600)
+    async with second.take() as item:
+        assert (item.data, await second.size()) == (b"1", 2)
+    async with c.connect(zk.hosts) as other:
+        try:
+            await first.put_in(other.transaction(), b"3")
+        except ValueError:
+            assert await first.size() == 1
+        else:
+            raise AssertionError("the transaction of another client was accepted")
+
+
 async def queue(c: Any, zk: Any) -> None:
     items = c.Queue(zk, "/queue")
     await items.put(b"1", priority=50)

@@ -13,7 +13,7 @@ import coord
 from coord.recipes.kafka.records import encode_state, state_path, topic_path
 from coord.testing import embedded_ensemble
 from coord.wire.records import Op
-from recipes import BrokerRegistry, LeadershipLost, NotLeader, PartitionState, TopicPartition, Topics
+from recipes import BrokerRegistry, LeadershipLost, NotLeader, PartitionState, Queue, TopicPartition, Topics
 from tests.support.ensemble.lag import lagging
 from tests.support.proxy import open_proxy
 from tests.support.waiting import until
@@ -112,6 +112,20 @@ async def test_the_function_restarts_with_each_epoch_and_stops_when_the_leader_m
         with pytest.raises(LeadershipLost, match="orders-0 in epoch 1 lost: broker 2 leads in epoch 2"):
             second.ensure()
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
+
+
+async def test_only_the_current_leader_enqueues_a_job(zk):
+    async with leading(zk) as leader:
+        await elect(zk, 1, 0)
+        grant, queue = await leader.grant(1), Queue(zk, "/jobs")
+        timely, late = grant.transaction(), grant.transaction()
+        await queue.put_in(timely, b"timely")
+        await queue.put_in(late, b"late")
+        await timely.commit()
+        await elect(zk, 2, 1)
+        with pytest.raises(LeadershipLost):
+            await late.commit()
+        assert await queue.size() == 1
 
 
 async def test_other_changes_do_not_restart_the_function(zk):

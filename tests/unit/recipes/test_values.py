@@ -186,6 +186,7 @@ DURATIONS = {
     "Queue(longest_delay)": lambda zk, d: recipes.Queue(zk, "/p", longest_delay=d).put(b""),
     "Queue.put(delay)": lambda zk, d: recipes.Queue(zk, "/p").put(b"", delay=d),
     "Queue.put_all(delay)": lambda zk, d: recipes.Queue(zk, "/p").put_all([b""], delay=d),
+    "Queue.put_in(delay)": lambda zk, d: recipes.Queue(zk, "/p").put_in(zk.transaction(), b"", delay=d),
     "Queue.take(timeout)": lambda zk, d: times_out(recipes.Queue(zk, "/p").take(timeout=d)),
     "Lease(seconds)": lambda zk, d: recipes.Lease(zk, "/p", d).take(),
     "MultiLease(seconds)": lambda zk, d: recipes.MultiLease(zk, 2, "/p", d).take(),

@@ -24,7 +24,7 @@ from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import NO_LIMIT, WaitLimit
 from coord.recipes.kafka.inspection import Inspector
 from coord.recipes.kafka.plan_execution import PlanExecution
-from coord.recipes.kafka.records import Replicas, check_topic, deletion_marker_path
+from coord.recipes.kafka.records import CLUSTER_ID, Replicas, check_topic, deletion_marker_path
 from coord.recipes.kafka.reports import name_brokers
 from coord.recipes.kafka.unclean_election import UncleanElection
 from coord.tools.command_io import Output
@@ -271,6 +271,8 @@ async def wait(
 
 async def cluster_id(zk: Client, out: Output, chroot: str, new: str | None, *, force: bool) -> None:
     registry = BrokerRegistry(zk, chroot)
+    if force and await zk.exists(registry.chroot + CLUSTER_ID) is None:
+        await check_cluster(zk, chroot)
     if new is not None:
         try:
             await registry.set_cluster_id(new, replace=force)

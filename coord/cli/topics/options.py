@@ -102,7 +102,11 @@ def topics() -> Job:
 
 @topics.command("list")
 def list_topics() -> Job:
-    """List the topics, and count their problems."""
+    """List the topics, and count their problems.
+
+    If a topic's partitions have different replication factors, the text shows their range. The JSON field has
+    the first partition's factor.
+    """
     return _in_cluster(commands.list_topics)
 
 
@@ -324,8 +328,6 @@ def cluster_id(new: str | None, force: bool) -> Job:
     """
     if force and new is None:
         raise click.UsageError("--force needs an ID")
-    if force:
-        return _in_cluster(commands.cluster_id, new, force=True)
     return with_client(commands.cluster_id, _chroot(), new, force=force)
 
 

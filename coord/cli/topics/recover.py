@@ -3,16 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 import click
 
 from coord import Client
 from coord.cli.job import ExitWith
 from coord.cli.topics.commands import FAILED
-from coord.cli.topics.results import Outcome, counted, id_list
-from coord.recipes import RecoveryPlan, TopicPartition, Topics
+from coord.cli.topics.results import Outcome, counted, id_list, replication_factors
+from coord.recipes import RecoveryPlan, TopicPartition, Topics, WrongCluster
+from coord.recipes.kafka.recovery_plans import topics_command
 from coord.tools.command_io import Output
+from coord.tools.formats import printable
+from coord.tools.results import Note
+
+_UNFINISHED: Final = (
+    "the recovery has not finished: keep all brokers stopped until you have repeated this command"
+)
+_UNCLEAN_ELECTIONS: Final = (
+    "start the brokers without Controller(unclean=True), or an empty replica that starts first can become "
+    "the leader and undo the recovery"
+)
 
 
 def read_inventory(name: str) -> bytes:
@@ -32,7 +45,14 @@ async def run_recovery(
     *,
     execute: bool,
 ) -> None:
-    plan = await Topics(zk, chroot).recover(inventories, brokers=brokers, lost=lost, execute=execute)
+    try:
+        plan = await Topics(zk, chroot).recover(inventories, brokers=brokers, lost=lost, execute=execute)
+    except (ValueError, WrongCluster):  # a refusal names its own remedy
+        raise
+    except BaseException:
+        if execute:
+            out(Note(_UNFINISHED))
+        raise
     if plan.sets_cluster_id:
         sentence = f"the cluster below {chroot or '/'} gets the ID {plan.cluster_id}"
         out(Outcome(sentence, {"cluster_id": plan.cluster_id}))
@@ -40,13 +60,7 @@ async def run_recovery(
         out(_partition_line(plan, key))
     for topic, reason in plan.skipped.items():
         out(Outcome(f"{topic}  skipped, because {reason}", {"topic": topic, "reason": reason}))
-    count = counted(len(plan.states), "partition")
-    sentence = (
-        f"recovered {count}" if execute else f"would recover {count}: add --execute to write the metadata"
-    )
-    out(
-        Outcome(sentence, {"partitions": len(plan.states), "skipped": len(plan.skipped), "executed": execute})
-    )
+    out(_Summary(plan, _shortages(plan, chroot), execute))
     if plan.skipped:
         skipped = counted(len(plan.skipped), "topic")
         raise ExitWith(
@@ -66,3 +80,59 @@ def _partition_line(plan: RecoveryPlan, key: TopicPartition) -> Outcome:
         "recreated": is_recreated,
     }
     return Outcome(f"{text}  recreated" if is_recreated else text, fields)
+
+
+class _Shortage(NamedTuple):
+    """The partitions that have fewer replicas than others of their topic."""
+
+    topic: str
+    partitions: list[int]
+    replication_factor: int
+    command: str
+
+
+def _shortages(plan: RecoveryPlan, chroot: str) -> list[_Shortage]:
+    shortages = []
+    for topic, record in plan.topics.items():
+        factors = replication_factors(record)
+        highest = max(factors.values())
+        if numbers := sorted(number for number, factor in factors.items() if factor < highest):
+            options = ("--topic", topic, "--replication-factor", str(highest), "--execute")
+            shortages.append(_Shortage(topic, numbers, highest, topics_command(chroot, "plan", *options)))
+    return shortages
+
+
+@dataclass(frozen=True)
+class _Summary:
+    """The last result. It includes the advice, because a `Note` would scroll away above a long plan."""
+
+    plan: RecoveryPlan
+    shortages: Sequence[_Shortage]
+    is_executed: bool
+
+    def text(self) -> str:
+        lines = []
+        for topic, numbers, factor, command in self.shortages:
+            names = ", ".join(str(TopicPartition(topic, number)) for number in numbers)
+            lines += [
+                f"warning: some partitions of {topic} have {factor} replicas, but these have fewer: {names}",
+                f"  once the brokers are running, add the missing replicas with `{command}`",
+            ]
+        if self.plan.states:
+            lines.append(_UNCLEAN_ELECTIONS)
+        count = counted(len(self.plan.states), "partition")
+        if self.is_executed:
+            lines.append(f"recovered {count}")
+        else:
+            lines.append(f"would recover {count}: add --execute to write the metadata")
+        return "\n".join(map(printable, lines))
+
+    def json(self) -> dict[str, Any]:
+        fields: dict[str, Any] = {
+            "partitions": len(self.plan.states),
+            "skipped": len(self.plan.skipped),
+            "executed": self.is_executed,
+        }
+        if self.shortages:
+            fields["shortages"] = [shortage._asdict() for shortage in self.shortages]
+        return fields

@@ -19,6 +19,11 @@ def id_list(brokers: Iterable[int]) -> str:
     return ",".join(map(str, brokers)) or "none"
 
 
+def replication_factors(record: TopicRecord) -> dict[int, int]:
+    """The number of replicas that each partition has after its pending move."""
+    return {number: len(record.target(number)) for number in record.replicas}
+
+
 def _counts(partitions: Sequence[PartitionReport]) -> dict[str, int]:
     return {
         "offline": sum(partition.is_offline for partition in partitions),
@@ -44,10 +49,12 @@ class TopicLine:
         return len(self.record.target(min(self.record.replicas))) if self.record.replicas else 0
 
     def text(self) -> str:
+        factors = set(replication_factors(self.record).values())
+        factor = f"{min(factors)} to {max(factors)}" if len(factors) > 1 else self.replication
         fields = [
             self.name,
             counted(len(self.partitions), "partition"),
-            f"replication factor {self.replication}",
+            f"replication factor {factor}",
         ]
         fields += [
             f"{count} {_condition_name(key)}" for key, count in _counts(self.partitions).items() if count

@@ -60,7 +60,8 @@ async def recover(
             version = registrations.version or 0
             if first_version not in (None, version):
                 raise ValueError(
-                    "a broker has registered during the recovery: stop it, and write new inventories"
+                    "a broker has registered during the recovery: stop it, write new inventories, and keep "
+                    "all brokers stopped until you have repeated the recovery"
                 )
             first_version = version
             attempt = _Attempt(zk, chroot)
@@ -87,7 +88,7 @@ class _Attempt:
     def __init__(self, zk: Client, chroot: str) -> None:
         self._zk = zk
         self._chroot = chroot
-        self._metadata = Metadata()
+        self._metadata = Metadata(chroot)
         self._versions: dict[str, int] = {}
 
     async def read(self, registered: Collection[int], inventories: Sequence[Inventory]) -> Metadata:

@@ -5,6 +5,7 @@ docs/design/metadata_recovery.md has the rules.
 
 from __future__ import annotations
 
+import shlex
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -26,6 +27,7 @@ _LogsById = dict[str | None, dict[int, _Logs]]
 class Metadata:
     """What the server knows. The defaults describe an empty server."""
 
+    chroot: str = ""
     cluster_id: str | None = None
     controller_epoch: int = 0
     registered: Collection[int] = ()
@@ -88,9 +90,27 @@ def _common_cluster_id(metadata: Metadata, inventories: Sequence[Inventory]) -> 
         if inventory.cluster_id != expected:
             raise WrongCluster(
                 f"{inventory.source}: expected the cluster ID {expected}, which {origin} has, got "
-                f"{inventory.cluster_id}: check the files, the servers and the chroot"
+                f"{inventory.cluster_id}: {_cluster_id_remedy(metadata.chroot, inventories)}"
             )
     return expected
+
+
+def _cluster_id_remedy(chroot: str, inventories: Sequence[Inventory]) -> str:
+    cluster_id = inventories[0].cluster_id
+    if any(inventory.cluster_id != cluster_id for inventory in inventories):
+        return "the inventories belong to different clusters, so replace the files of the other cluster"
+    operands = ["--", cluster_id] if cluster_id.startswith("-") else [cluster_id]
+    command = topics_command(chroot, "cluster-id", "--force", *operands)
+    return (
+        "check the files, the servers and the chroot. If they are right, the server has the wrong ID: run "
+        f"`{command}`, and repeat the recovery"
+    )
+
+
+def topics_command(chroot: str, subcommand: str, *arguments: str) -> str:
+    """The `coord topics` command line that a message recommends, quoted for a POSIX shell."""
+    options = ["--chroot", chroot] if chroot else []
+    return shlex.join(["coord", "topics", subcommand, *options, *arguments])
 
 
 def _check_brokers(

@@ -9,6 +9,7 @@ import trio
 
 from coord import Client, NodeExists, NoNode
 from coord.cli.job import ExitWith
+from coord.cli.topics.plan_notes import PlanNotes
 from coord.cli.topics.results import (
     MoveLine,
     Outcome,
@@ -22,11 +23,11 @@ from coord.cli.topics.results import (
 from coord.recipes import BrokerRegistry, ClusterReport, Move, TopicPartition, Topics, WrongCluster
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import NO_LIMIT, WaitLimit
-from coord.recipes.kafka.inspection import Inspector
+from coord.recipes.kafka.inspection import Inspector, targets_of
 from coord.recipes.kafka.plan_execution import PlanExecution
 from coord.recipes.kafka.records import CLUSTER_ID, Replicas, check_topic, deletion_marker_path
-from coord.recipes.kafka.reports import name_brokers
 from coord.recipes.kafka.unclean_election import UncleanElection
+from coord.recipes.kafka.views import BrokerView
 from coord.tools.command_io import Output
 from coord.tools.results import Note
 
@@ -152,8 +153,19 @@ async def plan(
     for planned in moves:
         out(MoveLine(planned))
         await out.drain()
-    _warn_of_dead_targets(out, moves, await BrokerRegistry(zk, chroot).brokers(), can_drain=topic is None)
-    damaged = await _inspector(topics).damaged_topics(await topics.records()) if topic is None else {}
+    notes = PlanNotes(moves, BrokerView(await BrokerRegistry(zk, chroot).brokers()).racks)
+    damaged: dict[str, str] = {}
+    if topic is not None and replication is not None:
+        texts = notes.for_replication(topic, replication)
+    else:
+        inspector = _inspector(topics)
+        requested = await inspector.requested_moves()
+        records = {name: record for name, (record, _) in (await topics.records()).items()}
+        damaged = await inspector.damaged_topics(records)
+        deleting = await inspector.deleting_topics()
+        texts = notes.for_brokers(drain, fill, targets_of(records, requested), deleting)
+    for text in texts:
+        out(Note(text))
     for name, why in damaged.items():
         out(ProblemLine(name, f"the plan omits it, because its record is damaged: {why}"))
     if not execute or not moves:
@@ -171,7 +183,13 @@ async def plan(
 async def _execute(topics: Topics, out: Output, moves: Sequence[Move], batch_size: int) -> list[Move]:
     # `out.progress` would end the command during an outage of the servers, which a long plan must survive.
     execution = PlanExecution(
-        topics.zk, _inspector(topics), topics.reassign, moves, batch_size, lambda text: out(Note(text))
+        topics.zk,
+        _inspector(topics),
+        topics.reassign,
+        moves,
+        batch_size,
+        lambda text: out(Note(text)),
+        known_brokers={broker for planned in moves for broker in planned.target},
     )
     try:
         return await execution.run(NO_LIMIT)
@@ -179,19 +197,6 @@ async def _execute(topics: Topics, out: Output, moves: Sequence[Move], batch_siz
         advice = "Run the command again for the rest, or stop them with `coord topics cancel`."
         out(Note(f"{execution.progress}. The pending moves continue. {advice}"))
         raise
-
-
-def _warn_of_dead_targets(
-    out: Output, moves: Sequence[Move], live: Collection[int], *, can_drain: bool
-) -> None:
-    if dead := sorted({broker for planned in moves for broker in planned.target}.difference(live)):
-        advice = "Add" if can_drain else "Make a plan with"
-        out(
-            Note(
-                f"warning: some of these moves cannot end until the dead {name_brokers(dead)} can catch up. "
-                f"{advice} --drain {id_list(dead)} if that will not happen."
-            )
-        )
 
 
 async def elect(

@@ -205,7 +205,7 @@ def cancel(partitions: tuple[str, ...], cancels_all: bool) -> Job:
     default=1000,
     show_default=True,
     metavar="N",
-    help="Maximum number of pending moves, except those without a leader or with a dead target.",
+    help="Maximum number of pending moves, except blocked ones that copy nothing.",
 )
 def plan(
     drain: tuple[str, ...],

@@ -19,6 +19,7 @@ from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import views
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.damage import read_znodes
+from coord.recipes.kafka.partition_rules import origin_of
 from coord.recipes.kafka.records import (
     BROKERS,
     CONTROLLER,
@@ -68,11 +69,11 @@ class Inspector:
     async def movable_records(self, topics: Iterable[str] | None) -> dict[str, TopicRecord]:
         """Like `records`, but without the topics that are marked for deletion."""
         records = await self.records(topics)
-        for topic in await self._deleting():
+        for topic in await self.deleting_topics():
             records.pop(topic, None)
         return records
 
-    async def _deleting(self) -> frozenset[str]:
+    async def deleting_topics(self) -> frozenset[str]:
         return frozenset(
             await read_or_watch(self._zk, self._zk.children, self._chroot + DELETE_TOPICS, None) or ()
         )
@@ -87,7 +88,7 @@ class Inspector:
         deleting: frozenset[str] = frozenset()
         with suppress(NoAuth):  # without access to `/admin`, the records still show the moves that have begun
             requested = await self.requested_moves()
-            deleting = await self._deleting()
+            deleting = await self.deleting_topics()
         view = await read_view(self._zk, self._chroot, topics)
         if unknown := sorted(set(topics or ()).difference(view.topics, view.damaged_topics)):
             raise NoNode(f"there is no topic {unknown[0]}", path=self._chroot + topic_path(unknown[0]))
@@ -135,6 +136,30 @@ class Inspector:
         states = await views.read_states(self._zk, self._chroot, possible)
         led = {key for key, (state, _) in states.items() if state and not live.isdisjoint(state.isr)}
         return targets.keys() - led
+
+    async def copying_moves(
+        self, targets: Mapping[TopicPartition, Replicas], live: frozenset[int], watch: Watch | None = None
+    ) -> set[TopicPartition]:
+        """The moves that have a live in-sync replica to copy from, and a live target outside the ISR."""
+        valid = [key for key in targets if is_valid_topic(key.topic)]
+        states = await views.read_states(self._zk, self._chroot, valid, watch)
+        return {
+            key
+            for key, (state, _) in states.items()
+            if state and not live.isdisjoint(state.isr) and live.intersection(targets[key]) - set(state.isr)
+        }
+
+    async def missing_destinations(
+        self, targets: Mapping[TopicPartition, Replicas], live: frozenset[int]
+    ) -> dict[TopicPartition, set[int]]:
+        """The moves that have new replicas on unregistered brokers, with these brokers."""
+        dead = {key: set(ids) - live for key, ids in targets.items() if not live.issuperset(ids)}
+        records = await self.movable_records({key.topic for key in dead}) if dead else {}
+        return {
+            key: missing
+            for key in dead.keys() & views.assignments_of(records).keys()
+            if (missing := dead[key].difference(origin_of(records[key.topic], key.partition)))
+        }
 
     async def explain_move(self, key: TopicPartition) -> str:
         """Say what the partition's move is waiting for, or return "" if the partition is not moving."""

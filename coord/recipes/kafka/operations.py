@@ -82,6 +82,9 @@ class TopicOperations(ABC):
         Draining and filling keep the replication factors, and omit topics that are being deleted or have a
         damaged record. Raises ValueError if too few brokers are registered or the record of `topic` is
         damaged, and `NoNode` if `topic` does not exist or is being deleted.
+
+        A dead broker's rack is unknown, so a new replica may share it. Filling skips the partitions that have
+        a replica on a dead broker, unless that broker is drained.
         """
         for broker in (*drain, *fill):
             check_int("a broker id", broker)
@@ -117,7 +120,8 @@ class TopicOperations(ABC):
     ) -> list[Move]:
         """Submit the moves of a plan, so that at most `batch_size` moves are pending at a time, or fewer if
         they do not fit into a znode. Returns when the last one is submitted; see `wait_for_moves`.
-        Earlier moves count, too. Moves without a leader, or with a dead target, go last and do not count.
+        Earlier moves count, too. Moves without a leader, or with a dead target, go last. Those that were in
+        that state at the start count only while they copy. If a destination stops, the call waits for it.
 
         A move is skipped if its partition has been deleted or given other replicas since the plan was made.
         The result lists these moves. If the call is interrupted, the submitted moves continue, and a new plan

@@ -1,7 +1,8 @@
 """Submits the moves of a plan in batches, for `Topics.execute_plan`.
 
 Further moves are submitted as pending ones end. A *blocked* move, which has no leader or a dead target, may
-never end, so it is submitted last and does not count. See docs/design/topic_operations.md.
+never end, so it is submitted last. It is *idle* while it copies nothing, and only then can it be exempt from
+the batch size. See docs/design/topic_operations.md.
 """
 
 from __future__ import annotations
@@ -9,18 +10,23 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from itertools import islice
 
-from coord import Client, NodeExists, NoNode, RequestTooLarge
+from coord import Client, NodeExists, NoNode, RequestTooLarge, Watch
 from coord.internal.retry import Retry
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.kafka.inspection import Inspector, targets_of
 from coord.recipes.kafka.move_plans import Move
 from coord.recipes.kafka.records import Replicas, TopicPartition
+from coord.recipes.kafka.reports import name_brokers
 
 Targets = Mapping[TopicPartition, Replicas]
 
 
 class PlanExecution:
-    """`notify` receives messages for the operator while the plan waits."""
+    """`notify` receives messages for the operator while the plan waits.
+
+    The plan waits for a destination that is not registered if it is among the `known_brokers`, or has been
+    registered during the run. Any other destination may be a mistake, so `reassign` gets to refuse it.
+    """
 
     def __init__(
         self,
@@ -30,6 +36,7 @@ class PlanExecution:
         moves: Iterable[Move],
         batch_size: int,
         notify: Callable[[str], object] = lambda _: None,
+        known_brokers: Iterable[int] = (),
     ) -> None:
         self._zk = zk
         self._inspector = inspector
@@ -41,8 +48,12 @@ class PlanExecution:
         self._notify = notify
         self._reported_percent: int | None = None
         self._live: frozenset[int] | None = None
+        self._known_brokers = set(known_brokers)
         self._deferred: set[TopicPartition] = set()  # the blocked moves of the plan
+        self._will_copy: set[TopicPartition] = set()  # the deferred moves that are known not to be idle
+        self._held_back: dict[TopicPartition, set[int]] = {}  # deferred moves, with their dead destinations
         self._blocked: set[TopicPartition] = set()  # the blocked moves of the request
+        self._idle: set[TopicPartition] = set()  # the idle moves of the request
         self._blocked_at_start: set[TopicPartition] = set()
         self._is_refused = False
         self._obstacle = ""
@@ -64,8 +75,10 @@ class PlanExecution:
                 with Retry(NoNode), self._zk.watch() as watch:  # `NoNode`: a topic has just been deleted
                     await self._zk.sync()
                     self._requested = await self._inspector.requested_moves(watch)
-                    await self._find_blocked(await self._inspector.live_brokers(watch))
-                    if await self._advance():
+                    live = await self._inspector.live_brokers(watch)
+                    await self._examine_request(live, watch)
+                    await self._examine_plan(live)
+                    if await self._advance(watch):
                         continue
                     self._report_progress()
                     if await self._update_obstacle():
@@ -84,13 +97,20 @@ class PlanExecution:
     async def _update_obstacle(self) -> bool:
         """Return whether a blocked move that has not been reported prevents further requests."""
         previous, self._obstacle = self._obstacle, ""
+        is_stalled = self._idle == self._requested.keys()
+        missing = sorted(set().union(*self._held_back.values()))
         if self._blocked and self._is_refused:
             self._obstacle = (
                 f"the move of {min(self._blocked)}, which has no leader or a dead target. It blocks the "
                 "pending request, which cannot be extended: start the missing broker, or cancel the move "
                 "(with kafka-reassign-partitions.sh if the controller is Kafka's)"
             )
-        elif self._blocked and self._blocked == self._requested.keys():
+        elif missing and (is_stalled or self._remaining.keys() <= self._held_back.keys()):
+            self._obstacle = (
+                f"{name_brokers(missing)} to register, because a move needs its destinations: start the "
+                "missing brokers, or interrupt the plan and make a new one that also drains them"
+            )
+        elif self._idle and is_stalled:
             self._obstacle = (
                 f"moves without a leader or with a dead target, such as that of {min(self._blocked)}, "
                 "because the request has no room for more: start the missing brokers, or cancel these moves"
@@ -101,37 +121,56 @@ class PlanExecution:
         left = f"{len(self._remaining)} of its moves are left"
         if self._obstacle:
             return f"{left}, and it is waiting for {self._obstacle}"
-        active = self._requested.keys() - self._blocked
+        active = self._requested.keys() - self._idle
         why = await self._inspector.explain_move(min(active)) if active else ""
         return f"{left}, and {why}" if why else left
 
-    async def _find_blocked(self, live: frozenset[int]) -> None:
-        """The states of the whole plan are reread only if the brokers change or all moves are blocked."""
+    async def _examine_request(self, live: frozenset[int], watch: Watch) -> None:
+        """A blocked move stays in the request when its copy is complete, so `watch` also covers its ISR."""
         self._blocked = await self._inspector.blocked_moves(self._requested, live)
-        if live != self._live or self._remaining.keys() <= self._deferred:
-            targets = {key: move.target for key, move in self._remaining.items()}
-            self._deferred = await self._inspector.blocked_moves(targets, live)
-            if self._live is None:
-                self._blocked_at_start = self._deferred | self._blocked
-            self._live = live
+        blocked = {key: self._requested[key] for key in self._blocked}
+        copying = {key: blocked[key] for key in await self._inspector.copying_moves(blocked, live)}
+        self._idle = self._blocked - await self._inspector.copying_moves(copying, live, watch)
 
-    def _next_partitions(self) -> Iterable[TopicPartition]:
+    async def _examine_plan(self, live: frozenset[int]) -> None:
+        """The states of the whole plan are reread only if the brokers change or all moves are blocked."""
+        if live == self._live and not self._remaining.keys() <= self._deferred:
+            return
+        targets = {key: move.target for key, move in self._remaining.items()}
+        self._deferred = await self._inspector.blocked_moves(targets, live)
+        if live != self._live:
+            self._known_brokers |= live
+            missing = await self._inspector.missing_destinations(targets, live)
+            self._held_back = {key: ids for key, ids in missing.items() if ids <= self._known_brokers}
+            self._will_copy = set()
+        if self._live is None:
+            self._blocked_at_start = self._deferred | self._blocked
+        unexamined = (self._deferred & self._blocked_at_start).difference(self._will_copy, self._held_back)
+        self._will_copy |= await self._inspector.copying_moves(
+            {key: targets[key] for key in unexamined}, live
+        )
+        self._live = live
+
+    def _next_partitions(self) -> list[TopicPartition]:
         """The partitions whose moves the batch size allows now."""
-        if self._remaining.keys() <= self._deferred:
-            return self._next_blocked_partitions()
-        active = self._requested.keys() - self._blocked
-        replacements = sorted((self._remaining.keys() & active) - self._deferred)
-        new = (key for key in self._remaining if key not in self._deferred and key not in active)
-        return [*replacements, *islice(new, max(0, self._batch_size - len(active)))]
+        if ready := [key for key in self._remaining if key not in self._deferred]:
+            return self._within_batch_size(ready, self._requested.keys() - self._idle)
+        # A broker that has failed during the plan may only be restarting, so its moves stay limited.
+        counted = self._requested.keys() - (self._idle & self._blocked_at_start)
+        exempt = self._blocked_at_start - self._will_copy
+        blocked = [key for key in self._remaining if key not in self._held_back]
+        limited = self._within_batch_size([key for key in blocked if key not in exempt], counted)
+        return [key for key in blocked if key in exempt] + limited
 
-    def _next_blocked_partitions(self) -> list[TopicPartition]:
-        """A broker that has failed during the plan may only be restarting, so its moves stay limited."""
-        early = [key for key in self._remaining if key in self._blocked_at_start]
-        late = (key for key in self._remaining if key not in self._blocked_at_start)
-        counted = self._requested.keys() - self._blocked_at_start
-        return [*early, *islice(late, max(0, self._batch_size - len(counted)))]
+    def _within_batch_size(
+        self, candidates: list[TopicPartition], counted: set[TopicPartition]
+    ) -> list[TopicPartition]:
+        """The `candidates` that replace one of the `counted` moves, and those that fill the free places."""
+        replacements = sorted(counted.intersection(candidates))
+        new = (key for key in candidates if key not in counted)
+        return [*replacements, *islice(new, max(0, self._batch_size - len(counted)))]
 
-    async def _advance(self) -> bool:
+    async def _advance(self, watch: Watch) -> bool:
         """Try to submit a batch. Return False if the request or the brokers must change first."""
         self._is_refused = False
         pending = len(self._submitted.intersection(self._requested))
@@ -151,6 +190,10 @@ class PlanExecution:
                 raise
             self._capacity = max(1, pending + len(targets) // 2)
             return len(targets) > 1
+        except ValueError:
+            if watch.ready:  # a destination may have stopped since the brokers were read
+                return True
+            raise
         self._submitted.update(targets)
         for key in targets:
             del self._remaining[key]

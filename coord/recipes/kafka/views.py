@@ -214,12 +214,12 @@ async def read_topics(
 
 
 async def read_states(
-    zk: Client, chroot: str, partitions: Iterable[TopicPartition]
+    zk: Client, chroot: str, partitions: Iterable[TopicPartition], watch: Watch | None = None
 ) -> dict[TopicPartition, tuple[PartitionState | None, Stat]]:
     """The states of those partitions that have a readable one (None if it is invalid)."""
     states = {}
     for keys in split(list(partitions), READ_BATCH):
-        nodes = await read_znodes(zk, [chroot + state_path(*partition) for partition in keys])
+        nodes = await read_znodes(zk, [chroot + state_path(*partition) for partition in keys], watch)
         for partition, node in zip(keys, nodes, strict=True):
             if isinstance(node, Node):
                 states[partition] = decode_or_none(decode_state, *partition, node.data), node.stat

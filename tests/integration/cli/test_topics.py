@@ -181,6 +181,40 @@ def test_a_plan_fills_a_broker_and_warns_of_other_dead_ones(cluster):
     assert "Add --drain 2 " in cluster.run("plan --drain 1").err
 
 
+def test_a_plan_warns_of_an_unknown_rack_only_if_brokers_have_racks(cluster):
+    cluster.create("orders", "1:2")
+    plan = "plan --topic orders --replication-factor 3"
+    with cluster.registry.register(blocking.BrokerInfo(4, rack="a")):
+        assert cluster.run(plan).err == ""
+        cluster.stop(2)
+        assert "does not know the rack of the dead broker 2" in cluster.run(plan).err
+        assert "does not know the rack of the dead broker 2" in cluster.run("plan --drain 1").err
+        assert cluster.run("plan --drain 2").err == ""
+    assert "rack" not in cluster.run(plan).err
+
+
+def test_a_plan_says_why_it_skips_partitions_or_is_empty(cluster):
+    cluster.create("orders", "1:2,2:1")
+    assert "nothing to drain from broker 3" in cluster.run("plan --drain 3").err
+    assert "moves no replica to broker 1" in cluster.run("plan --fill 1").err
+    assert "is already 2" in cluster.run("plan --topic orders --replication-factor 2").err
+    assert cluster.run("plan --fill 3").err == ""
+    cluster.stop(2)
+    ran = cluster.run("plan --fill 3")
+    assert (ran.code, ran.out) == (0, "planned 0 moves\n")
+    assert "skips 2 partitions with a replica on the dead broker 2" in ran.err
+    assert cluster.run("plan --fill 3 --drain 2").err == ""
+
+
+def test_a_plan_names_a_topic_that_it_skips_because_of_its_deletion(server, run):
+    with blocking.connect(server) as zk:
+        cluster = Cluster(zk, run)  # without a controller, the deletion stays pending
+        cluster.topics.create("old", {0: [1]})
+        cluster.topics.delete("old")
+        assert "skips the topic old, because it is being deleted" in cluster.run("plan --drain 1").err
+        assert "skips" not in cluster.run("plan --drain 2").err
+
+
 def test_a_plan_changes_the_replication_factor(cluster):
     cluster.create("orders", "1:2")
     plan = "plan --topic orders --replication-factor"

@@ -190,9 +190,71 @@ async def test_a_restart_of_the_target_does_not_lift_the_batch_size(zk, caplog):
         async with broker(zk, 2):
             nursery.start_soon(partial(topics.execute_plan, plan, batch_size=1))
             await until_requested(zk, orders(0))
+        await until(lambda: "broker 2 to register" in caplog.text or not nursery.child_tasks)
+        assert (await topics.describe()).moving == [ORDERS]
+        nursery.cancel_scope.cancel()
+
+
+async def test_moves_that_become_blocked_during_the_run_count_although_they_are_idle(zk, caplog):
+    topics = Topics(zk)
+    async with brokers(zk, 1, 3), trio.open_nursery() as nursery:
+        await topics.create("orders", {0: [1, 2], 1: [1, 2]})
+        for key in orders(0, 1):
+            await set_state(zk, 1, (1, 2), key)
+        plan = [Move(key, (1, 2), (3, 2)) for key in orders(0, 1)]
+        async with broker(zk, 2):
+            nursery.start_soon(partial(topics.execute_plan, plan, batch_size=1))
+            await until_requested(zk, orders(0))
+        await set_state(zk, 1, (1, 3))
         await until(lambda: "dead target" in caplog.text or not nursery.child_tasks)
         assert (await topics.describe()).moving == [ORDERS]
         nursery.cancel_scope.cancel()
+
+
+async def test_a_move_with_a_dead_follower_counts_until_its_copy_is_complete(zk):
+    topics = Topics(zk)
+    async with brokers(zk, 1, 3), trio.open_nursery() as nursery:
+        await topics.create("orders", {number: [1, 2] for number in range(5)})
+        for key in orders(0, 1, 2):
+            await set_state(zk, 1, (1,), key)
+        for key in orders(3, 4):
+            await set_state(zk, -1, (2,), key)
+        plan = await topics.plan_moves(drain=[1])
+        for _ in range(2):
+            with pytest.raises(trio.TooSlowError, match="2 of its moves are left"):
+                await topics.execute_plan(plan, batch_size=1, timeout=0)
+            assert sorted(await requested(zk)) == orders(0, 3, 4)
+            plan = await topics.plan_moves(drain=[1])
+        nursery.start_soon(partial(topics.execute_plan, plan, batch_size=1))
+        await set_state(zk, 1, (1, 3))
+        await until_requested(zk, orders(0, 1, 3, 4))
+        await set_state(zk, 1, (1, 3), *orders(1))
+        await until_requested(zk, orders(0, 1, 2, 3, 4))
+
+
+async def test_a_plan_passes_a_stopped_destination_and_waits_for_its_return(zk, caplog):
+    topics = Topics(zk)
+    async with brokers(zk, 1, 3), trio.open_nursery() as nursery:
+        await topics.create("orders", {0: [1], 1: [1], 2: [1]})
+        for key in orders(0, 1, 2):
+            await set_state(zk, 1, (1,), key)
+        plan = [Move(key, (1,), (target,)) for key, target in zip(orders(0, 1, 2), (3, 2, 3), strict=True)]
+        async with broker(zk, 2):
+            nursery.start_soon(partial(topics.execute_plan, plan, batch_size=1))
+            await until_requested(zk, orders(0))
+        await zk.delete(REQUEST)
+        await until_requested(zk, orders(2))
+        await zk.delete(REQUEST)
+        await until(lambda: "broker 2 to register" in caplog.text)
+        async with broker(zk, 2):
+            await until_requested(zk, orders(1))
+
+
+async def test_a_plan_refuses_a_destination_that_was_never_registered(zk):
+    topics = Topics(zk)
+    await topics.create("orders", {0: [1]})
+    with pytest.raises(ValueError, match=r"registered brokers \[\], got \[77\]"):
+        await topics.execute_plan([Move(ORDERS, (1,), (77,))], timeout=SECONDS)
 
 
 async def test_a_move_that_blocks_kafkas_request_is_named(zk, caplog):

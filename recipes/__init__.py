@@ -36,7 +36,7 @@ from coord.recipes import (
     # Kafka-style topics and controller
     Topics, TopicsView, TopicRecord, TopicPartition, PartitionState, assign, Controller, Term,
     PartitionGrant, ClusterReport, PartitionReport, Move, ReplicaRemoval, WrongCluster, RecoveryPlan,
-    ControllerMoved, NotLeader,
+    ControllerMoved, NotLeader, FollowerTracker, NotEnoughReplicas,
     # Shared by several recipes: grants, which carry the fencing token, and errors
     Grant, GrantLost, OutcomeUnknown, RECIPE_ERRORS,
     # Znode layouts, for sharing a path with kazoo or Curator
@@ -74,7 +74,7 @@ __all__ = [
     "Topics", "TopicsView", "TopicRecord", "TopicPartition", "PartitionState", "assign", "Controller", "Term",
     "PartitionGrant", "ClusterReport", "PartitionReport", "Move", "ReplicaRemoval", "WrongCluster",
     "RecoveryPlan",
-    "ControllerMoved", "NotLeader",
+    "ControllerMoved", "NotLeader", "FollowerTracker", "NotEnoughReplicas",
     # Shared by several recipes: grants, which carry the fencing token, and errors
     "Grant", "GrantLost", "OutcomeUnknown", "RECIPE_ERRORS",
     # Znode layouts, for sharing a path with kazoo or Curator

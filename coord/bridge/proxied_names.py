@@ -29,6 +29,7 @@ RECIPE_OBJECT_MODULES: Final = {
     "Grant": "coord.recipes.base.grant",
     "Term": "coord.recipes.kafka.controller_term",
     "PartitionGrant": "coord.recipes.kafka.partition_grant",
+    "FollowerTracker": "coord.recipes.kafka.follower_tracker",
     "Item": "coord.recipes.queues.item",
     "Membership": "coord.recipes.party.party",
     "Registration": "coord.recipes.kafka.brokers",

@@ -80,6 +80,7 @@ from coord.recipes.errors import (
     LeadershipLost,
     LockLost,
     MemberNameTaken,
+    NotEnoughReplicas,
     NotLeader,
     OutcomeUnknown,
     PermitLost,
@@ -107,6 +108,7 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.kafka.brokers import BrokerRegistry, Registration
     from coord.recipes.kafka.controller import Controller
     from coord.recipes.kafka.controller_term import Term
+    from coord.recipes.kafka.follower_tracker import FollowerTracker
     from coord.recipes.kafka.move_plans import Move
     from coord.recipes.kafka.partition_grant import PartitionGrant
     from coord.recipes.kafka.partition_rules import assign
@@ -187,6 +189,7 @@ __all__ = [
     "Election",
     "EndpointTaken",
     "EphemeralNode",
+    "FollowerTracker",
     "Grant",
     "GrantLost",
     "Held",
@@ -208,6 +211,7 @@ __all__ = [
     "Move",
     "MultiLease",
     "MultiLock",
+    "NotEnoughReplicas",
     "NotLeader",
     "Once",
     "OutcomeUnknown",

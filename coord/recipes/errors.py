@@ -111,6 +111,15 @@ class EndpointTaken(CoordError):
     explanation = "the endpoint is taken"
 
 
+class NotEnoughReplicas(CoordError):
+    """A write cannot be acknowledged, because the partition has fewer in-sync replicas than `min_in_sync`.
+
+    The write stays in the leader's log, and may become visible.
+    """
+
+    explanation = "the partition has too few in-sync replicas"
+
+
 class NotLeader(CoordError):
     """A broker tried to update a partition that it does not lead in the given leader epoch."""
 

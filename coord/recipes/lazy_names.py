@@ -26,6 +26,7 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.kafka.brokers": "BrokerRegistry Registration",
     "coord.recipes.kafka.controller": "Controller",
     "coord.recipes.kafka.controller_term": "Term",
+    "coord.recipes.kafka.follower_tracker": "FollowerTracker",
     "coord.recipes.kafka.move_plans": "Move",
     "coord.recipes.kafka.partition_grant": "PartitionGrant",
     "coord.recipes.kafka.partition_rules": "assign",

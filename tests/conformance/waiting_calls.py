@@ -225,7 +225,9 @@ OTHER_CALLS = {
         CacheEvents.receive Grant.wait_lost Grant.wait_revoked LiveConfig.eventual_values
         LiveConfig.transitions LiveConfig.wait_transition PartyChanges.receive ServiceChanges.receive
         PartitionGrant.wait_lost PartitionGrant.wait_revoked Term.wait_lost Term.wait_revoked
-        Grant.wait_stopping PartitionGrant.wait_stopping Term.wait_stopping""",
+        Grant.wait_stopping PartitionGrant.wait_stopping Term.wait_stopping
+        FollowerTracker.wait_followers FollowerTracker.wait_replicated""",
+    "It does not wait.": "PartitionGrant.track_followers",
     "Only ReadWriteLock calls it.": "ReadLock.__init__ WriteLock.__init__",
 }
 """The methods to which the conventions do not apply, by reason."""

@@ -28,9 +28,10 @@ from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LeadershipLost, NotLeader
 from coord.recipes.kafka.batches import split
 from coord.recipes.kafka.cluster_id import ClusterIdentity
+from coord.recipes.kafka.follower_tracker import BrokerWatch
 from coord.recipes.kafka.isr_changes import IsrWriter
 from coord.recipes.kafka.partition_grant import GuardedBroker, PartitionGrant
-from coord.recipes.kafka.records import TopicPartition, broker_path
+from coord.recipes.kafka.records import Replicas, TopicPartition, broker_path
 from coord.recipes.kafka.topic_cache import StoredState, TopicCache, watch_topics
 
 logger = logging.getLogger("recipes")
@@ -62,7 +63,9 @@ async def lead_partitions(zk: Client, chroot: str, me: Registration, fn: LeaderF
         with await confirmed_guard(zk, Loss.DEADLINE) as guard:
             if guard.lost or zk.session.id != registration.session_id:
                 continue
-            broker = GuardedBroker(zk, chroot, me.id, registration, guard, isr_writer)
+            broker = GuardedBroker(
+                zk, chroot, me.id, registration, guard, isr_writer, BrokerWatch(zk, chroot)
+            )
             try:
                 await _lead_while_guarded(broker, me, fn)
             except SessionExpired:
@@ -95,6 +98,7 @@ async def _lead_while_guarded(broker: GuardedBroker, me: Registration, fn: Leade
             broker.guard.call_when_lost(partitions.lose_all)
             nursery.start_soon(_lose_when_absent, me, broker.registration.czxid, broker.guard)
             nursery.start_soon(partitions.log_if_idle)
+            nursery.start_soon(broker.broker_watch.run)
             await _follow_states(broker, me._identity, partitions)
     except BaseExceptionGroup as group:
         failure = unwrap_group(group)
@@ -120,10 +124,11 @@ async def _follow_states(
 
 @dataclass(slots=True)
 class _Epoch:
-    """A leader epoch in which the broker leads a partition, with its latest state."""
+    """A leader epoch in which the broker leads a partition, with its latest state and replicas."""
 
     topic_id: str | None
     stored: StoredState
+    replicas: Replicas
     has_begun: bool = False
     """Whether a task has taken this epoch, which happens only once."""
 
@@ -148,17 +153,20 @@ class _LedPartitions:
     def update(self, partition: TopicPartition, cache: TopicCache) -> None:
         """Stop or start the partition's function according to its state in the cache."""
         stored = cache.states.get(partition)
+        replicas = cache.replicas(partition) or ()
         if (grant := self._grants.get(partition)) is not None:
             damage = cache.damaged_topics.get(partition.topic) or cache.damaged_states.get(partition)
             grant.check_state(stored, damage)
+            grant.set_replicas(replicas)
         if stored is None or stored.state is None or stored.state.leader != self._broker.id:
             self._epochs.pop(partition, None)
         elif stored.mzxid < self._broker.registration.czxid:
             pass  # it names an earlier registration of this broker, so the controller will replace it
         elif (epoch := self._epochs.get(partition)) and _epoch_of(epoch.stored) == _epoch_of(stored):
             epoch.stored = stored
+            epoch.replicas = replicas
         else:
-            self._epochs[partition] = _Epoch(cache.topics[partition.topic].record.topic_id, stored)
+            self._epochs[partition] = _Epoch(cache.topics[partition.topic].record.topic_id, stored, replicas)
             self._has_led.set()
             if partition not in self._with_task:
                 self._with_task.add(partition)
@@ -182,7 +190,9 @@ class _LedPartitions:
     async def _lead(self, partition: TopicPartition) -> None:
         while (epoch := self._epochs.get(partition)) is not None and not epoch.has_begun:
             epoch.has_begun = True
-            await self._hold(PartitionGrant(self._broker, partition, epoch.topic_id, epoch.stored))
+            grant = PartitionGrant(self._broker, partition, epoch.topic_id, epoch.stored)
+            grant.set_replicas(epoch.replicas)
+            await self._hold(grant)
         self._with_task.remove(partition)
 
     async def _hold(self, grant: PartitionGrant) -> None:

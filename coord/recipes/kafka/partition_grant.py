@@ -9,7 +9,8 @@ writes. The leader's own changes to the ISR also write that znode, but do not en
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Mapping
+from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Final
 
@@ -18,15 +19,18 @@ import trio
 from coord import BadVersion, Client, Guard, NoNode, Stat
 from coord.client.compound_operations import read_or_watch
 from coord.internal.proxy_markers import internal_members
+from coord.internal.values import Duration
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.nested_guard import NestedGuard
 from coord.recipes.errors import BadRecord, LeadershipLost, NotLeader
+from coord.recipes.kafka.follower_tracker import BrokerWatch, FollowerTracker
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.records import (
     NO_LEADER,
     TOPICS,
     PartitionState,
+    Replicas,
     TopicPartition,
     decode_state,
     state_path,
@@ -50,9 +54,10 @@ class GuardedBroker:
     registration: OwnZnode
     guard: Guard
     isr_writer: IsrWriter
+    broker_watch: BrokerWatch
 
 
-@internal_members("check_state", "nested_guard")
+@internal_members("check_state", "nested_guard", "replicas", "set_replicas", "write_isr")
 class PartitionGrant(Grant):
     """The leadership of one partition in one leader epoch. Its loss raises `LeadershipLost`.
 
@@ -81,7 +86,38 @@ class PartitionGrant(Grant):
         """Distinguishes the topic from earlier ones with its name. None if an old tool created it."""
         self.initial_isr: Final = state.isr
         """The in-sync replicas when the grant began. In this epoch, only the leader changes them."""
+        self.replicas: Replicas = ()
         self._broker = broker
+        self._tracker: FollowerTracker | None = None
+        self._is_tracking = False
+        self._has_changed_isr = False
+        self.nested_guard.call_when_lost(self._report_loss)
+
+    @asynccontextmanager
+    async def track_followers(
+        self, length: int, *, max_lag: Duration = 30.0, min_in_sync: int = 1
+    ) -> AsyncIterator[FollowerTracker]:
+        """Yield a tracker that keeps the in-sync replicas and the high watermark during the block.
+
+        `length` is that of the leader's initial log. A follower is removed if it needs more than `max_lag`
+        seconds to catch up. No write is acknowledged with fewer than `min_in_sync` in-sync replicas.
+
+        Raises RuntimeError if the grant has had a tracker, or after a call of `change_isr`.
+        """
+        self.ensure()
+        if self._tracker is not None or self._has_changed_isr:
+            earlier_call = "change_isr" if self._tracker is None else "track_followers"
+            raise RuntimeError(
+                f"track_followers() needs the initial ISR of {self.partition}, but {earlier_call}() was "
+                "already called with this grant: use one tracker for the whole leader epoch"
+            )
+        self._tracker = FollowerTracker(self, length, max_lag, min_in_sync)
+        self._is_tracking = True
+        try:
+            async with self._tracker.run():
+                yield self._tracker
+        finally:
+            self._is_tracking = False
 
     async def change_isr(
         self, *, add: Mapping[int, int] | None = None, remove: Collection[int] = ()
@@ -93,11 +129,23 @@ class PartitionGrant(Grant):
         has restarted since then, is shutting down or has no replica, so check the returned `isr`.
 
         If the server refuses the write, for example because of an ACL, this logs a warning and keeps trying.
+        Raises RuntimeError in the block of `track_followers`.
         """
         if not isinstance(add, Mapping | None):
             raise TypeError(f"add must map each follower's id to its broker epoch, got {add!r}")
         self.ensure()
-        epochs = dict(add or {})
+        if self._is_tracking:
+            raise RuntimeError(
+                f"change_isr() cannot be called while a tracker owns the ISR of {self.partition}: report the "
+                "followers to the tracker instead"
+            )
+        self._has_changed_isr = True
+        return await self.write_isr(add or {}, remove)
+
+    async def write_isr(self, add: Mapping[int, int], remove: Collection[int]) -> PartitionState:
+        """Like `change_isr`, for the owner of the ISR."""
+        self.ensure()
+        epochs = dict(add)
         broker = self._broker
         change = IsrChange(
             self.partition, broker.id, self.leader_epoch, frozenset(epochs), frozenset(remove), epochs
@@ -121,6 +169,15 @@ class PartitionGrant(Grant):
         """Return a transaction that the server applies only while the partition is in this leader epoch.
         Otherwise it raises `LeadershipLost`."""
         return _LeaderTransaction(self)
+
+    def set_replicas(self, replicas: Replicas) -> None:
+        self.replicas = replicas
+        if self._tracker is not None:
+            self._tracker.refresh_followers()
+
+    def end(self) -> None:
+        super().end()
+        self._wake_tracker()
 
     def check_state(self, stored: StoredState | None, damage: str | None = None) -> None:
         """Mark the grant as lost unless `stored`, the partition's latest state, still backs it."""
@@ -164,6 +221,14 @@ class PartitionGrant(Grant):
         if topics is None:
             raise self._mark_lost(_DELETED)
         return {topics_path: topics.version, self.path: await self._read_state_version()}
+
+    def _report_loss(self) -> None:
+        self._log_loss()
+        self._wake_tracker()
+
+    def _wake_tracker(self) -> None:
+        if self._tracker is not None:
+            self._tracker.wake_all()
 
     def _log_loss(self) -> None:
         """Leadership moves in normal operation. `kafka.leadership` warns once if all grants are lost."""

@@ -1,4 +1,4 @@
-"""Finds the brokers and partition leaders of the replicated log, for its brokers and its producer."""
+"""Sends requests to the brokers of the replicated log, and finds the partition leaders for its producer."""
 
 from __future__ import annotations
 
@@ -27,6 +27,15 @@ class RequestFailed(Exception):
 def log_name(topic_id: str | None, partition: TopicPartition) -> str:
     """The name of a partition's log. It has the topic's id, so a recreated topic starts with empty logs."""
     return f"{partition}-{topic_id}"
+
+
+async def call_broker(send: Send, broker: Broker, request: Json) -> Json:
+    """Return a broker's reply to the request. Raises `RequestFailed`."""
+    if broker.info is None:
+        raise RequestFailed(f"the registration of broker {broker.id} cannot be parsed")
+    with trio.move_on_after(REQUEST_SECONDS):
+        return await send(broker.info.endpoints[0], request)
+    raise RequestFailed(f"broker {broker.id} has not answered within {REQUEST_SECONDS:g} s")
 
 
 class ClusterClient:
@@ -58,8 +67,6 @@ class ClusterClient:
     async def call(self, broker_id: int, request: Json) -> Json:
         """Return a broker's reply to the request. Raises `RequestFailed`."""
         broker = self._brokers.get(broker_id)
-        if broker is None or broker.info is None:
+        if broker is None:
             raise RequestFailed(f"broker {broker_id} is not registered")
-        with trio.move_on_after(REQUEST_SECONDS):
-            return await self._send(broker.info.endpoints[0], request)
-        raise RequestFailed(f"broker {broker_id} has not answered within {REQUEST_SECONDS:g} s")
+        return await call_broker(self._send, broker, request)

@@ -2,7 +2,8 @@
 
 A producer appends a message to the partition's leader. The leader sends it to the followers, and acknowledges
 it once all in-sync replicas (ISR) have it. The controller elects only in-sync replicas, so the next leader
-has every acknowledged message.
+has every acknowledged message. A `FollowerTracker` maintains the ISR, and decides when a message is
+replicated.
 
 A log is deleted only when the controller has recorded its removal, and never because a view lacks it. To stay
 small, a new leader sends its whole log instead of finding the common prefix.
@@ -10,8 +11,7 @@ small, a new leader sends its whole log instead of finding the common prefix.
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from contextlib import suppress
+from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -19,20 +19,23 @@ import trio
 from trio_util import AsyncValue
 
 import coord
-from coord.recipes import BrokerRegistry, PartitionGrant, Registration, ReplicaRemoval, TopicPartition
-
-from ._cluster_client import (
-    REQUEST_SECONDS,
-    RETRY_SECONDS,
-    ClusterClient,
-    Json,
-    RequestFailed,
-    Send,
-    log_name,
+from coord.recipes import (
+    Broker,
+    BrokerRegistry,
+    FollowerTracker,
+    PartitionGrant,
+    Registration,
+    ReplicaRemoval,
+    TopicPartition,
 )
 
+from ._cluster_client import REQUEST_SECONDS, RETRY_SECONDS, Json, RequestFailed, Send, call_broker, log_name
+
 LAG_SECONDS: Final = 4.0
-"""A follower that does not answer for this long is removed from the ISR."""
+"""A follower that lags for this long is removed from the ISR."""
+
+IDLE_SECONDS: Final = 1.0
+"""The pause before an empty request in an idle partition. Only a reply lets a follower join the ISR."""
 
 
 @dataclass
@@ -54,7 +57,7 @@ class LogBroker:
         """`logs` stands for the broker's disk."""
         self._registry = BrokerRegistry(zk)
         self._me = me
-        self._cluster = ClusterClient(zk, send)
+        self._send = send
         self._logs = logs
         self._leaders: dict[str, Leader] = {}
         self._recent_removals = deque[ReplicaRemoval](maxlen=100)
@@ -62,7 +65,6 @@ class LogBroker:
     async def run(self) -> None:
         """Lead the partitions that the controller gives to this broker, until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._cluster.follow)
             nursery.start_soon(self._registry.run_cleanup, self._me, self._discard, self._stored)
             await self._registry.run_leader(self._me, self._lead)
 
@@ -87,11 +89,12 @@ class LogBroker:
         if log.leader_epoch > grant.leader_epoch:
             return  # the next leader has already contacted this broker
         log.leader_epoch = grant.leader_epoch  # from now on, `_copy` rejects earlier leaders
-        self._leaders[name] = Leader(self._cluster, self._me.id, grant, log)
-        try:
-            await self._leaders[name].run()
-        finally:
-            del self._leaders[name]
+        async with grant.track_followers(len(log.messages), max_lag=LAG_SECONDS) as tracker:
+            self._leaders[name] = Leader(self._send, grant, tracker, log)
+            try:
+                await self._leaders[name].run()
+            finally:
+                del self._leaders[name]
 
     async def handle(self, request: Json) -> Json:
         """Return the reply to a request. Raises `RequestFailed`."""
@@ -103,7 +106,7 @@ class LogBroker:
                 length = self._copy(
                     request["topic_id"], partition, epoch, start, messages, request["last_entry_epoch"]
                 )
-                return {"length": length, "broker_epoch": self._me.epoch}
+                return {"length": length, "broker_epoch": self._me.epoch, "leader_epoch": epoch}
             case {"type": "read", "log": name}:
                 return {"messages": list(self._logs[name].messages) if name in self._logs else []}
         raise RequestFailed(f"broker {self._me.id} does not lead this partition")
@@ -135,102 +138,66 @@ class LogBroker:
 class Leader:
     """The leader of one partition in one leader epoch."""
 
-    def __init__(self, cluster: ClusterClient, broker_id: int, grant: PartitionGrant, log: Log) -> None:
-        self._cluster = cluster
-        self._id = broker_id
+    def __init__(self, send: Send, grant: PartitionGrant, tracker: FollowerTracker, log: Log) -> None:
+        self._send = send
         self._grant = grant
+        self._tracker = tracker
         self._log = log
         self._length = AsyncValue(len(log.messages))
-        self._high_watermark = AsyncValue(len(log.messages))
-        """The messages below this offset may have been acknowledged."""
-        self._copied = Counter[int]()
-        """The length of each follower's log."""
-        self._in_sync = {follower: grant.token for follower in grant.initial_isr if follower != broker_id}
-        """The followers that may be in the ISR. One whose broker epoch exceeds its value has restarted."""
 
     async def append(self, message: str) -> int:
         """Append a message, and return its offset once all in-sync replicas have it."""
         offset = len(self._log.messages)
         self._log.messages.append(message)
         self._log.last_entry_epoch = self._grant.leader_epoch
-        self._length.value = len(self._log.messages)
-        self._advance_high_watermark()
-        with trio.move_on_after(REQUEST_SECONDS):
-            await self._high_watermark.wait_value(lambda high_watermark: high_watermark > offset)
-            return offset
-        raise RequestFailed("not all in-sync replicas have copied the message in time")
-
-    def _advance_high_watermark(self) -> None:
-        copied = min((self._copied[follower] for follower in self._in_sync), default=len(self._log.messages))
-        self._high_watermark.value = max(self._high_watermark.value, copied)
+        self._tracker.report_length(offset + 1)
+        self._length.value = offset + 1
+        try:
+            with trio.fail_after(REQUEST_SECONDS):
+                await self._tracker.wait_replicated(offset + 1)
+        except trio.TooSlowError:
+            raise RequestFailed("not all in-sync replicas have copied the message in time") from None
+        except coord.LeadershipLost as error:
+            raise RequestFailed(str(error)) from error
+        return offset
 
     async def run(self) -> None:
-        """Replicate to each follower, including those that a reassignment adds later."""
-        started = {self._id}
-        async with trio.open_nursery() as nursery:
-            while True:
-                for follower in {*self._grant.initial_isr, *self._replicas()} - started:
-                    started.add(follower)
-                    nursery.start_soon(self._replicate, follower)
-                await self._cluster.view.wait_transition()
-
-    def _replicas(self) -> tuple[int, ...]:
-        """The replicas according to the latest view, unless that is from another epoch. An earlier view may
-        list a broker that has been removed."""
-        view, grant = self._cluster.view.value, self._grant
-        if (state := view.states.get(grant.partition)) is None:
-            return ()
-        record = view.topics[grant.partition.topic]
-        is_current = (record.topic_id, state.leader_epoch) == (grant.topic_id, grant.leader_epoch)
-        return record.replicas[grant.partition.partition] if is_current else ()
-
-    async def _replicate(self, follower: int) -> None:
+        """Replicate to each follower, and start over whenever the followers change."""
         while True:
-            reply = await self._send_new_messages(follower)
-            if reply is not None and follower not in self._in_sync:
-                self._copied[follower] = reply["length"]
-                if reply["length"] >= self._high_watermark.value:
-                    await self._add_to_isr(follower, reply["broker_epoch"])
-            elif reply is not None and reply["broker_epoch"] <= self._in_sync[follower]:
-                self._copied[follower] = reply["length"]
-                self._advance_high_watermark()
-                await self._length.wait_value(lambda length: length > self._copied[follower])
-            elif follower in self._in_sync:
-                await self._remove_from_isr(follower)
+            followers = self._tracker.followers
+            async with trio.open_nursery() as nursery:
+                for follower in followers.values():
+                    nursery.start_soon(self._replicate, follower)
+                await self._tracker.wait_followers(followers)
+                nursery.cancel_scope.cancel()
 
-    async def _send_new_messages(self, follower: int) -> Json | None:
-        """Return the follower's reply, or None if it has not accepted the messages for too long."""
-        start = self._copied[follower]
-        request = {
-            "type": "copy",
-            "topic_id": self._grant.topic_id,
-            "partition": self._grant.partition,
-            "leader_epoch": self._grant.leader_epoch,
-            "start": start,
-        }
-        with trio.move_on_after(LAG_SECONDS):
-            while True:
-                tail = {
-                    "messages": self._log.messages[start:],
-                    "last_entry_epoch": self._log.last_entry_epoch,
-                }
-                with suppress(RequestFailed):
-                    return await self._cluster.call(follower, request | tail)
+    async def _replicate(self, follower: Broker) -> None:
+        copied = 0
+        while True:
+            reply = await self._send_messages(follower, start=copied)
+            copied = reply["length"]
+            self._tracker.report_follower(
+                follower.id, copied, broker_epoch=reply["broker_epoch"], leader_epoch=reply["leader_epoch"]
+            )
+            await self._wait_for_messages(start=copied)
+
+    async def _wait_for_messages(self, start: int) -> None:
+        with trio.move_on_after(IDLE_SECONDS):
+            await self._length.wait_value(lambda length: length > start)
+
+    async def _send_messages(self, follower: Broker, start: int) -> Json:
+        """Send the messages from the offset `start` until the follower accepts them, and return its reply."""
+        while True:
+            request = {
+                "type": "copy",
+                "topic_id": self._grant.topic_id,
+                "partition": self._grant.partition,
+                "leader_epoch": self._grant.leader_epoch,
+                "start": start,
+                "messages": self._log.messages[start:],
+                "last_entry_epoch": self._log.last_entry_epoch,
+            }
+            try:
+                return await call_broker(self._send, follower, request)
+            except RequestFailed:
                 await trio.sleep(RETRY_SECONDS)
-        return None
-
-    async def _add_to_isr(self, follower: int, broker_epoch: int) -> None:
-        # The controller may elect the follower before `change_isr` returns, so writes wait for it from now.
-        self._in_sync[follower] = broker_epoch
-        state = await self._grant.change_isr(add={follower: broker_epoch})
-        if follower not in state.isr:  # it has restarted, or is shutting down
-            self._stop_waiting_for(follower)
-            await trio.sleep(RETRY_SECONDS)
-
-    async def _remove_from_isr(self, follower: int) -> None:
-        await self._grant.change_isr(remove=[follower])
-        self._stop_waiting_for(follower)  # only now can the controller no longer elect it
-
-    def _stop_waiting_for(self, follower: int) -> None:
-        del self._in_sync[follower]
-        self._advance_high_watermark()

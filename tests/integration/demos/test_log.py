@@ -1,4 +1,4 @@
-"""The parts of the broker cluster demo's log that its model test does not reach: TCP, and the final check."""
+"""What the model test of the demo's log does not reach: TCP, an idle partition, and the final check."""
 
 from __future__ import annotations
 
@@ -7,11 +7,15 @@ from functools import partial
 import pytest
 import trio
 
+import coord
+from coord.testing import embedded_server
 from demos._cluster_client import RequestFailed
+from demos._log import LogBroker
 from demos._producer import Acknowledgement, check_log
 from demos._runner import CheckFailed
 from demos._transport import answer, send
-from recipes import Listener
+from recipes import BrokerInfo, BrokerRegistry, Controller, Listener, TopicPartition, Topics
+from tests.support.waiting import until
 
 ACKNOWLEDGED = [Acknowledgement("a", 0, 0.0), Acknowledgement("b", 2, 0.0)]
 
@@ -29,6 +33,31 @@ def test_the_check_finds_a_lost_message(log):
 def test_the_check_finds_messages_in_the_wrong_order():
     with pytest.raises(CheckFailed, match="has a before a message that was acknowledged earlier"):
         check_log("orders-0", ["a", "b", "b"], ACKNOWLEDGED[::-1])
+
+
+async def test_a_follower_joins_an_idle_partition_although_its_first_report_is_ignored():
+    requests = []
+
+    async def reply_as_follower(endpoint, request):
+        requests.append(request)
+        leader_epoch = request["leader_epoch"] if len(requests) > 1 else -1
+        return {"length": 0, "broker_epoch": follower.epoch, "leader_epoch": leader_epoch}
+
+    async def has_isr(*expected):
+        state = await topics.state(TopicPartition("orders", 0))
+        return state is not None and state.isr == expected
+
+    async with embedded_server() as server, coord.connect(server.connect_string) as zk:
+        registry = BrokerRegistry(zk)
+        topics = Topics(zk)
+        async with registry.register(BrokerInfo(1)) as leader, trio.open_nursery() as nursery:
+            nursery.start_soon(registry.run_controller, 1, Controller(zk).run)
+            nursery.start_soon(LogBroker(zk, leader, reply_as_follower, {}).run)
+            await topics.create("orders", {0: [1, 2]})
+            await until(partial(has_isr, 1))
+            async with registry.register(BrokerInfo(2, [("PLAINTEXT", "broker", 2)])) as follower:
+                await until(partial(has_isr, 1, 2))
+            nursery.cancel_scope.cancel()
 
 
 @pytest.mark.trio(run=trio.run)

@@ -68,7 +68,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     ),
     "pytest_coord": ("coord.testing",),
     "recipes": ("coord.recipes",),
-    "demos": (*CLIENT_API, "coord.testing"),
+    "demos": (*CLIENT_API, "coord.aio", "coord.testing"),
     "benchmarks": (
         *(*CLIENT_API, "coord.aio", "coord.blocking", "coord.testing"),
         *("coord.operating", "coord.server", "coord.wire"),

@@ -6,10 +6,10 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -17,15 +17,24 @@ from coord import Client, SessionExpired, States
 from coord.internal.proxy_markers import internal_members
 from coord.internal.tasks import background_task
 from coord.internal.values import Duration, seconds_of
+from coord.recipes.base.grant import Grant
 from coord.recipes.errors import LeadershipLost, NotEnoughReplicas
-from coord.recipes.kafka.records import check_int
+from coord.recipes.kafka.records import PartitionState, Replicas, TopicPartition, check_int
 from coord.recipes.kafka.replica_progress import IsrProposal, ReplicaProgress
 from coord.recipes.kafka.views import Broker, read_brokers
 
-if TYPE_CHECKING:
-    from coord.recipes.kafka.partition_grant import PartitionGrant
-
 LONG_MAX: Final = 2**63 - 1
+
+
+WriteIsr = Callable[[Mapping[int, int], Collection[int]], Awaitable[PartitionState]]
+"""Adds and removes in-sync replicas, and returns the stored state."""
+
+
+def checked_max_lag(max_lag: Duration) -> float:
+    seconds = seconds_of(max_lag)
+    if not seconds > 0:
+        raise ValueError(f"max_lag must be a positive number of seconds, got {max_lag!r}")
+    return seconds
 
 
 class BrokerWatch:
@@ -74,7 +83,7 @@ class _LengthWaits:
             self._events.pop(heapq.heappop(self._lengths)).set()
 
 
-@internal_members("run", "refresh_followers", "wake_all")
+@internal_members("run", "set_replicas", "wake_all")
 class FollowerTracker:
     """Keeps a partition's in-sync replicas (ISR) and its high watermark for one leader epoch.
 
@@ -83,23 +92,22 @@ class FollowerTracker:
     ended, every wait raises `LeadershipLost`, and reports are ignored.
     """
 
-    def __init__(self, grant: PartitionGrant, length: int, max_lag: Duration, min_in_sync: int) -> None:
-        check_int("length", length, 0, LONG_MAX)
-        check_int("min_in_sync", min_in_sync, 1)
-        lag_seconds = seconds_of(max_lag)
-        if not lag_seconds > 0:
-            raise ValueError(f"max_lag must be a positive number of seconds, got {max_lag!r}")
+    def __init__(
+        self,
+        grant: Grant,
+        partition: TopicPartition,
+        progress: ReplicaProgress,
+        broker_watch: BrokerWatch,
+        write_isr: WriteIsr,
+        min_in_sync: int,
+    ) -> None:
         self._grant = grant
-        self._broker_watch = grant._broker.broker_watch
+        self._partition = partition
+        self._progress = progress
+        self._broker_watch = broker_watch
+        self._write_isr = write_isr
         self._min_in_sync = min_in_sync
-        self._progress = ReplicaProgress(
-            leader=grant._broker.id,
-            leader_epoch=grant.leader_epoch,
-            token=grant.token,
-            isr=grant.initial_isr,
-            length=length,
-            max_lag=lag_seconds,
-        )
+        self._other_replicas: Replicas = ()
         self._followers: dict[int, Broker] = {}
         self._followers_changed = trio.Event()
         self._length_waits = _LengthWaits()
@@ -108,9 +116,7 @@ class FollowerTracker:
         self._has_ended = False
 
     def __repr__(self) -> str:
-        return (
-            f"<FollowerTracker {self._grant.partition} isr={self.isr} high_watermark={self.high_watermark}>"
-        )
+        return f"<FollowerTracker {self._partition} isr={self.isr} high_watermark={self.high_watermark}>"
 
     @property
     def followers(self) -> dict[int, Broker]:
@@ -187,7 +193,7 @@ class FollowerTracker:
             )
         if len(self.isr) < self._min_in_sync:
             raise NotEnoughReplicas(
-                f"{self._grant.partition} needs {self._min_in_sync} in-sync replicas (min_in_sync), but has "
+                f"{self._partition} needs {self._min_in_sync} in-sync replicas (min_in_sync), but has "
                 f"only {list(self.isr)}: try again when a follower has caught up",
                 path=self._grant.path,
             )
@@ -195,7 +201,7 @@ class FollowerTracker:
 
     @property
     def _is_active(self) -> bool:
-        return not (self._has_ended or self._grant.lost or self._grant.nested_guard.over)
+        return not (self._has_ended or self._grant.lost or self._grant._guard.over)
 
     def _ensure_active(self) -> None:
         self._grant.ensure()
@@ -217,23 +223,27 @@ class FollowerTracker:
     @asynccontextmanager
     async def run(self) -> AsyncIterator[None]:
         """Keep the ISR up to date during the block."""
-        self._broker_watch.add_listener(self.refresh_followers)
+        self._broker_watch.add_listener(self._refresh_followers)
         try:
-            self.refresh_followers()
             async with background_task(self._run_tasks):
                 try:
                     yield
                 finally:
                     self._has_ended = True  # before the tasks are cancelled
         finally:
-            self._broker_watch.remove_listener(self.refresh_followers)
+            self._broker_watch.remove_listener(self._refresh_followers)
             self.wake_all()
 
-    def refresh_followers(self) -> None:
+    def set_replicas(self, replicas: Replicas) -> None:
+        """Record the partition's replicas, without the leader."""
+        self._other_replicas = replicas
+        self._refresh_followers()
+
+    def _refresh_followers(self) -> None:
         """Apply a change of the partition's replicas or of the registered brokers."""
         if not self._is_active:
             return
-        replicas = [replica for replica in self._grant.replicas if replica != self._grant._broker.id]
+        replicas = self._other_replicas
         brokers = self._broker_watch.brokers
         followers = {replica: brokers[replica] for replica in replicas if replica in brokers}
         if followers != self._followers:
@@ -269,7 +279,7 @@ class FollowerTracker:
         with suppress(LeadershipLost):  # the waits report it
             async for proposal in self._proposals:
                 try:
-                    state = await self._grant.write_isr(proposal.add, proposal.remove)
+                    state = await self._write_isr(proposal.add, proposal.remove)
                 except SessionExpired as error:
                     raise self._grant._mark_lost("its session has ended") from error
                 if self._is_active:

@@ -24,7 +24,7 @@ from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.nested_guard import NestedGuard
 from coord.recipes.errors import BadRecord, LeadershipLost, NotLeader
-from coord.recipes.kafka.follower_tracker import BrokerWatch, FollowerTracker
+from coord.recipes.kafka.follower_tracker import LONG_MAX, BrokerWatch, FollowerTracker, checked_max_lag
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.records import (
     NO_LEADER,
@@ -32,10 +32,12 @@ from coord.recipes.kafka.records import (
     PartitionState,
     Replicas,
     TopicPartition,
+    check_int,
     decode_state,
     state_path,
 )
 from coord.recipes.kafka.refusals import DELAY_SECONDS_MIN, REFUSALS
+from coord.recipes.kafka.replica_progress import ReplicaProgress
 from coord.recipes.kafka.topic_cache import StoredState
 from coord.recipes.kafka.views import decode_or_none
 
@@ -57,7 +59,7 @@ class GuardedBroker:
     broker_watch: BrokerWatch
 
 
-@internal_members("check_state", "nested_guard", "replicas", "set_replicas", "write_isr")
+@internal_members("check_state", "nested_guard", "set_replicas")
 class PartitionGrant(Grant):
     """The leadership of one partition in one leader epoch. Its loss raises `LeadershipLost`.
 
@@ -86,7 +88,7 @@ class PartitionGrant(Grant):
         """Distinguishes the topic from earlier ones with its name. None if an old tool created it."""
         self.initial_isr: Final = state.isr
         """The in-sync replicas when the grant began. In this epoch, only the leader changes them."""
-        self.replicas: Replicas = ()
+        self._other_replicas: Replicas = ()
         self._broker = broker
         self._tracker: FollowerTracker | None = None
         self._is_tracking = False
@@ -111,7 +113,20 @@ class PartitionGrant(Grant):
                 f"track_followers() needs the initial ISR of {self.partition}, but {earlier_call}() was "
                 "already called with this grant: use one tracker for the whole leader epoch"
             )
-        self._tracker = FollowerTracker(self, length, max_lag, min_in_sync)
+        check_int("length", length, 0, LONG_MAX)
+        check_int("min_in_sync", min_in_sync, 1)
+        progress = ReplicaProgress(
+            leader=self._broker.id,
+            leader_epoch=self.leader_epoch,
+            token=self.token,
+            isr=self.initial_isr,
+            length=length,
+            max_lag=checked_max_lag(max_lag),
+        )
+        self._tracker = FollowerTracker(
+            self, self.partition, progress, self._broker.broker_watch, self._write_isr, min_in_sync
+        )
+        self._tracker.set_replicas(self._other_replicas)
         self._is_tracking = True
         try:
             async with self._tracker.run():
@@ -140,9 +155,9 @@ class PartitionGrant(Grant):
                 "followers to the tracker instead"
             )
         self._has_changed_isr = True
-        return await self.write_isr(add or {}, remove)
+        return await self._write_isr(add or {}, remove)
 
-    async def write_isr(self, add: Mapping[int, int], remove: Collection[int]) -> PartitionState:
+    async def _write_isr(self, add: Mapping[int, int], remove: Collection[int]) -> PartitionState:
         """Like `change_isr`, for the owner of the ISR."""
         self.ensure()
         epochs = dict(add)
@@ -171,9 +186,9 @@ class PartitionGrant(Grant):
         return _LeaderTransaction(self)
 
     def set_replicas(self, replicas: Replicas) -> None:
-        self.replicas = replicas
+        self._other_replicas = tuple(replica for replica in replicas if replica != self._broker.id)
         if self._tracker is not None:
-            self._tracker.refresh_followers()
+            self._tracker.set_replicas(self._other_replicas)
 
     def end(self) -> None:
         super().end()

@@ -496,6 +496,39 @@ async def brokers(c: Any, zk: Any) -> None:
             assert (await zk.get("/led"))[0].decode() == view.topics["orders"].topic_id
 
 
+async def follower_tracking(c: Any, zk: Any) -> None:
+    registry, topics = c.BrokerRegistry(zk), c.Topics(zk)
+    errors = []
+
+    class Enough(Exception):
+        pass
+
+    async def settle(term: Any) -> None:
+        await topics.settle(term, [1, 2])
+
+    async def lead(partition: Any, grant: Any) -> None:
+        async with grant.track_followers(1, min_in_sync=2) as tracker:
+            assert isinstance(tracker, c.FollowerTracker)
+            tracker.report_follower(2, 1, broker_epoch=follower.epoch, leader_epoch=grant.leader_epoch)
+            await tracker.wait_replicated(1)
+            assert (tracker.high_watermark, tracker.isr) == (1, (1, 2))
+            assert (await tracker.wait_followers({}))[2].epoch == follower.epoch
+            assert list(tracker.followers) == [2]
+        try:
+            await tracker.wait_replicated(1)
+        except c.LeadershipLost as error:
+            errors.append(str(error))
+        raise Enough
+
+    async with registry.register(c.BrokerInfo(1)) as me, registry.register(c.BrokerInfo(2)) as follower:
+        await topics.create("orders", {0: [1, 2]})
+        await registry.run_controller(1, settle)
+        try:
+            await registry.run_leader(me, lead)
+        except Enough:
+            assert "follower tracker has ended" in errors[0]
+
+
 async def replica_cleanup(c: Any, zk: Any) -> None:
     registry, orders = c.BrokerRegistry(zk), c.TopicPartition("orders", 0)
     removals = []

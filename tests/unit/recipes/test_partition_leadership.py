@@ -10,68 +10,24 @@ import pytest
 import trio
 
 import coord
-from coord.recipes.kafka.records import encode_state, state_path, topic_path
+from coord.recipes.kafka.records import state_path, topic_path
 from coord.testing import embedded_ensemble
 from coord.wire.records import Op
-from recipes import BrokerRegistry, LeadershipLost, NotLeader, PartitionState, Queue, TopicPartition, Topics
+from recipes import BrokerRegistry, LeadershipLost, NotLeader, Queue, TopicPartition, Topics
 from tests.support.ensemble.lag import lagging
-from tests.support.proxy import open_proxy
 from tests.support.waiting import until
 from tests.unit.recipes.kafka_cluster import ORDERS, broker, controlled, until_gone, until_led
-
-SESSION_SECONDS = 6
-
-
-async def keep_running(grant):
-    await trio.sleep_forever()
+from tests.unit.recipes.partition_leader import (
+    Leader,
+    behind_proxy,
+    elect,
+    keep_running,
+    leading,
+)
 
 
 async def return_at_once(grant):
     await trio.lowlevel.checkpoint()
-
-
-class Leader:
-    """Records the calls of `run_leader`'s function, which then runs `work`."""
-
-    def __init__(self, registration, work):
-        self.registration = registration
-        self.grants = []
-        self.running = {}
-        self._work = work
-
-    async def lead(self, partition, grant):
-        assert partition not in self.running, "two functions run for one partition"
-        self.grants.append(grant)
-        self.running[partition] = grant
-        try:
-            await self._work(grant)
-        finally:
-            del self.running[partition]
-
-    async def grant(self, number):
-        """Wait for a grant, counted from 1."""
-        await until(lambda: len(self.grants) >= number)
-        return self.grants[number - 1]
-
-
-@asynccontextmanager
-async def leading(zk, broker_id=1, work=keep_running):
-    async with broker(zk, broker_id) as registration, trio.open_nursery() as nursery:
-        leader = Leader(registration, work)
-        nursery.start_soon(BrokerRegistry(zk).run_leader, registration, leader.lead)
-        yield leader
-        nursery.cancel_scope.cancel()
-
-
-async def elect(zk, leader, epoch, isr=(1, 2), partition=ORDERS):
-    """Write a partition's state, and create its topic if it is missing."""
-    if await zk.exists(topic_path(partition.topic)) is None:
-        await Topics(zk).create(partition.topic, {0: [1, 2], 1: [1, 2]})
-    data = encode_state(PartitionState(leader, epoch, 1, isr))
-    try:
-        await zk.set(state_path(*partition), data)
-    except coord.NoNode:
-        await zk.create(state_path(*partition), data, make_parents=True)
 
 
 async def recreate(topics, replicas):
@@ -85,12 +41,6 @@ async def write(grant, path="/written"):
     async with grant.transaction() as transaction:
         transaction.create(path)
     return transaction.results
-
-
-@asynccontextmanager
-async def behind_proxy(hosts):
-    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=SESSION_SECONDS) as zk:
-        yield proxy, zk
 
 
 # -- epochs ---------------------------------------------------------------------------------------------

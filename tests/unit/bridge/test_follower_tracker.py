@@ -47,10 +47,11 @@ def test_the_loss_of_the_grant_ends_a_wait_with_its_error(service, run_leader, i
     def work(grant):
         with grant.track_followers(1) as tracker:
             known = tracker.wait_followers({})
+            wait, argument = (tracker.wait_replicated, 1) if is_write else (tracker.wait_followers, known)
             waiting.append(tracker._real)
             try:
                 with pytest.raises(LeadershipLost, match="orders-0 in epoch 0 lost: the"):
-                    tracker.wait_replicated(1) if is_write else tracker.wait_followers(known)
+                    wait(argument)
             finally:
                 service.request()
 

@@ -6,7 +6,7 @@ Synopsis::
 
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --seeds 100
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --first 7 --seeds 1 --trace
-    PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --bug no-broker-epoch
+    PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --bug no-caught-up
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --metadata
 """
 

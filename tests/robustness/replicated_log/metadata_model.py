@@ -118,6 +118,9 @@ class MetadataCluster(Cluster):
     async def _delay_report(self, follower: Process, request) -> None:
         """The races with restarts are the subject of the other model."""
 
+    async def delay_by_chance(self, fault: str, writer: Process) -> None:
+        """Slow writes to a state are also the subject of the other model."""
+
     # -- what the server knows --------------------------------------------------------------------------
 
     def record_of(self, topic: str) -> TopicRecord:

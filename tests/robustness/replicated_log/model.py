@@ -1,7 +1,12 @@
 """Runs the demo's replicated log under faults in virtual time. It must lose no acknowledged message.
 
-The brokers, the producers, the recipes, the clients and the server are the real ones. Only the network
-between the brokers is simulated. A seed chooses the faults, their victims and trio's scheduling.
+The brokers with their follower trackers, the producers, the recipes, the clients and the server are the real
+ones. Only the network between the brokers is simulated. A seed chooses the faults, their victims and trio's
+scheduling.
+
+In the end, every replica must have every acknowledged message. Throughout the run, every replica that the
+controller could elect must have the latest ones, so the model finds a mistake even if no election follows it.
+A replica that has restarted cannot be elected, so no acknowledgement may rely on its copy.
 
 The guarantee has a premise: a partition always has an in-sync replica that is registered and has its data.
 `Cluster.may_fail` chooses victims that keep it true. A delayed change to the ISR can still break it, so the
@@ -12,6 +17,7 @@ or before.
 from __future__ import annotations
 
 import json
+import math
 import re
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -31,8 +37,9 @@ from coord.limits import FRAME_BYTES_MAX
 from coord.recipes.kafka.records import CONTROLLER, broker_path, decode_state, state_path
 from coord.testing import EmbeddedServer, embedded_server
 from demos._cluster_client import ClusterClient, Json, RequestFailed
-from demos._log import LogBroker
-from demos._producer import Producer
+from demos._log import Log, LogBroker
+from demos._producer import Acknowledgement, Producer, check_log
+from demos._runner import CheckFailed
 from recipes import (
     BrokerInfo,
     BrokerRegistry,
@@ -80,17 +87,22 @@ class SlowProxy(Proxy):
         super().__init__(cluster.server.connect_string, nursery)
         self._cluster = cluster
         self._process = process
+        self._is_writing_state = False
 
     async def _sent(self, connection, frame: bytes) -> bool:
         await self._process.is_connected.wait_value(True)
         self._cluster.note_request(self._process, frame)
         if leader := re.search(rb'"leader":(\d+)', frame):
             await self._cluster.delay_state_write(self._process, int(leader[1]))
+            self._is_writing_state = True
         self._cluster.observe()
         return True
 
     async def _answered(self, connection, frame: bytes) -> bool:
         self._cluster.observe()
+        if self._is_writing_state:
+            self._is_writing_state = False
+            await self._cluster.delay_by_chance("slow replies to a write", self._process)
         await self._process.is_connected.wait_value(True)
         return True
 
@@ -105,9 +117,11 @@ class Process:
     """False while its traffic with the server is held back."""
     is_reachable: AsyncBool = field(default_factory=partial(AsyncBool, True))
     """False while its traffic with the other brokers and the producer is held back."""
+    logs: dict[str, Log] = field(default_factory=dict)
     proxy: SlowProxy | None = None
     zk: coord.Client | None = None
     me: Registration | None = None
+    registered_at: float = math.inf
     broker: LogBroker | None = None
     handlers: trio.Nursery | None = None
 
@@ -124,6 +138,7 @@ class Cluster:
     ) -> None:
         self.server = server
         self.processes: dict[int, Process] = {}
+        self.producers: list[Producer] = []
         self.has_faults = False
         self.slow_producer = Process(0)
         """Only its connection to the server is used, to keep its view out of date."""
@@ -155,7 +170,8 @@ class Cluster:
         registry = BrokerRegistry(zk)
         info = BrokerInfo(process.id, [("PLAINTEXT", "broker", process.id)])
         async with registry.register(info) as process.me, trio.open_nursery() as process.handlers:
-            process.broker = self._program.broker(zk, process.me, partial(self.send, process), {})
+            process.registered_at = trio.current_time()
+            process.broker = self._program.broker(zk, process.me, partial(self.send, process), process.logs)
             process.handlers.start_soon(self._campaign, zk, process.id)
             await process.broker.run()
 
@@ -245,9 +261,37 @@ class Cluster:
             self._record("oversized requests", sender.id)
 
     def observe(self) -> None:
+        """Note whether the premise holds. Raise `CheckFailed` if an election could lose a message."""
+        if not self.has_faults:
+            return
         for partition in PARTITIONS:
-            if self.has_faults and not self._intact_replicas(partition):
+            replicas = self._intact_replicas(partition)
+            if not replicas:
                 self.excused_until[partition] = trio.current_time()
+            for producer in self.producers:
+                for message in self.unexcused(partition, producer.acknowledged.get(partition, [])[-1:]):
+                    self._check_copies(partition, message, replicas)
+                    self._check_restarts(partition, message)
+
+    def _check_copies(
+        self, partition: TopicPartition, message: Acknowledgement, replicas: list[Process]
+    ) -> None:
+        for process in replicas:
+            stored = next((log.messages for log in process.logs.values() if log.partition == partition), [])
+            check_log(f"{partition} on broker {process.id}", stored, [message])
+
+    def _check_restarts(self, partition: TopicPartition, message: Acknowledgement) -> None:
+        """A message that is sent after an in-sync replica has restarted must wait for its removal."""
+        written = self._node(state_path(*partition)).mzxid
+        for process in map(self.processes.get, self.state(partition).isr):
+            if process.registered_at < message.sent_at and process.me.epoch > written:
+                raise CheckFailed(
+                    f"{message.message} was acknowledged although broker {process.id} had restarted, "
+                    f"and was still in the ISR of {partition}"
+                )
+
+    def unexcused(self, partition: TopicPartition, messages: list[Acknowledgement]) -> list[Acknowledgement]:
+        return [message for message in messages if message.sent_at > self.excused_until[partition]]
 
     def may_fail(self, victim: Process) -> bool:
         """Whether every partition has another healthy in-sync replica."""
@@ -346,6 +390,15 @@ class Cluster:
         victim = self.processes[self._random.choice([leader, self._random.choice(BROKERS)])]
         if victim is not writer:
             await self._restart_by_chance("restarts during a write", victim)
+        await self.delay_by_chance("slow writes", writer)
+
+    async def delay_by_chance(self, fault: str, writer: Process) -> None:
+        """Sometimes let a leader work for a while with another ISR than the one that the server has."""
+        has_lagging_broker = not all(process.is_reachable.value for process in self.processes.values())
+        probability = 1 if has_lagging_broker else self._race_probability  # lagging followers are rare
+        if self.has_faults and self._random.random() < probability:
+            self._record(fault, writer.id)
+            await trio.sleep(0.5)
 
     async def _restart_by_chance(self, fault: str, victim: Process) -> None:
         if self.has_faults and self._random.random() < self._race_probability and self.may_fail(victim):
@@ -397,7 +450,11 @@ class ModelRun:
 
     async def _produce_under_faults(self, cluster: Cluster, *sessions: coord.Client) -> None:
         clients = [ClusterClient(zk, partial(cluster.send, None)) for zk in sessions]
-        producers = [Producer(client, TOPIC, prefix) for client, prefix in zip(clients, "AB", strict=True)]
+        producers = [
+            Producer(client, TOPIC, prefix, on_acknowledged=lambda partition: cluster.observe())
+            for client, prefix in zip(clients, "AB", strict=True)
+        ]
+        cluster.producers += producers
         await clients[0].topics.create(TOPIC, ASSIGNMENT)
         for broker in BROKERS:
             cluster.start(broker)
@@ -414,7 +471,7 @@ class ModelRun:
 
     async def _check(self, cluster: Cluster, producer: Producer) -> None:
         expected = {
-            partition: [message for message in messages if message.sent_at > cluster.excused_until[partition]]
+            partition: cluster.unexcused(partition, messages)
             for partition, messages in producer.acknowledged.items()
         }
         checked = sum(map(len, expected.values()))

@@ -1,4 +1,7 @@
-"""Mistakes that a user of the broker registry can make. The model must find the messages that they lose."""
+"""Mistakes that a user of the broker registry can make. The model must find the messages that they lose.
+
+Mistakes in the follower tracker's own rules are mutants, in tests/robustness/simulation/mutants.txt.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +14,9 @@ from demos import _log
 from tests.robustness.replicated_log import model
 
 BUGS: Final = {
-    "no-broker-epoch": (
-        _log,
-        "self._grant.change_isr(add={follower: broker_epoch})",
-        """self._cluster.topics.change_isr(
-            self._grant.partition, leader=self._id, leader_epoch=self._grant.leader_epoch, add=[follower])""",
-    ),
     "no-caught-up": (model, ", caught_up=())", ")"),
     "no-fencing": (_log, "if leader_epoch < log.leader_epoch:", "if False:"),
-    "early-acknowledgement": (_log, "high_watermark > offset", "True"),
-    "early-isr": (_log, 'if reply["length"] >= self._high_watermark.value:', "if True:"),
+    "early-acknowledgement": (_log, "wait_replicated(offset + 1)", "wait_replicated(0)"),
 }
 """For each bug: a module, a text that occurs once in its source, and the replacement."""
 

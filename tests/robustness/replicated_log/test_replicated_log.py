@@ -1,6 +1,7 @@
 """A few seeds of the replicated log's model, and the planted bugs that it must detect.
 
-The seeds run in a process with a fixed hash seed, so that a failure can be replayed.
+The seeds run in a process with a fixed hash seed, so that a failure can be replayed. The exception is the
+test that detects the mutants of the follower tracker, because a mutant exists only in the test's own process.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.robustness.replicated_log.model import Program
+from tests.robustness.replicated_log.model import ModelRun, Program
 from tests.robustness.replicated_log.planted_bugs import BUGS, CLEANUP_BUGS, program_with
 from tests.support.extent import extent, nightly_only
 from tests.support.seed_search import run_until_seen
@@ -22,7 +23,7 @@ ROOT = Path(__file__).parents[3]
 FAULTS = ("kills", "quick restarts", "pauses", "controller changes", "reassignments", "outdated views")
 METADATA_FAULTS = ("empty servers", "restores", "damaged records", "lost states", "drained brokers")
 RECOVERIES = ("recoveries with a backup", "recoveries without a backup", "crashes before a truncation")
-REGISTRY_BUGS = ("no-broker-epoch", "no-caught-up")
+REGISTRY_BUGS = ("no-caught-up",)
 
 
 def run_model(*arguments):
@@ -47,6 +48,13 @@ def test_no_acknowledged_message_is_lost(first):
         return counts
 
     run_until_seen([*FAULTS, "elected standbys"], run_batch, at_most=10)
+
+
+@pytest.mark.parametrize("seed", [nightly_only(seed) for seed in range(12)])
+def test_the_tracker_follows_the_replication_rules(seed):
+    run = ModelRun(seed, Program())
+    run.run()
+    assert run.counts["checked messages"] > 0
 
 
 @pytest.mark.slow

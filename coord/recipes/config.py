@@ -141,11 +141,11 @@ class LiveConfig(Generic[T]):
 
     # -- for the task that watches the znode --------------------------------------------------------
 
-    def accept(self, value: T, stat: Stat | None, key: object) -> None:
-        """Store `value`, and notify the waiters unless `key` equals that of the current value."""
+    def accept(self, value: T, stat: Stat | None, key: object = _MISSING) -> None:
+        """Store `value`, and notify the waiters if `key` has changed. The default key is the value."""
         self.error = None
         self.stat = stat
-        keyed = _Keyed(value, key)
+        keyed = _Keyed(value, value if key is _MISSING else key)
         if keyed == self._values.value:
             self._values.value.value = value
         else:
@@ -289,7 +289,7 @@ class _ConfigUpdater(Generic[T]):
             return
         if node is None:
             self._data = None
-            self._config.accept(self._default, None, self._default)
+            self._config.accept(self._default, None)
         elif node.data == self._data:
             self._config.error = None
             self._config.stat = node.stat

@@ -34,7 +34,6 @@ from contextlib import (
     suppress,
 )
 from dataclasses import dataclass, field, replace
-from functools import cached_property
 from math import inf
 from typing import Final
 from uuid import uuid4
@@ -169,6 +168,7 @@ class Grant:
         self._deletion_watches: list[DeletionWatch] = []
         self._give_up_reason = ""
         self._hold_limit: HoldLimit | None = None
+        self.stop_request: Final = StopRequest()
         self.unbound = False
         """Whether a thread acquired the grant outside a ``with`` block, so another thread may release it."""
         if client.session.id != standing.session_id:
@@ -290,10 +290,6 @@ class Grant:
     @property
     def description(self) -> str:
         return self._what
-
-    @cached_property
-    def stop_request(self) -> StopRequest:
-        return StopRequest()
 
     @property
     def given_up(self) -> bool:

@@ -23,6 +23,7 @@ from coord.recipes import (
     Broker,
     BrokerRegistry,
     FollowerTracker,
+    LeadershipLost,
     PartitionGrant,
     Registration,
     ReplicaRemoval,
@@ -157,7 +158,7 @@ class Leader:
                 await self._tracker.wait_replicated(offset + 1)
         except trio.TooSlowError:
             raise RequestFailed("not all in-sync replicas have copied the message in time") from None
-        except coord.LeadershipLost as error:
+        except LeadershipLost as error:
             raise RequestFailed(str(error)) from error
         return offset
 

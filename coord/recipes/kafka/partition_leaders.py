@@ -221,8 +221,13 @@ class LeaderElector:
     ) -> PartitionState:
         if not (restarted := self._restarted(key, state, mzxid)):
             return state
+        live = set(self.cluster.live)
+        if (live - restarted).isdisjoint(state.isr):
+            # A replica whose restart we have seen late may have caught up since. Prefer it to one that has
+            # restarted after the state was written, and may be empty.
+            restarted = restarted_replicas(state, mzxid, self.cluster.epochs) or restarted
         # No unclean election is needed: if the broker was the only one in sync, it is already back.
-        return after_failure(replicas, state, set(self.cluster.live) - restarted, self._term.epoch)
+        return after_failure(replicas, state, live - restarted, self._term.epoch)
 
     # -- writing ------------------------------------------------------------------------------------
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TypeVar
 
 import pytest
+import trio
 
 import coord
 from coord import Client, NoNode
@@ -195,3 +196,37 @@ async def test_settle_notices_a_restart(zk: Client) -> None:
         assert changed == {ORDERS[0]: PartitionState(2, 1, 1, (2,))}
 
     await BrokerRegistry(zk).run_controller(1, control)
+
+
+async def test_a_follower_that_has_rejoined_is_preferred_to_a_restarted_leader(
+    hosts: str, zk: Client
+) -> None:
+    """The controller learns of both restarts at once, although the follower has caught up between them."""
+    topics = Topics(zk)
+
+    async def run_follower(task_status=trio.TASK_STATUS_IGNORED):
+        async with broker(zk, 2):
+            task_status.started()
+            await trio.sleep_forever()
+
+    async with (
+        open_proxy(hosts) as proxy,
+        coord.connect(proxy.hosts, timeout=30) as slow,
+        controlled(slow),
+        trio.open_nursery() as nursery,
+    ):
+        async with broker(zk, 1):
+            async with broker(zk, 2):
+                await topics.create("orders", {0: [1, 2]})
+                await until_led(topics, 1)
+                await trio.sleep(0.5)  # in virtual time, the controller is then idle
+                proxy.hold_after(0)
+                await topics.change_isr(ORDERS[0], leader=1, leader_epoch=0, remove=[2])
+            await nursery.start(run_follower)
+            state = await topics.change_isr(ORDERS[0], leader=1, leader_epoch=0, add=[2])
+            assert state.isr == (1, 2)
+        async with broker(zk, 1):
+            proxy.let_pass()
+            view = await until_view(topics, lambda view: view.states[ORDERS[0]].leader_epoch > 0)
+        nursery.cancel_scope.cancel()
+    assert (view.states[ORDERS[0]].leader, view.states[ORDERS[0]].isr) == (2, (2,))

@@ -40,6 +40,7 @@ from coord.client.connection.hosts import (
     ensure_local_server,
     open_stream,
     parse_connect_string,
+    parse_preferred,
 )
 from coord.client.connection.session_guard import LiveSession
 from coord.client.janitor import Janitor
@@ -172,7 +173,7 @@ class Client(Operations, AsyncWithOnly):
     ) -> None:
         with trio.CancelScope(shield=True):
             with trio.move_on_after(CLOSE_SECONDS):
-                if self._core.connected:
+                if self._core.connected or self.session.is_moving:
                     with trio.move_on_after(CLOSE_SECONDS / 2):  # a backlog must not prevent the close
                         await self.janitor.idle()
                 await self._connector.close_session()
@@ -214,7 +215,7 @@ class Client(Operations, AsyncWithOnly):
         The chroot cannot change, and may be omitted.
 
         If the current server is not in the list, the client disconnects as if the connection had broken.
-        Raises `BadArguments` for a different chroot.
+        Preferred servers that are not in the list are dropped. Raises `BadArguments` for a different chroot.
         """
         text = connect_string(hosts)
         addresses, chroot = parse_connect_string(text)
@@ -380,10 +381,13 @@ def _stream_opener(tls: bool | TlsSettings | ssl.SSLContext | None) -> OpenStrea
 
 
 def _create_connector(
-    core: Session, hosts: list[Host], connect_timeout: float, opener: OpenStream, observer: Observer | None
+    core: Session,
+    provider: HostProvider,
+    connect_timeout: float,
+    opener: OpenStream,
+    observer: Observer | None,
 ) -> Connector:
     make_connector = Connector if observer is None else partial(ObservedConnector, observer)
-    provider = HostProvider(hosts, Random())
     connector = make_connector(core, provider, connect_timeout=connect_timeout, open_stream=opener)
     connector.announces_name = True
     return connector
@@ -432,6 +436,7 @@ def _choose_start_timeout(start_timeout: float | None, patience: float | None) -
 def connect(
     hosts: Hosts,
     *,
+    prefer: Hosts | None = None,
     timeout: Duration = 10.0,
     connect_timeout: Duration | None = None,
     start_timeout: Duration | None = None,
@@ -453,6 +458,8 @@ def connect(
 
     :param hosts: ``"host:port,host:port/chroot"``, or a list. The default port is 2181. ``"local:"``,
         ``"local:./directory"`` and a `Path` name local servers that start and stop automatically.
+    :param prefer: Some of the servers in `hosts`, in the same format. The client tries them first, and
+        returns to them when they serve again.
     :param timeout: The session timeout in seconds. The server may grant another one (`zk.session.timeout`).
     :param connect_timeout: The limit for each connection attempt. The default is a sixth of `timeout`, and at
         least one second.
@@ -472,8 +479,8 @@ def connect(
         locks.
     :param patience: The former name of `start_timeout`.
 
-    Raises `BadArguments` if `hosts` is invalid, and `ConfigError` if a file for `tls` is unusable. Entering
-    raises `AuthFailed`, `LocalServerFailed` or `trio.TooSlowError`.
+    Raises `BadArguments` if `hosts` or `prefer` is invalid, and `ConfigError` if a file for `tls` is
+    unusable. Entering raises `AuthFailed`, `LocalServerFailed` or `trio.TooSlowError`.
     """
     detect_fork()
     start_timeout = _choose_start_timeout(seconds_of(start_timeout), seconds_of(patience))
@@ -482,7 +489,8 @@ def connect(
     addresses, chroot = parse_connect_string(hosts)
     core, calls = _create_session(auth, sasl, timeout, read_only=read_only, handle=session)
     seconds = seconds_of(connect_timeout) or max(1.0, timeout / 6)
-    connector = _create_connector(core, addresses, seconds, _stream_opener(tls), observer)
+    provider = HostProvider(addresses, Random(), parse_preferred(prefer, hosts))
+    connector = _create_connector(core, provider, seconds, _stream_opener(tls), observer)
     connector.process_file.enabled = bool(end_with_process)
     if _needs_cleanup_process(end_with_process):
         from coord.client.cleanup.registration import Registration  # imported lazily: few clients need it

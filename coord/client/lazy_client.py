@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self
 import trio
 
 from coord.client.client import LOCAL_START_SECONDS, Client, connect
-from coord.client.connection.hosts import Hosts, ensure_local_server
+from coord.client.connection.hosts import Hosts, connect_string, ensure_local_server
 
 
 class LazyClient(Client):
@@ -30,9 +30,12 @@ class LazyClient(Client):
             if options.get(name) is not None:
                 raise TypeError(f"LazyClient does not accept {name}=: remove it, or use `connect`")
         options["auth"] = tuple(options.get("auth", ()))  # it may be an iterator
+        if isinstance(options.get("prefer"), Iterator):
+            options["prefer"] = connect_string(options["prefer"])
         self._options = options
         checked = connect(hosts, **options)  # validates the arguments without connecting
         self.hosts: str = checked.hosts
+        options["prefer"] = _preferred_by(checked)
         self._chroot = checked._chroot
         self._default_acl = options["default_acl"] = checked.default_acl  # it may be an iterator
         self._running = trio.lowlevel.RunVar[tuple[Client, trio.Event] | None]("client", None)
@@ -65,7 +68,7 @@ class LazyClient(Client):
     @contextmanager
     def _redirected(self, hosts: Hosts, options: dict[str, Any]) -> Iterator[None]:
         """Act as a new client with other settings during the block. This serves `coord.testing.redirect`."""
-        replacement = vars(LazyClient(hosts, **(self._options | options)))
+        replacement = vars(LazyClient(hosts, **(self._options | {"prefer": None} | options)))
         original = {name: vars(self)[name] for name in replacement}
         vars(self).update(replacement)
         try:
@@ -78,9 +81,10 @@ class LazyClient(Client):
 
     def set_hosts(self, hosts: Hosts) -> None:
         """Use these servers from now on, as `Client.set_hosts` does. Forked children use them, too."""
-        checked = connect(self.hosts)
+        checked = connect(self.hosts, prefer=self._options["prefer"])
         checked.set_hosts(hosts)  # validates them without connecting
         self.hosts = checked.hosts
+        self._options["prefer"] = _preferred_by(checked)
         if (running := self._running_here()) is not None:
             running[0].set_hosts(self.hosts)
 
@@ -109,6 +113,10 @@ class LazyClient(Client):
             closing.set()
             with trio.CancelScope(shield=True):
                 await client._connector.stopped.wait()
+
+
+def _preferred_by(client: Client) -> list[str]:
+    return [str(host) for host in client._connector._addresses.preferred]
 
 
 async def _run_until_closed(client: Client, closing: trio.Event) -> None:

@@ -11,6 +11,8 @@ from typing import Final
 CLIENT_MARKER: Final = b"is this coord?\0\0"
 """It has the 16 bytes of every password."""
 COORD_PROTOCOL_VERSION: Final = int.from_bytes(b"cord")
+LOCAL_SESSION_BIT: Final = 1 << 55
+"""coord sets this bit in the id of a session that it opens as a local one."""
 
 _ZOOKEEPER_SEED: Final = 0xB3415C00
 _MULTIPLIER: Final = 0x5DEECE66D

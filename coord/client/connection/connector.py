@@ -28,11 +28,11 @@ import trio
 
 from coord.client.connection.direct_read import DirectReader, ReadOwnership
 from coord.client.connection.hosts import LOCAL_PORT, Address, Host, HostProvider, OpenStream
-from coord.client.connection.outage import Outage
+from coord.client.connection.mover import Mover
+from coord.client.connection.outage import Outage, failure_reason
 from coord.client.connection.probes import CONNECTION_ERRORS, find_read_write_server, query_last_zxids
 from coord.client.connection.session_guard import EXPIRED_REASON, LiveSession
 from coord.client.connection.session_handoff import SessionHandoff
-from coord.client.connection.tls_errors import describe_tls_error
 from coord.client.connection.transport import Transport, transport_of
 from coord.client.local.process_file import ProcessFile
 from coord.client.protocol.calls import (
@@ -99,6 +99,7 @@ class Connector:
         self._outage = Outage()  # the failures since the last connection
         self._connect_timeout = connect_timeout
         self._open_stream = open_stream
+        self._mover = Mover(self, core, addresses, open_stream, self._log_disconnect)
         self._scope = trio.CancelScope(shield=True)
         self._wake = trio.Event()  # wakes the send loop
         self._transport: Transport | None = None
@@ -366,6 +367,7 @@ class Connector:
                         await self.cleanup.start()
                     while self._should_run and self._core.state is not SessionState.AUTH_FAILED:
                         if self._handoff.is_taken_over:
+                            self._mover.interrupt()
                             await self._handoff.until_returned()
                             self._core.take_back()
                         address = await self._addresses.next(nursery, has_session=self._core.id != 0)
@@ -385,8 +387,8 @@ class Connector:
 
     @property
     def _should_run(self) -> bool:
-        """Whether to keep connecting. A closed client reconnects only if its server shut down before closing
-        the session, because the next server must then close it."""
+        """Whether to keep connecting. A closed client reconnects only after a server's shutdown or during a
+        move, because the next server must then close the session."""
         return not self.closed or self._core.failing_over
 
     def stop(self) -> None:
@@ -433,12 +435,13 @@ class Connector:
     async def close_session(self) -> bool:
         """Close the session, which deletes its ephemeral znodes. Return whether the server confirmed it."""
         forked = self._owner_process is not this_process()  # after a fork, the session belongs to the parent
-        if forked or not (self._core.connected or self._core.failing_over):
+        if forked or self.closed or not (self._core.connected or self._core.failing_over):
             return False
         # Cancel code that holds locks first, because the request passes those locks to other clients.
         self.session.end("the client was closed")
         call = self.submit(Call(Op.CLOSE_SESSION, b"", operation="closeSession"))
         self._close()
+        self._mover.interrupt()
         try:
             await self.wait(call)
         except CoordError as error:
@@ -458,12 +461,14 @@ class Connector:
         self._addresses.replace(hosts)
         if self.cleanup is not None:
             self.cleanup.set_hosts(hosts)
+        self._mover.interrupt()
         self._hosts_changed = True
         self._wake.set()
 
     async def _end_failed_round(self) -> None:
         """Report that every address was tried without success. During the backoff that follows, query the
         servers' zxids to find out whether they have lost data that this client has seen."""
+        self._mover.interrupt()
         outage, last_zxid = self._outage, self._core.last_zxid
         for address, why in self._addresses.unresolved():
             outage.record_failure(address, why)  # the lookup has logged it
@@ -494,6 +499,7 @@ class Connector:
                 await self._handshake(transport, address)
             self._end_after_exit(address.host)
             self._addresses.succeeded(core.lease.timeout)
+            self._mover.connected(address)
             self._outage.reset()
             self.session.outage = ""
             self.session.server = str(address.host)
@@ -507,11 +513,12 @@ class Connector:
             if core.should_retry_at_once:
                 self._addresses.prefer(address)
         except (CoordError, *CONNECTION_ERRORS) as error:
-            self._record_failure(address, _reason(error), reachable=transport is not None)
+            self._record_failure(address, failure_reason(error), reachable=transport is not None)
         finally:
             self.session.server = ""
-            if self._should_run:
+            if self._should_run or self._mover.is_leaving:
                 core.detach()  # fails the unanswered writes, and requeues the reads
+                self._mover.disconnected()
                 self.dispatch()
             if transport is not None:
                 await transport.close()
@@ -538,7 +545,7 @@ class Connector:
                 try:
                     await loop(transport)
                 except (CoordError, *CONNECTION_ERRORS) as error:
-                    self._log_disconnect(_reason(error))
+                    self._log_disconnect(failure_reason(error))
                 except trio.TooSlowError:
                     self._log_disconnect("timed out while sending to the server")
                 finally:
@@ -550,6 +557,8 @@ class Connector:
             nursery.start_soon(run_until_disconnect, partial(self._send_loop, host=host))
             if self._core.state is SessionState.CONNECTED_READ_ONLY:
                 nursery.start_soon(run_until_disconnect, self._find_read_write_server)
+            elif self._addresses.preferred and host not in self._addresses.preferred:
+                nursery.start_soon(run_until_disconnect, self._mover.run)
             await run_until_disconnect(self._receive_loop)
 
     async def _find_read_write_server(self, _transport: Transport) -> None:
@@ -675,10 +684,6 @@ async def _back_off(streak: ConflictStreak, call: Call) -> None:
         conflict_streak.set(None)
     else:
         streak.note_read(call.op, call.body, call.reply[REPLY_HEADER_BYTES:])
-
-
-def _reason(error: Exception) -> str:
-    return str(error) or describe_tls_error(error, established=True) or "the connection was lost"
 
 
 def reply_of(call: Call) -> bytes:

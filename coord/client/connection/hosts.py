@@ -6,6 +6,8 @@ or names the data directory of a server on this machine (``local:/directory#/chr
 `HostProvider` works in *rounds*. A round tries every address of every host once, in an order that is random
 per client, so that clients spread over the servers. A failed round is followed by exponential backoff.
 
+- Preferred hosts come first in each round, and share a short time limit. One that has exceeded it is tried
+  again at the end of the round.
 - A series of short connections is followed by backoff, too. This slows down every loop that retries after a
   lost connection or an expired session.
 - All names are resolved again for each round, concurrently, so that a slow lookup does not delay the others.
@@ -50,6 +52,10 @@ SLOW_LOOKUP_SECONDS: Final = 0.1
 """If a host's name takes longer to resolve, the hosts after it are tried first."""
 LOOKUP_TIMEOUT_SECONDS: Final = 5.0
 """If no lookup has finished, a round ends after this time."""
+PREFERRED_SECONDS: Final = 1.0
+"""How long the preferred hosts together may delay the others."""
+PREFERRED_SHARE_MAX: Final = 1 / 6
+"""A further limit, as a fraction of the session timeout. It is half the time that is left for a failover."""
 
 
 SRV_PORT: Final = 0
@@ -122,6 +128,29 @@ def parse_connect_string(text: str) -> tuple[list[Host], str]:
     if not hosts:
         raise BadArguments(f"the connection string {text!r} has no host")
     return hosts, (slash + chroot).rstrip("/")
+
+
+def parse_preferred(prefer: Hosts | None, text: str) -> list[Host]:
+    """Return the hosts that `prefer` names in the connection string `text`. Raises `BadArguments`."""
+    if prefer is None:
+        return []
+    try:
+        names = connect_string(prefer)
+        preferred, preferred_chroot = parse_connect_string(names) if names.strip() else ([], "")
+    except BadArguments as error:
+        raise BadArguments(f"prefer must have the format of a connection string: {error}") from None
+    hosts, chroot = parse_connect_string(text)
+    for host in preferred:
+        if host not in hosts or host.port in (SRV_PORT, LOCAL_PORT):
+            raise BadArguments(
+                f"prefer must name servers that the connection string {text!r} lists as host:port, "
+                f"got {str(host)!r}: use the same name and port in both"
+            )
+    if preferred_chroot not in ("", chroot):
+        raise BadArguments(
+            f"prefer must have the chroot of {text!r} or none, got {preferred_chroot!r}: remove the chroot"
+        )
+    return list(dict.fromkeys(preferred))
 
 
 async def servers_in(text: str) -> list[Host]:
@@ -202,10 +231,14 @@ class _Lookup:
 class HostProvider:
     """Yields the addresses to try, in rounds, like `StaticHostProvider` in ZooKeeper's Java client."""
 
-    def __init__(self, hosts: list[Host], random: Random) -> None:
+    def __init__(self, hosts: list[Host], random: Random, preferred: Iterable[Host] = ()) -> None:
         distinct = list(dict.fromkeys(hosts))
         self.hosts = random.sample(distinct, len(distinct))
         """In the order of trying; a tried host moves to the end."""
+        self.preferred = list(preferred)
+        self._limited: list[Host] = []  # the preferred hosts that share the time until `_limited_until`
+        self._limited_until = -inf
+        self._timed_out: list[Host] = []  # those that get another attempt at the end of the round
         self.resumes_at = -inf  # when the next round starts; inf during a round
         self._random = random
         self._lookups: dict[Host, _Lookup] = {}
@@ -227,6 +260,8 @@ class HostProvider:
         """Return the next address to try, or None at the end of a failed round. The call after that waits for
         the backoff first. Names are resolved in the background, in `nursery`. Only a client that
         `has_session` gets unconfirmed addresses."""
+        if self._attempt is not None:
+            self._note_timeout(*self._attempt)
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
@@ -242,6 +277,9 @@ class HostProvider:
                 await self._wait_for_lookup(self.resumes_at)
             elif self._untried_fallbacks:
                 self._fall_back(self._untried_fallbacks.pop(0))
+            elif self._timed_out:
+                self._untried += [host for host in self._timed_out if host not in self._untried]
+                self._end_limit()
             elif now < self._round_deadline:
                 await self._wait_for_slow_lookups(now, has_session)
             else:
@@ -253,11 +291,18 @@ class HostProvider:
         """Record a connection attempt. Its `timeout` expires early if a lookup finds that the host has moved,
         because an abandoned address often does not answer at all."""
         self._attempt = address, timeout
+        now = trio.current_time()
+        if address.host in self._limited and now < self._limited_until:
+            waiting = [*self._untried, *(other.host for other in self._next_addresses)]
+            shares = 1 + sum(host in self._limited for host in waiting)
+            timeout.deadline = min(timeout.deadline, now + (self._limited_until - now) / shares)
 
     def replace(self, hosts: list[Host]) -> None:
         """Use these hosts from now on, and try them at once."""
         distinct = list(dict.fromkeys(hosts))
         self.hosts = self._random.sample(distinct, len(distinct))
+        self.preferred = [host for host in self.preferred if host in distinct]
+        self._end_limit()
         self._lookups = {host: lookup for host, lookup in self._lookups.items() if host in distinct}
         self._srv_targets = {host: targets for host, targets in self._srv_targets.items() if host in distinct}
         self._forget_removed_hosts()
@@ -274,6 +319,7 @@ class HostProvider:
         """Record that the last address worked. If its connection breaks, the other hosts are tried next."""
         self.resumes_at = -inf
         self._failed_rounds = 0
+        self._end_limit()
         self._untried.clear()
         self._next_addresses.clear()
         self._connected_at = trio.current_time()
@@ -282,6 +328,19 @@ class HostProvider:
     def prefer(self, address: Address) -> None:
         """Try this address next."""
         self._next_addresses.append(address)
+
+    def move(self, target: Address, *, fallback: Address) -> None:
+        """Try `target` next, without a pause and with the time limit of a preferred host, then `fallback`."""
+        self._connected_at = None
+        self._short_connections = 0
+        self._next_addresses = [address for address in (fallback, target) if address.host in self.hosts]
+        self._limited = [target.host]
+        self._limited_until = trio.current_time() + self.preferred_seconds
+
+    @property
+    def preferred_seconds(self) -> float:
+        """How long the client waits for preferred hosts before it tries another one."""
+        return min(PREFERRED_SECONDS, self._session_timeout * PREFERRED_SHARE_MAX)
 
     def unresolved(self) -> list[tuple[Address, str]]:
         """Return the hosts without an address, each with the reason."""
@@ -337,12 +396,32 @@ class HostProvider:
         self._round_deadline = now + LOOKUP_TIMEOUT_SECONDS
         # A slow lookup may have succeeded just after the last round. Its result must still be tried.
         unused = {host for host in self._untried if self._lookups[host].addresses}
-        self._untried = self.hosts.copy()
-        self._untried_fallbacks = self.hosts.copy()
+        self._begin_limit(now)
+        self._untried = self._limited + [host for host in self.hosts if host not in self._limited]
+        self._untried_fallbacks = self._untried.copy()
         for host in self.hosts:
             if host not in self._lookups or (self._lookups[host].finished and host not in unused):
-                self._lookups[host] = _Lookup(now + SLOW_LOOKUP_SECONDS)
+                seconds = self.preferred_seconds / 2 if host in self._limited else SLOW_LOOKUP_SECONDS
+                self._lookups[host] = _Lookup(now + seconds)
                 nursery.start_soon(self._look_up, host, self._lookups[host])
+
+    def _begin_limit(self, now: float) -> None:
+        """Choose the hosts that come first in this round. A server that has just ended a short connection
+        does not, because it might do that again and again."""
+        self._end_limit()
+        is_flapping = self._short_connections and not self._failed_rounds
+        flapping = self._attempt[0].host if is_flapping and self._attempt else None
+        self._limited = [host for host in self.preferred if host != flapping]
+        self._random.shuffle(self._limited)
+        self._limited_until = now + self.preferred_seconds
+
+    def _end_limit(self) -> None:
+        self._limited = []
+        self._timed_out = []
+
+    def _note_timeout(self, address: Address, timeout: trio.CancelScope) -> None:
+        if timeout.cancelled_caught and address.host in self._limited and address.host not in self._timed_out:
+            self._timed_out.append(address.host)
 
     def _is_candidate(self, host: Host, now: float) -> bool:
         lookup = self._lookups[host]

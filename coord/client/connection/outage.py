@@ -17,6 +17,7 @@ from math import inf
 from typing import Final
 
 from coord.client.connection.hosts import Address, Host
+from coord.client.connection.tls_errors import describe_tls_error
 from coord.wire.records import in_hex
 
 WARNING_INTERVAL_FIRST: Final = 60.0
@@ -110,3 +111,8 @@ def _format_reasons(reasons: dict[Address, str]) -> str:
     for address, why in reasons.items():
         by_reason.setdefault(why, []).append(str(address))
     return "; ".join(f"{', '.join(servers)}: {why}" for why, servers in by_reason.items())
+
+
+def failure_reason(error: Exception) -> str:
+    """Return why a connection has failed or ended with `error`."""
+    return str(error) or describe_tls_error(error, established=True) or "the connection was lost"

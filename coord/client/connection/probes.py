@@ -1,8 +1,9 @@
-"""Queries servers with four-letter words, on separate connections that need no session.
+"""Queries servers on separate connections, mostly with four-letter words, which need no session.
 
 A client of a read-only server uses `isro` to find a server with a quorum. A server closes the connection
 without an explanation if the client has seen a newer zxid than its own, so a refused client uses `srvr` to
-learn the servers' last zxids. A server's `4lw.commands.whitelist` may forbid either word.
+learn the servers' last zxids. A client also probes its preferred servers with `srvr`. A server's
+`4lw.commands.whitelist` may forbid `isro`.
 """
 
 from __future__ import annotations
@@ -14,6 +15,9 @@ from typing import Final
 import trio
 
 from coord.client.connection.hosts import Address, Host, HostProvider, OpenStream
+from coord.errors import ConnectionLost
+from coord.wire.frames import FrameBuffer, pack_frame
+from coord.wire.records import ConnectRequest, decode_connect_reply
 
 RESPONSE_BYTES_MAX: Final = 1 << 24  # the peer may not be a ZooKeeper server at all
 
@@ -71,23 +75,42 @@ async def _is_read_write(address: Address, open_stream: OpenStream) -> bool:
         return False
 
 
+async def query_serving_zxid(address: Address, open_stream: OpenStream) -> int | None:
+    """Return the server's last zxid, or None unless it serves with a quorum."""
+    from coord.wire.server_status import READ_ONLY, parse_status  # slow to import, and seldom needed
+
+    try:
+        async with await open_stream(address) as stream:
+            status = parse_status(await send_four_letter_word(stream, "srvr"))
+    except CONNECTION_ERRORS:
+        return None
+    # A read-only server has no quorum, so other servers may have a more recent history.
+    return None if status.mode == READ_ONLY else status.zxid
+
+
+async def try_resuming(request: ConnectRequest, address: Address, open_stream: OpenStream) -> bool:
+    """Return whether the server resumes the session. Raises `CoordError` or `CONNECTION_ERRORS` if it does
+    not reply. The connection is closed again, which does not end the session."""
+    frames = FrameBuffer(RESPONSE_BYTES_MAX)
+    async with await open_stream(address) as stream:
+        await stream.send_all(pack_frame(request.encode()))
+        async for data in stream:
+            frames.receive(bytes(data))
+            for frame in frames.frames():
+                reply = decode_connect_reply(frame)
+                return reply.timeout_ms > 0 and reply.session_id == request.session_id
+    raise ConnectionLost("the server closed the connection")
+
+
 async def query_last_zxids(
     addresses: Iterable[Address], open_stream: OpenStream, deadline: float
 ) -> dict[Address, int]:
     """Return the last zxid of each server that reports one before `deadline`."""
-    from coord.wire.server_status import READ_ONLY, parse_status  # slow to import, and seldom needed
-
     zxids: dict[Address, int] = {}
 
     async def query(address: Address) -> None:
-        try:
-            async with await open_stream(address) as stream:
-                status = parse_status(await send_four_letter_word(stream, "srvr"))
-        except CONNECTION_ERRORS:
-            return
-        # A read-only server has no quorum, so other servers may have a more recent history.
-        if status.zxid is not None and status.mode != READ_ONLY:
-            zxids[address] = status.zxid
+        if (zxid := await query_serving_zxid(address, open_stream)) is not None:
+            zxids[address] = zxid
 
     with trio.move_on_at(deadline):
         async with trio.open_nursery() as nursery:

@@ -301,7 +301,7 @@ _instrument: Final = trio.lowlevel.RunVar[_SuspensionInstrument | None]("suspens
 
 @internal_members(
     *("refresh", "end", "is_confirmed", "prepare_confirm", "report_losses", "mark_expired"),
-    *("is_responsive", "note_silence", "silent_seconds"),
+    *("is_responsive", "note_silence", "silent_seconds", "is_moving", "has_immediate_guards"),
 )
 class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
@@ -324,6 +324,7 @@ class LiveSession:
         self._guard_deadline = -inf  # shared by all guards
         self._silence_noted_at = -inf
         self.state: AsyncValue[SessionState] = AsyncValue(core.state)
+        self.is_moving = False  # a move to a preferred server does not count as a lost connection
         self.server = ""
         """The connected server as ``host:port``, or "" without a connection."""
         self.outage = ""
@@ -459,7 +460,7 @@ class LiveSession:
             guard.lose("there is no session")
         elif not lease.has_quorum:
             guard.lose("the server has no quorum, so it cannot guarantee that the session is alive")
-        elif policy is Loss.IMMEDIATE and not self._core.connected:
+        elif policy is Loss.IMMEDIATE and not (self._core.connected or self.is_moving):
             guard.lose("there is no connection")
         guarded_sessions = _SuspensionInstrument.of_this_run().sessions
         guarded_sessions.add(self)
@@ -493,6 +494,10 @@ class LiveSession:
         """Report each guard that passes its deadline, until cancelled."""
         await self._timer.run()
 
+    @property
+    def has_immediate_guards(self) -> bool:
+        return any(guard.policy is Loss.IMMEDIATE for guard in self._guards)
+
     def wake_up(self) -> None:
         """If the system was suspended, subtract that time from all deadlines."""
         seconds = self._suspension.take()
@@ -503,7 +508,8 @@ class LiveSession:
     def refresh(self) -> None:
         """Update the state and the guards. The connector calls this after each change to the session."""
         core = self._core
-        if self.state.value is not core.state:
+        is_between_servers = self.is_moving and core.state is SessionState.SUSPENDED
+        if self.state.value is not core.state and not is_between_servers:
             self.state.value = core.state
             if not core.connected:
                 self._lose(Loss.IMMEDIATE, "the connection was lost")

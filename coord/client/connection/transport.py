@@ -17,7 +17,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from operator import call
+from operator import call, getitem
 from typing import Any, Final
 
 import trio
@@ -30,10 +30,11 @@ events runs, so its buffer must hold the events in twice this many bytes (`watch
 
 
 class Transport(ABC):
-    __slots__ = ("_unsent", "has_shutdown_notice", "read_ownership")
+    __slots__ = ("_direct_send_permit", "_unsent", "has_shutdown_notice", "read_ownership")
 
     def __init__(self) -> None:
         self._unsent = b""
+        self._direct_send_permit = [True]  # empty while direct sends are paused
         self.read_ownership: ReadOwnership | None = None  # exists if direct reads are enabled
         self.has_shutdown_notice = False
         """Whether the server has sent its shutdown notice, and so has applied no unanswered request. Other
@@ -63,6 +64,11 @@ class Transport(ABC):
         """From another thread, call `register` to mark a small request as in flight, and send it. Return
         False if neither was done. If `register` is a C function, Ctrl-C cannot come between the two."""
         return False
+
+    def set_direct_sends_paused(self, is_paused: bool) -> None:
+        """Make `send_from_thread` return False, or allow it again. Once this has paused the sends, every
+        thread has either registered its request, or will not send it."""
+        self._direct_send_permit[:] = [] if is_paused else [True]
 
     @abstractmethod
     async def drained(self) -> None:
@@ -115,6 +121,12 @@ class _SocketTransport(Transport):
             self.read_ownership = create_read_ownership(self._socket)
         return self._send_lock is not None
 
+    def set_direct_sends_paused(self, is_paused: bool) -> None:
+        super().set_direct_sends_paused(is_paused)
+        if self._send_lock is not None and not self._unsent:  # otherwise this thread holds the lock
+            with self._send_lock:
+                pass  # a thread that has seen the permit has finished its send
+
     def send_from_thread(self, data: bytes, register: Callable[[], object]) -> bool:
         if self._send_lock is None or self._send_lock.locked():
             return False
@@ -123,6 +135,7 @@ class _SocketTransport(Transport):
         # `list.extend` runs all of these C functions within one.
         steps: tuple[Callable[[], Any], ...] = (
             self._send_lock.acquire,
+            partial(getitem, self._direct_send_permit, 0),
             register,
             partial(self._socket.send, data),
             self._send_lock.release,
@@ -130,12 +143,17 @@ class _SocketTransport(Transport):
         done: list[Any] = []
         try:
             done.extend(map(call, steps))
+        except IndexError:
+            if len(done) != 1:  # the permit is the second step; otherwise a signal handler raised
+                raise
+            self._send_lock.release()
+            return False
         except OSError:
-            if len(done) != 2:  # the send is the third step; otherwise a signal handler raised
+            if len(done) != 3:  # the send is the fourth step; otherwise a signal handler raised
                 raise
             self._send_lock.release()
             done.append(0)  # no bytes were sent
-        if done[2] < len(data):  # a small send on an idle connection falls short only if it is broken
+        if done[3] < len(data):  # a small send on an idle connection falls short only if it is broken
             with suppress(OSError):
                 self._socket.shutdown(socket.SHUT_RDWR)
         return True

@@ -8,6 +8,8 @@ consults it before sending the first call in its queue:
   coord server, and loses the fields if it is another server.
 - On another server, the first request of each newer operation is a *trial*: no other request is in flight
   with it. If trials keep ending their connection, the operation is missing.
+
+Before a move to a preferred server, the gate also holds back all calls except liveness checks.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from typing import Final
 
 from coord.client.protocol.calls import NO_PASSWORD, Call
 from coord.client.protocol.lease import SessionLease
+from coord.client.protocol.liveness import LIVENESS_CHECK
 from coord.client.protocol.missing_operations import MissingOperations, newer_operation
 from coord.limits import FRAME_BYTES_MAX
 from coord.wire.handshake import COORD_PROTOCOL_VERSION, zookeeper_password
@@ -105,6 +108,7 @@ class RequestGate:
         self.needs_trials = False
         """Whether the server is another one, or is unknown and may have closed a connection on purpose."""
         self.probe: Call | None = None  # the unanswered probe
+        self._is_holding = False
         self._queue = queue
         self._pending = pending
         self._lease = lease
@@ -126,7 +130,7 @@ class RequestGate:
         fault of a request."""
         self.probe = None
         self._trial = None
-        if not self.is_active or is_announced or not self._pending:
+        if not self._checks_calls or is_announced or not self._pending:
             return
         if self.server is ServerKind.UNKNOWN:
             self.needs_trials |= any(map(self._is_untried, self._pending))
@@ -144,9 +148,18 @@ class RequestGate:
 
     # -- requests and replies -----------------------------------------------------------------------
 
+    def set_holding(self, is_holding: bool) -> None:
+        """Hold back the queued calls, or release them. Liveness checks pass, because the lease needs them."""
+        self._is_holding = is_holding
+        self.is_active = is_holding or self._checks_calls
+
     def must_wait(self) -> bool:
-        """Whether the first call in the queue cannot be sent before a reply has arrived."""
+        """Whether the first call in the queue cannot be sent yet."""
         call = next(iter(self._queue))
+        if self._is_holding and call.operation != LIVENESS_CHECK:
+            return True
+        if not self._checks_calls:
+            return False
         if self.server is ServerKind.UNKNOWN:
             return self.probe is not None and self._depends_on_server(call)
         return self._trial is not None or (bool(self._pending) and self._is_untried(call))
@@ -166,6 +179,8 @@ class RequestGate:
         return call
 
     def on_reply(self, call: Call) -> None:
+        if not self._checks_calls:
+            return
         self._trial = None
         if call.error is None or not self._missing.error_of(call, self._lease.received_at):
             self._answered.add(newer_operation(call))
@@ -174,11 +189,15 @@ class RequestGate:
         elif call is self.probe:
             self._identify(ServerKind.COORD if is_from_coord(call.reply) else ServerKind.OTHER)
 
+    @property
+    def _checks_calls(self) -> bool:
+        return self.server in (ServerKind.UNKNOWN, ServerKind.OTHER)
+
     def _identify(self, server: ServerKind) -> None:
         self.server = server
-        self.is_active = server in (ServerKind.UNKNOWN, ServerKind.OTHER)
+        self.is_active = self._is_holding or self._checks_calls
         if server is not ServerKind.UNKNOWN:
-            self.needs_trials = self.is_active
+            self.needs_trials = self._checks_calls
 
     def _queue_probe(self) -> None:
         self.probe = new_probe()

@@ -32,6 +32,7 @@ from coord.limits import LOCAL_IDS_PER_BLOCK, REPORT_INTERVAL_TICKS, STORM_RECON
 from coord.replica.clients.session_reports import ReportWatermarks, SessionReports
 from coord.replica.clients.write_queues import member_of
 from coord.state.sessions import ExpiryQueue
+from coord.wire.handshake import LOCAL_SESSION_BIT
 from coord.wire.jute import pack_int
 from coord.wire.log_entry import Request
 from coord.wire.records import Op
@@ -42,8 +43,6 @@ _AMBIGUOUS = -1
 
 IS_LOCAL: Final = 1 << 16
 """Added to the opcode of a forwarded write of a *local session*, one that only its own member knows."""
-_LOCAL: Final = 1 << 55
-"""The bit that marks the ids of local sessions."""
 SESSION_ID_EPOCHS: Final = 1 << 23
 """A session id contains its epoch modulo this number. After a rollback, the epoch itself is larger."""
 _ZXID_MASK: Final = (SESSION_ID_EPOCHS << 32) - 1
@@ -271,7 +270,7 @@ class SessionTracker:
         if self._next_id + LOCAL_IDS_PER_BLOCK > 1 << 32:
             return 0
         first, self._next_id = self._next_id, self._next_id + LOCAL_IDS_PER_BLOCK
-        return _LOCAL | (self._epoch << 32 | first) & _ZXID_MASK
+        return LOCAL_SESSION_BIT | (self._epoch << 32 | first) & _ZXID_MASK
 
     def _timeout_ticks(self, timeout_ms: int) -> int:
         """Return the timeout plus the grace period in ticks. It is rounded up, and one tick is added, because
@@ -343,7 +342,7 @@ def avoid_session_ids(accepted: int, used: Iterable[int], elections: int) -> int
 
 def is_local(session_id: int) -> bool:
     """Whether the session was opened as a local one. Some ids that ZooKeeper has assigned match, too."""
-    return bool(session_id & _LOCAL)
+    return bool(session_id & LOCAL_SESSION_BIT)
 
 
 def new_read_only_id(member: int, number: int) -> int:

@@ -1,0 +1,254 @@
+"""Moves a session back to a preferred server (``connect(prefer=…)``), without failing a request.
+
+docs/design/client.md ("Preferred servers") has the design. While the client uses another server, one task for
+each preferred host probes it. Once a server is stable, a *move* takes these steps:
+
+1. Check that the move would end nothing, that the server is not behind, and that the lease is fresh.
+2. Hold back new requests, until all replies have arrived and the server has applied what the client has seen.
+3. If the session may be a local one of Apache ZooKeeper, test whether the preferred server resumes it.
+4. End the connection. The connector tries the preferred server next, and then the previous one.
+
+`session.state` stays CONNECTED unless the first attempt of step 4 fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from coord.client.connection.hosts import Address, Host, HostProvider, OpenStream
+from coord.client.connection.probes import CONNECTION_ERRORS, query_serving_zxid, try_resuming
+from coord.client.connection.transport import Transport
+from coord.client.protocol.calls import Call
+from coord.client.protocol.request_gate import is_from_coord, new_probe
+from coord.client.protocol.session import Session
+from coord.errors import CoordError
+from coord.wire.handshake import LOCAL_SESSION_BIT, zookeeper_password
+from coord.wire.records import REPLY_HEADER_BYTES, ConnectRequest, EphemeralsReply, GetEphemeralsRequest, Op
+
+if TYPE_CHECKING:
+    from coord.client.connection.connector import Connector
+
+STABLE_SECONDS: Final = 10.0
+"""A server must have passed every probe for this long."""
+PROBE_SECONDS: Final = 2.0
+"""The limit for one probe, and the longest pause between the probes of a server that is not yet stable."""
+PAUSE_SECONDS_MAX: Final = 8.0
+"""The longest backoff after a failed probe or a postponed move."""
+HOLD_SECONDS: Final = 1.0
+"""How long new requests are held back before the move is postponed."""
+CATCH_UP_SECONDS: Final = 0.5
+"""A server that lags by more than this is not worth holding back requests for."""
+POLL_SECONDS: Final = 0.002
+"""How often to check for outstanding replies. A thread that reads its own reply wakes no task."""
+
+
+class Mover:
+    """Decides when the `connector` leaves its server for a preferred one."""
+
+    def __init__(
+        self,
+        connector: Connector,
+        core: Session,
+        addresses: HostProvider,
+        open_stream: OpenStream,
+        log_disconnect: Callable[[str], None],
+    ) -> None:
+        self.is_leaving = False
+        """Whether the current connection is ending because of a move."""
+        self._connector = connector
+        self._core = core
+        self._addresses = addresses
+        self._open_stream = open_stream
+        self._log_disconnect = log_disconnect
+        self._current: Address | None = None  # the address of the latest connection
+        self._session_id = 0
+        self._is_local: bool | None = None  # whether only one server knows the session; None if unknown
+        self._hold = trio.CancelScope()
+
+    # -- for the connector ----------------------------------------------------------------------------
+
+    def connected(self, address: Address) -> None:
+        if self._core.id != self._session_id:
+            self._session_id = self._core.id
+            self._is_local = None
+        elif self._current is not None and self._current.host != address.host:
+            self._is_local = False  # a second server has accepted the session
+        self._current = address
+        self._connector.session.is_moving = False
+
+    def disconnected(self) -> None:
+        """Record the end of a connection or of an attempt, after the session was detached from it."""
+        self._core.gate.set_holding(False)
+        self._connector.session.is_moving = self.is_leaving
+        if self.is_leaving:
+            self._core.failing_over = True  # if the client is closed now, the next server closes the session
+        self.is_leaving = False
+
+    def interrupt(self) -> None:
+        """Postpone a move that holds back requests, or report one in progress as a lost connection."""
+        self._hold.cancel(reason="the move is postponed")
+        if not self.is_leaving:
+            self._connector.session.is_moving = False
+            self._connector.session.refresh()
+
+    async def run(self, transport: Transport) -> None:
+        """Return when the connection must end, because the session moves."""
+        one_at_a_time = trio.Lock()
+        async with trio.open_nursery() as nursery:
+
+            async def return_to(host: Host) -> None:
+                async for address in _StableServer(host, self._addresses, self._open_stream):
+                    async with one_at_a_time:
+                        if await self._try_move(address, transport):
+                            nursery.cancel_scope.cancel(reason="the session moves")
+
+            for host in self._addresses.preferred:
+                nursery.start_soon(return_to, host)
+            await trio.sleep_forever()
+
+    # -- a move ---------------------------------------------------------------------------------------
+
+    async def _try_move(self, address: Address, transport: Transport) -> bool:
+        """Return True if the connection must end. New requests are then still held back."""
+        session = self._connector.session
+        if session.has_immediate_guards or self._is_local or not await self._wait_caught_up(address):
+            return False
+        if await self._may_be_local_on_coord() or not await session.confirm():
+            return False
+        self._set_holding(transport, True)
+        try:
+            if await self._wait_ready(address, transport):
+                await self._leave_for(address)
+        finally:
+            if not self.is_leaving:
+                self._set_holding(transport, False)
+        return self.is_leaving
+
+    def _set_holding(self, transport: Transport, is_holding: bool) -> None:
+        self._core.gate.set_holding(is_holding)
+        transport.set_direct_sends_paused(is_holding)
+        self._connector.send_soon()
+
+    async def _wait_ready(self, address: Address, transport: Transport) -> bool:
+        """Wait briefly until no reply is outstanding, and return whether the session can move now."""
+        core, session = self._core, self._connector.session
+        if self._connector.closed:
+            return False
+        with trio.move_on_after(HOLD_SECONDS) as self._hold:
+            while core.oldest_in_flight or core.direct_calls or transport.has_unsent:  # noqa: ASYNC110
+                await trio.sleep(POLL_SECONDS)
+            # Only pings and liveness checks are sent from here on, and no caller waits for those.
+            if await self._wait_caught_up(address) and not self._hold.cancel_called:
+                is_wanted = address.host in self._addresses.preferred
+                return is_wanted and session.is_confirmed() and not session.has_immediate_guards
+        return False
+
+    async def _wait_caught_up(self, address: Address) -> bool:
+        """Return whether the server soon has all that this client has seen. Otherwise it would refuse it."""
+        seen = self._core.last_zxid
+        pause = POLL_SECONDS
+        with trio.move_on_after(CATCH_UP_SECONDS):
+            while (zxid := await query_serving_zxid(address, self._open_stream)) is not None:
+                if zxid >= seen:
+                    return True
+                await trio.sleep(pause)
+                pause *= 2
+        return False
+
+    async def _leave_for(self, address: Address) -> None:
+        """Choose the next server and set `is_leaving`, unless the session turns out to be local."""
+        assert self._current is not None
+        if self._is_local is None:
+            await self._test_resumption(address)
+        if self._is_local:
+            return
+        # After a test without a result, either server may own the session. A reconnect settles that.
+        target = self._current if self._is_local is None else address
+        self._addresses.move(target, fallback=self._current)
+        self.is_leaving = True
+        self._connector.session.is_moving = True
+        self._log_disconnect(f"moving to {target}")
+
+    # -- local sessions -------------------------------------------------------------------------------
+
+    async def _may_be_local_on_coord(self) -> bool:
+        """coord marks the id of a local session, but keeps the id when an ephemeral znode upgrades it."""
+        core = self._core
+        if self._is_local is not None:
+            return False
+        try:
+            if not (self._connector.is_coord_server or is_from_coord(await self._request(new_probe()))):
+                return False
+            is_marked = core.id & LOCAL_SESSION_BIT and core.password != zookeeper_password(core.id)
+            if is_marked and not await self._owns_ephemeral_znode():
+                return True
+        except CoordError:
+            return True
+        self._is_local = False
+        return False
+
+    async def _owns_ephemeral_znode(self) -> bool:
+        call = Call(Op.GET_EPHEMERALS, GetEphemeralsRequest("/").encode(), repeatable=True)
+        reply = await self._request(call)
+        return bool(EphemeralsReply.from_bytes(reply[REPLY_HEADER_BYTES:]).paths)
+
+    async def _request(self, call: Call) -> bytes:
+        self._core.submit(call)  # directly, because an observer does not see internal requests
+        self._connector.send_soon()
+        return await self._connector.wait(call)
+
+    async def _test_resumption(self, address: Address) -> None:
+        """Resume the session on a separate connection. Apache ZooKeeper refuses that for a local session,
+        and does not end it. coord would end it, so this test is only for other servers."""
+        core = self._core
+        timeout_ms = round(core.requested_timeout * 1000)
+        request = ConnectRequest(0, core.last_zxid, timeout_ms, core.id, core.password, False)
+        with trio.move_on_after(self._addresses.preferred_seconds), suppress(CoordError, *CONNECTION_ERRORS):
+            self._is_local = not await try_resuming(request, address, self._open_stream)
+
+
+class _StableServer:
+    """Probes a host while it is preferred. Yields its address, with backoff, for as long as it is stable."""
+
+    def __init__(self, host: Host, addresses: HostProvider, open_stream: OpenStream) -> None:
+        self._host = host
+        self._addresses = addresses
+        self._open_stream = open_stream
+        self._serving: Address | None = None  # the address that has passed the latest probe
+        self._stable_at = 0.0
+        self._pause = PROBE_SECONDS
+
+    def __aiter__(self) -> _StableServer:
+        return self
+
+    async def __anext__(self) -> Address:
+        while True:
+            await trio.sleep(self._pause * self._addresses.jitter())
+            if self._host not in self._addresses.preferred:
+                raise StopAsyncIteration
+            self._pause = min(PAUSE_SECONDS_MAX, 2 * self._pause)
+            if self._serving is None:
+                self._serving = await self._find_serving()
+                self._stable_at = trio.current_time() + STABLE_SECONDS
+            elif not await self._serves(self._serving):
+                self._serving = None
+            if self._serving is not None:
+                if trio.current_time() >= self._stable_at:
+                    return self._serving
+                self._pause = PROBE_SECONDS
+
+    async def _find_serving(self) -> Address | None:
+        with suppress(OSError, UnicodeError):
+            for address in await self._addresses.resolve(self._host):
+                if await self._serves(address):
+                    return address
+        return None
+
+    async def _serves(self, address: Address) -> bool:
+        with trio.move_on_after(PROBE_SECONDS):
+            return await query_serving_zxid(address, self._open_stream) is not None
+        return False

@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 # The tests start thousands of Python processes. Without cached bytecode, each would compile coord again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo quick test test-slow test-all verify test-console test-java test-docs test-nightly test-zookeeper matrix nightly coverage \
+.PHONY: help demo quick test test-slow test-all verify test-console test-java test-docs test-helm test-nightly test-zookeeper matrix nightly coverage \
 	test-interpreter test-oldest test-oldest-torch \
 	lint format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
 	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
@@ -87,10 +87,21 @@ test-java: $(VENV)/.ready  ## the tests with Apache ZooKeeper, zkCli and Curator
 test-docs: $(VENV)/.ready  ## build the documentation site, and check its links and its API reference
 	$(BIN)/python -m pytest -m site tests/repository/docs
 
-test-nightly: $(VENV)/.ready  ## every test, including the nightly ones, with many more examples
+# Debian has no packages for Helm and the Kubernetes servers. The chart's tests are skipped if these programs are missing.
+KUBERNETES := build/kubernetes
+WITH_KUBERNETES := PATH="$$PATH:$(abspath $(KUBERNETES))/bin"
+
+$(KUBERNETES)/bin/helm:
+	-micromamba create --quiet --yes --prefix "$(abspath $(KUBERNETES))" --channel conda-forge \
+		kubernetes-helm kubernetes-server kubernetes-client etcd
+
+test-helm: $(VENV)/.ready $(KUBERNETES)/bin/helm  ## the Helm chart, on a real Kubernetes API server (needs micromamba, which downloads 170 MB)
+	$(WITH_KUBERNETES) $(BIN)/python -m pytest -m "" $(PYTEST_OPTIONS) tests/integration/deployment/helm
+
+test-nightly: $(VENV)/.ready $(KUBERNETES)/bin/helm  ## every test, including the nightly ones, with many more examples
 	-$(PIP) install --editable '.[nightly]'
 	-$(PIP) install --editable '.[kerberos]'
-	COORD_TEST_EXTENT=nightly $(PYTEST) -m "" --timeout 3600 -o faulthandler_timeout=3900
+	$(WITH_KUBERNETES) COORD_TEST_EXTENT=nightly $(PYTEST) -m "" --timeout 3600 -o faulthandler_timeout=3900
 
 test-oldest: $(VENV)/pyvenv.cfg  ## test the oldest allowed version of every dependency except PyTorch (ONLY=core or ONLY=frameworks)
 	$(BIN)/python -m tests.repository.oldest $(if $(ONLY),--only $(ONLY)) $(PYTEST_OPTIONS)

@@ -54,6 +54,13 @@ jobs:
       - run: .ci/install nightly
       - run: .ci/build-c-client /usr/local/bin
         if: startsWith(matrix.target, 'test-')
+      # The Makefile installs the tools for the Helm chart's tests with micromamba. Without it, those tests are skipped.
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.target == 'test-nightly'
+        continue-on-error: true
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: mkdir -p build && make ${{ matrix.target }} 2>&1 | tee build/output.log
         shell: bash # with pipefail
       - uses: actions/upload-artifact@v6

@@ -1,0 +1,72 @@
+{{/* The name of the StatefulSet, and the prefix of all other names. A CronJob's name may have 52 characters. */}}
+{{- define "coord.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-coord" .Release.Name) (contains "coord" .Release.Name) -}}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,44}$" $name) -}}
+{{- fail (printf "expected a name that begins with a letter and has at most 45 letters, digits and hyphens, but the release's objects would be named %q; choose another release name" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end }}
+
+{{- define "coord.image" -}}
+{{- required "expected the name of an image, but the value image is empty; build one from contrib/container, and pass --set image=NAME" .Values.image | quote -}}
+{{- end }}
+
+{{/* The labels of the members' pods. Selectors are immutable, so these labels must never change. */}}
+{{- define "coord.selector" -}}
+app.kubernetes.io/name: coord
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "coord.labels" -}}
+{{ include "coord.selector" . }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* The fields that the pods of the members and of the backup have in common. */}}
+{{- define "coord.podSettings" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+securityContext:
+  runAsNonRoot: true
+  {{- if not .Values.openshift }}
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  {{- end }}
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+{{- end }}
+
+{{- define "coord.containerSecurityContext" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: { drop: [ALL] }
+{{- end }}
+
+{{/* The secret is mounted directly, so that the members reload a renewed certificate without a restart. */}}
+{{- define "coord.tlsVolume" -}}
+- name: tls
+  secret:
+    secretName: {{ quote .Values.tls.existingSecret }}
+    defaultMode: 0440
+    items:
+      - { key: {{ quote .Values.tls.keyStoreKey }}, path: keystore.pem }
+      - { key: {{ quote .Values.tls.trustStoreKey }}, path: truststore.pem }
+{{- end }}
+
+{{/* The specification of a volume claim. The argument has a size and a className. */}}
+{{- define "coord.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .className }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests: { storage: {{ .size }} }
+{{- end }}

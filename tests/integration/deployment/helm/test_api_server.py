@@ -1,0 +1,178 @@
+"""Helm installs, upgrades and uninstalls the chart on a real Kubernetes API server."""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+from collections import Counter
+
+import pytest
+
+from tests.integration.deployment.helm.chart import ALL_FEATURES, CHART, CommandError, pod_of
+from tests.integration.deployment.helm.control_plane import control_plane
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.nightly
+
+KINDS = "statefulsets,services,configmaps,poddisruptionbudgets,cronjobs,persistentvolumeclaims,secrets"
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory):
+    with control_plane(tmp_path_factory.mktemp("kubernetes")) as tools:
+        yield tools
+
+
+@pytest.fixture
+def cluster(shared_cluster):
+    """The tools, with a new namespace that enforces the strictest Pod Security Standard."""
+    shared_cluster.namespace = f"test-{secrets.token_hex(4)}"
+    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+    shared_cluster.create(core_object("Namespace", shared_cluster.namespace, labels))
+    return shared_cluster
+
+
+def core_object(kind: str, name: str, labels: dict | None = None, **fields) -> dict:
+    return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "labels": labels or {}}, **fields}
+
+
+def versions(cluster, release: str = "coord") -> dict[str, str]:
+    """Return the resource version of each of the release's objects."""
+    items = cluster.get(KINDS, f"--selector=app.kubernetes.io/instance={release}")["items"]
+    return {
+        f"{item['kind']}/{item['metadata']['name']}": item["metadata"]["resourceVersion"] for item in items
+    }
+
+
+def monitoring_definition(kind: str) -> dict:
+    """Return a stand-in for one of the Prometheus Operator's resource definitions. It accepts any fields."""
+    plural = f"{kind.lower()}s"
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": f"{plural}.monitoring.coreos.com"},
+        "spec": {
+            "group": "monitoring.coreos.com",
+            "scope": "Namespaced",
+            "names": {"kind": kind, "plural": plural},
+            "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+        },
+    }
+
+
+def test_install_upgrade_and_uninstall(cluster, tmp_path) -> None:
+    notes = cluster.helm("install", "coord", CHART)
+    assert f"coord.{cluster.namespace}.svc:2181" in notes
+    assert "Upgrade only while all members are ready" in notes
+    cluster.helm("install", "mail", CHART, members=1)
+    neighbor = versions(cluster, "mail")
+    secret = cluster.get("secret/coord-members")["data"]
+    assert secret != cluster.get("secret/mail-coord-members")["data"]
+    installed = cluster.get("statefulset/coord")
+
+    # A new version of the chart restarts no pod by itself.
+    newer = shutil.copytree(CHART, tmp_path / "coord")
+    description = (newer / "Chart.yaml").read_text()
+    (newer / "Chart.yaml").write_text(description.replace("\nversion: ", "\nversion: 10"))
+    cluster.helm("upgrade", "coord", newer)
+    upgraded = cluster.get("statefulset/coord")
+    assert upgraded["metadata"]["labels"] != installed["metadata"]["labels"]
+    assert upgraded["spec"] == installed["spec"]
+
+    cluster.helm("upgrade", "coord", newer, extraConfig=["snapCount=50000"])
+    upgraded = cluster.get("statefulset/coord")
+    assert pod_of(upgraded) != pod_of(installed)
+    assert upgraded["spec"]["updateStrategy"]["type"] == "RollingUpdate"
+    assert upgraded["spec"]["updateStrategy"]["rollingUpdate"].get("maxUnavailable", 1) == 1
+    assert cluster.get("secret/coord-members")["data"] == secret
+
+    cluster.create(monitoring_definition("PodMonitor"), monitoring_definition("PrometheusRule"))
+    cluster.run("kubectl", "wait", "--for=condition=Established", "crd", "--all", "--timeout=100s")
+    existing = {"existingSecret": "coord-members"}
+    cluster.helm("upgrade", "coord", newer, image="coord:2", memberSecret=existing, **ALL_FEATURES)
+    assert cluster.get("secret/coord-members")["data"] == secret
+    assert len(cluster.get("podmonitors,prometheusrules")["items"]) == 2
+    for name in ("statefulset/coord", "cronjob/coord-backup"):
+        pod = pod_of(cluster.get(name))["spec"]
+        if name.startswith("statefulset"):
+            pod["volumes"].append({"name": "data", "emptyDir": {}})
+        pod["nodeSelector"] = {"node": "none"}
+        cluster.create(core_object("Pod", name.replace("/", "-"), spec=pod))  # Pod Security must admit it.
+
+    cluster.run("helm", "uninstall", "coord")
+    assert set(versions(cluster)) == {"Secret/coord-members", "PersistentVolumeClaim/coord-backups"}
+    assert versions(cluster, "mail") == neighbor
+
+
+def test_unsafe_upgrades_change_nothing(cluster) -> None:
+    values = {"storage": {"size": "1024Mi"}, "backup": {"enabled": True, "storage": {"className": "slow"}}}
+    cluster.helm("install", "coord", CHART, **values)
+    before = versions(cluster)
+    for change, message in [
+        ({"members": 5}, "expected members=3.*Change the number of members"),
+        ({"members": 1}, "expected members=3.*Change the number of members"),
+        ({"storage": {"size": "2Gi"}}, "Enlarge the volumes"),
+        ({"storage": {"size": "1024Mi", "className": "fast"}}, "Enlarge the volumes"),
+        ({"backup": {"enabled": True, "storage": {"className": "fast"}}}, "className=slow"),
+    ]:
+        with pytest.raises(CommandError, match=message):
+            cluster.helm("upgrade", "coord", CHART, **values | change)
+    assert versions(cluster) == before
+
+    # A recovery stops all members and starts them again.
+    for replicas in (0, 3):
+        cluster.run("kubectl", "scale", "statefulset/coord", f"--replicas={replicas}")
+    cluster.helm("upgrade", "coord", CHART, image="coord:2", **values)
+
+
+def test_the_volumes_determine_the_members_without_a_stateful_set(cluster) -> None:
+    cluster.helm("install", "coord", CHART)
+    secret = cluster.get("secret/coord-members")["data"]
+    claim = cluster.get("statefulset/coord")["spec"]["volumeClaimTemplates"][0]["spec"]
+    cluster.create(*(core_object("PersistentVolumeClaim", f"data-coord-{n}", spec=claim) for n in range(3)))
+
+    # This is the manual's way to enlarge the volumes. There are no pods to orphan.
+    cluster.run("kubectl", "delete", "statefulset/coord")
+    cluster.helm("upgrade", "coord", CHART, storage={"size": "20Gi"})
+    assert cluster.get("statefulset/coord")["spec"]["volumeClaimTemplates"][0]["spec"] != claim
+
+    cluster.run("helm", "uninstall", "coord")
+    with pytest.raises(CommandError, match="expected members=3"):
+        cluster.helm("install", "coord", CHART, members=1)
+    cluster.helm("install", "coord", CHART)
+    assert cluster.get("secret/coord-members")["data"] == secret
+
+
+@pytest.mark.parametrize(
+    ("zones", "members_per_node", "members_per_zone"),
+    [([""], [3], [3]), (["", "", ""], [1, 1, 1], [3]), (list("aaaaaaabbc"), [1, 1, 1], [1, 1, 1])],
+    ids=["one node", "no zones", "three zones"],
+)
+def test_the_scheduler_spreads_the_members(cluster, zones, members_per_node, members_per_zone) -> None:
+    pool = {"pool": cluster.namespace}
+    zone_of = {f"{cluster.namespace}-{number}": zone for number, zone in enumerate(zones)}
+    status = {"allocatable": {"cpu": "16", "memory": "64Gi", "pods": "100"}}
+
+    def node(name: str, zone: str, **spec) -> dict:
+        labels = (
+            pool | {"kubernetes.io/hostname": name} | ({"topology.kubernetes.io/zone": zone} if zone else {})
+        )
+        return core_object("Node", name, labels, spec=spec, status=status)
+
+    taint = {"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}
+    nodes = [node(name, zone) for name, zone in zone_of.items()]
+    cluster.create(node(f"{cluster.namespace}-control-plane", "", taints=[taint]), *nodes)
+    cluster.helm("install", "coord", CHART)
+    pod = pod_of(cluster.get("statefulset/coord"))
+    pod["spec"]["volumes"].append({"name": "data", "emptyDir": {}})
+    pod["spec"]["nodeSelector"] = pool
+    labels = pod["metadata"]["labels"]
+    cluster.create(*(core_object("Pod", f"coord-{n}", labels, spec=pod["spec"]) for n in range(3)))
+
+    def placement() -> list[str]:
+        return [item["spec"].get("nodeName") for item in cluster.get("pods")["items"]]
+
+    wait_until(lambda: all(placement()), interval=0.2)
+    assert list(Counter(placement()).values()) == members_per_node
+    assert list(Counter(map(zone_of.get, placement())).values()) == members_per_zone

@@ -118,9 +118,10 @@ def archive(
     directory: Path, snapshot_dir: Path, segments: Sequence[Path], reached: int, upto: int = 1 << 63
 ) -> int:
     """Update the archive in `directory`, with no snapshot after the zxid `upto`. Return the zxid of the
-    newest snapshot if it was copied, or 0. Raises `StorageFailed` and `StorageDamaged`."""
+    newest snapshot that was added, or 0. Raises `StorageFailed` and `StorageDamaged`."""
     make_directory(directory)
     remove_temporary_files(directory)
+    previous = _last_snapshot_zxid(directory)
     follows_gap = not _is_contiguous(segments[0], directory, reached)
     has_gap = follows_gap
     for path in segments:
@@ -128,7 +129,13 @@ def archive(
             _archive_base_snapshot(path, snapshot_dir, directory, upto)
         follows_gap = not _archive_segment(path, directory)
         has_gap = has_gap or follows_gap
-    return _archive_snapshot(snapshot_dir, directory, upto, is_needed=has_gap)
+    _archive_snapshot(snapshot_dir, directory, upto, is_needed=has_gap)
+    last = _last_snapshot_zxid(directory)
+    return last if last > previous else 0
+
+
+def _last_snapshot_zxid(directory: Path) -> int:
+    return max((int(path.name[-16:], 16) for path in snapshots.paths_after(directory, 0)), default=0)
 
 
 def _is_contiguous(first: Path, directory: Path, reached: int) -> bool:
@@ -166,27 +173,26 @@ def _archive_base_snapshot(segment: Path, snapshot_dir: Path, directory: Path, u
         _link_or_copy(oldest.path, directory)
 
 
-def _archive_snapshot(snapshot_dir: Path, directory: Path, upto: int, *, is_needed: bool) -> int:
+def _archive_snapshot(snapshot_dir: Path, directory: Path, upto: int, *, is_needed: bool) -> None:
     """Archive the newest snapshot if `is_needed`, or if it is smaller than the log since the last one."""
-    last = max((int(path.name[-16:], 16) for path in snapshots.paths_after(directory, 0)), default=0)
+    last = _last_snapshot_zxid(directory)
     available = snapshots.paths_after(snapshot_dir, last)
     if not available:
-        return 0
+        return
     with wrap_os_errors(directory):
         log_bytes = total_size(path for path in segment_paths(directory) if first_zxid_of(path) > last)
     with wrap_os_errors(snapshot_dir):
         if not is_needed and last and log_bytes < total_size(available[:1]):
-            return 0
+            return
     with snapshots.prevent_purge(snapshot_dir):
         newest = snapshots.newest_valid(snapshot_dir)
         if newest is not None and newest.zxid > upto:  # It was written after the request.
             newest = next((older for older in snapshots.all_valid(snapshot_dir) if older.zxid <= upto), None)
         if newest is None:
-            return 0
+            return
         pin = snapshots.pin(newest.path)
     with pin:
         _link_or_copy(newest.path, directory)
-    return newest.zxid
 
 
 def _link_or_copy(path: Path, directory: Path) -> None:

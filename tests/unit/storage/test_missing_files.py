@@ -112,12 +112,17 @@ def test_the_space_for_a_snapshot_is_estimated_from_the_remaining_files(log: Log
     assert FreeSpace(tmp_path / "snapshots", log.directory, free=lambda _: 100).is_low()
 
 
-def test_old_files_may_be_deleted_from_an_archive_while_it_is_updated(log: Log, tmp_path: Path) -> None:
+@pytest.mark.parametrize("reached", [0, 10], ids=["after a gap", "without a gap"])
+def test_old_files_may_be_deleted_from_an_archive_while_it_is_updated(
+    log: Log, tmp_path: Path, reached: int
+) -> None:
+    """Without a gap, the archiver measures the archived log, which includes the deleted file."""
     snapshots.save(tmp_path / "snapshots", 40, 0, [b"x"])
     (tmp_path / "archive").mkdir()
     list_a_deleted_file(segment_path(tmp_path / "archive", 1))
     segments = segment_paths(log.directory)[1:]
-    assert archive(tmp_path / "archive", tmp_path / "snapshots", segments, 0) == 40
+    assert archive(tmp_path / "archive", tmp_path / "snapshots", segments, reached) == 40
+    assert [snapshot.zxid for snapshot in snapshots.all_valid(tmp_path / "archive")] == [40]
 
 
 def test_inspect_skips_a_segment_that_was_purged_after_the_listing(tmp_path: Path, capsys) -> None:

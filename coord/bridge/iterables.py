@@ -24,7 +24,9 @@ ITERABLE_PARAMETERS: Final = NESTED_PARAMETERS | {
     *("default_acl", "drain", "fill", "moves", "partitions", "proofs", "reads", "remove", "sasl", "topics"),
     "brokers",
     "inventories",
+    "known",
     "lost",
+    "prefer",
 }
 """The parameters of coord's own functions that take an iterable. Other arguments, such as a `default`, may be
 iterable too, but must keep their type."""

@@ -136,10 +136,37 @@ def test_asyncio(world):
     asyncio.run(main())
 
 
+def test_preferred_servers(world):
+    with blocking.connect(world.hosts, prefer=Lazy(world.hosts)) as zk:
+        assert zk.exists("/")
+
+
 @pytest.mark.parametrize("assignment", [LazyMapping(), {0: Lazy(1)}], ids=["mapping", "values"])
 def test_mappings(zk, assignment):
     blocking.Topics(zk).create("orders", assignment=assignment)
     assert b'"0":[1]' in zk.get("/brokers/topics/orders")[0]
+
+
+def test_the_known_followers_are_read_in_the_thread_of_the_leader(zk):
+    readers = set()
+
+    class Known(LazyMapping):
+        def __getitem__(self, key):
+            readers.add(threading.current_thread())
+
+    def lead(_, grant):
+        with grant.track_followers(0) as tracker:
+            assert tracker.wait_followers(Known()) == {}
+        assert readers == {threading.current_thread()}
+        raise EOFError("the check is complete")
+
+    registry = blocking.BrokerRegistry(zk)
+    topics = blocking.Topics(zk)
+    with registry.register(blocking.BrokerInfo(1)) as me:
+        topics.create("orders", {0: [1]})
+        registry.run_controller(1, lambda term: topics.settle(term, [1]))
+        with pytest.raises(EOFError):
+            registry.run_leader(me, lead)
 
 
 @pytest.mark.parametrize("kind", [Query, generate])

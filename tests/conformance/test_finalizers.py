@@ -192,9 +192,10 @@ async def _hold_in_coroutine(steps, value, path, body):
         return await _hold_in_coroutine(steps[1:], inner, path, body)
 
 
-def _abandon_task(scene, steps, cleanup=None):
+def _abandon_task(scene, steps, cleanup=None, owner=None):
     """Start a task that enters the blocks, and then waits for a future that nothing else refers to."""
-    entered, zk = threading.Event(), scene.client.zk
+    entered = threading.Event()
+    owner = owner or scene.client.zk
 
     async def body(value):
         asyncio.current_task()._log_destroy_pending = False
@@ -206,16 +207,17 @@ def _abandon_task(scene, steps, cleanup=None):
                 await cleanup(value)
 
     loop = scene.flavor.loop
-    loop.call_soon_threadsafe(lambda: loop.create_task(_hold_in_coroutine(steps, zk, scene.path, body)))
+    loop.call_soon_threadsafe(lambda: loop.create_task(_hold_in_coroutine(steps, owner, scene.path, body)))
     scene.wait(entered.is_set, "the start of the body")
     scene.settle()
 
 
-def _abandon_blocks(scene, steps):
+def _abandon_blocks(scene, steps, owner=None):
+    """The first step gets `owner`, which is the client by default."""
     if scene.flavor.api is aio:
-        _abandon_task(scene, steps)
+        _abandon_task(scene, steps, owner=owner)
     else:
-        generator = _hold_in_generator(steps, scene.client.zk, scene.path)
+        generator = _hold_in_generator(steps, owner or scene.client.zk, scene.path)
         next(generator)
         Garbage(generator)
 
@@ -271,6 +273,22 @@ def test_an_abandoned_block_ends(world, flavor, name, collect, caplog):
         assert _held(scene) != before or name == "Client.watch"  # a watch's block has no task
         collect(scene)
         scene.wait(lambda: _held(scene) == before, "the release")
+
+
+@everywhere
+@pytest.mark.parametrize("flavor", ["asyncio", "threads"])
+def test_an_abandoned_tracker_ends(world, flavor, collect, caplog):
+    with _scene(world, flavor, caplog) as scene, Scene(world, adapters.PartitionLeader, flavor) as leader:
+        broker = leader.start_waiting()
+        leader.peer("allow")
+        grant = leader.entered(broker).handle
+        leader.stop_peers()  # the controller would warn when the broker leaves
+        before = _held(leader)
+        _abandon_blocks(scene, [lambda api, grant, path: grant.track_followers(0)], grant)
+        assert grant._real._is_tracking
+        collect(scene)
+        scene.wait(lambda: not grant._real._is_tracking and _held(leader) == before, "the end of the tracker")
+        assert not grant.lost
 
 
 @everywhere
@@ -337,6 +355,7 @@ def test_a_finalizer_closes_an_object(world, flavor, name, collect, caplog):
 OTHER_NAMES = {
     "It is the base class of `States` and `Events`.": "_Channel",
     "`ACQUISITIONS` checks it.": "Grant _Grants",
+    "`test_an_abandoned_tracker_ends` checks it with a leader's grant.": "PartitionGrant.track_followers",
     "It is the block of another name.": "Watch Events Transaction _CollectedWrites",
     "It writes to the server like any other call, and ends nothing in this process.": """Barrier.close
         Lease.release MultiLease.release""",

@@ -120,6 +120,27 @@ async def without_leaders(zk, duration):
     await times_out(topics.wait_for_leaders("orders", timeout=duration))
 
 
+async def lagging_follower(zk, duration):
+    """Assert that a write waits for a second, until a silent follower has been removed from the ISR."""
+    registry = recipes.BrokerRegistry(zk)
+    topics = recipes.Topics(zk)
+
+    async def lead(_, grant):
+        started = trio.current_time()
+        async with grant.track_followers(0, max_lag=duration) as tracker:
+            tracker.report_length(1)
+            await tracker.wait_replicated(1)
+            assert tracker.isr == (1,)
+        assert 1 <= trio.current_time() - started < 2
+        scope.cancel()
+
+    async with registry.register(BROKER) as me, registry.register(recipes.BrokerInfo(2)):
+        await topics.create("orders", {0: [1, 2]})
+        await registry.run_controller(1, lambda term: topics.settle(term, [1, 2]))
+        with trio.CancelScope() as scope:
+            await registry.run_leader(me, lead)
+
+
 async def stopped(recipe, grace):
     async def ignore_request(*_):
         recipe.stop()
@@ -200,6 +221,7 @@ DURATIONS = {
         recipes.Queue(zk, "/p").take(timeout=1),
     ),
     "BrokerRegistry.leave(timeout)": leave,
+    "PartitionGrant.track_followers(max_lag)": lagging_follower,
     "TopicOperations.execute_plan(timeout)": lambda zk, d: recipes.Topics(zk).execute_plan([], timeout=d),
     "TopicOperations.wait_for_leaders(timeout)": without_leaders,
     "TopicOperations.wait_for_moves(timeout)": lambda zk, d: recipes.Topics(zk).wait_for_moves(timeout=d),
@@ -272,6 +294,7 @@ async def test_every_data_parameter_is_annotated_to_accept_text():
         "Member(data)",
         "Membership(data)",
         "Participant(data)",
+        "PendingItem(data)",
     }
 
 

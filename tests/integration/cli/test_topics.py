@@ -265,7 +265,13 @@ def test_a_likely_mistake_is_reported(cluster, line, code, message):
 def test_known_brokers_and_partitions_get_no_warning(cluster, ok):
     cluster.create("orders", "1:2")
     cluster.stop(2)
-    for line in ("plan --drain 2", "plan --drain 3", "wait --moves orders-0", "retire 2"):
+    empty_plan = cluster.run("plan --drain 3")
+    assert empty_plan.code == 0
+    assert empty_plan.err == (
+        "there is nothing to drain from broker 3: the plan found no replica there, "
+        "other than those that pending moves or deletions will remove\n"
+    )
+    for line in ("plan --drain 2", "wait --moves orders-0", "retire 2"):
         ok(f"topics {line} --chroot {cluster.chroot}")
 
 

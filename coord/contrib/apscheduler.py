@@ -33,7 +33,7 @@ from apscheduler.util import iscoroutinefunction_partial
 
 from coord import CoordError, Loss, aio
 from coord.client.connection.hosts import Hosts, connect_string
-from coord.contrib.configured_server import configured_server
+from coord.contrib.configured_server import configured_server, with_preference
 from coord.contrib.due_times import DATES, DueTime, JobTimes, check_trigger, interval_of
 from coord.contrib.job_runs import (
     OVERRUN,
@@ -161,6 +161,7 @@ class OnceExecutor(BaseExecutor):
         super().start(scheduler, alias)
         self._alias = alias
         self._connect_to = configured_server(self._server, "the server argument of OnceExecutor")
+        self._connect_options = with_preference(self._connect_to, self._options)
         self._pool = ThreadPoolExecutor(self._max_workers, "coord job")
         self._runs: dict[_Run, asyncio.Task[None]] = {}
         self._skips: dict[str, list[tuple[Record, float]]] = {}
@@ -327,7 +328,7 @@ class OnceExecutor(BaseExecutor):
         self._client: asyncio.Future[aio.Client] = self._loop.create_future()
         ready.set()
         try:
-            async with aio.connect(self._connect_to, **self._options) as zk:
+            async with aio.connect(self._connect_to, **self._connect_options) as zk:
                 await zk.ensure_chroot()
                 self._client.set_result(zk)
                 await asyncio.Event().wait()

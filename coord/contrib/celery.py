@@ -38,7 +38,7 @@ from kombu.utils.url import maybe_sanitize_url
 from coord import ConfigError, CoordError
 from coord.blocking import Client, Contender, Election, LeadershipLost, TooSlowError, connect, fail_after
 from coord.contrib.beat_term import SKEW_SECONDS_MAX, TIMES_MAX, BeatTerm, ClockSkewError, Message
-from coord.contrib.configured_server import configured_server
+from coord.contrib.configured_server import configured_server, with_preference
 from coord.internal.beat_record import BeatRecord
 from coord.internal.run_history import SHORT_DELAY_SECONDS
 
@@ -176,7 +176,8 @@ class Scheduler(beat.Scheduler):
         try:
             with fail_after(self.max_interval):
                 if self._zk is None:
-                    self._zk = connect(self._server, **self.app.conf.get("coord_options", {})).start()
+                    options = with_preference(self._server, self.app.conf.get("coord_options", {}))
+                    self._zk = connect(self._server, **options).start()
                     self._zk.ensure_chroot()
                 description = self._describe()
                 election = Election(self._zk, f"{self._path}/leader", data=json.dumps(description).encode())

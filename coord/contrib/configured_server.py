@@ -1,11 +1,13 @@
-"""Finds the connection string for a plugin, in its framework's configuration or in the environment."""
+"""Finds the connection string and the preferred servers of a plugin, in its settings or the environment."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
+from typing import Any
 
-from coord import ConfigError
-from coord.client.connection.hosts import Hosts, connect_string
+from coord import BadArguments, ConfigError
+from coord.client.connection.hosts import Hosts, connect_string, parse_preferred
 
 
 def configured_server(given: Hosts | None, setting: str) -> str:
@@ -16,3 +18,23 @@ def configured_server(given: Hosts | None, setting: str) -> str:
             f"no coord server is configured: set {setting}, or the environment variable COORD_SERVER"
         )
     return connect_string(server)
+
+
+def environment_applies_to(server: str) -> bool:
+    """Whether the other variables are meant for `server`. They are, unless `COORD_SERVER` differs from it."""
+    return os.environ.get("COORD_SERVER", "") in ("", server)
+
+
+def with_preference(server: str, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the `options` of `connect`, with `COORD_PREFER` as the default of `prefer`.
+
+    Raises `ConfigError` if the variable applies and names anything but hosts of `server`.
+    """
+    prefer = os.environ.get("COORD_PREFER", "").strip()
+    if not prefer or "prefer" in options or not environment_applies_to(server):
+        return dict(options)
+    try:
+        parse_preferred(prefer, server)
+    except BadArguments as error:
+        raise ConfigError(f"the environment variable COORD_PREFER is invalid: {error}") from None
+    return {**options, "prefer": prefer}

@@ -32,7 +32,7 @@ from starlette.requests import HTTPConnection
 
 from coord import aio, blocking
 from coord.client.connection.hosts import Hosts, connect_string
-from coord.contrib.configured_server import configured_server
+from coord.contrib.configured_server import configured_server, with_preference
 from coord.internal.values import Duration, seconds_of
 
 THREAD_SECONDS: Final = 10.0
@@ -114,7 +114,8 @@ def lifespan(
 
     @asynccontextmanager
     async def with_clients(app: Any) -> AsyncIterator[dict[str, Clients]]:
-        clients = Clients(configured_server(server, "lifespan(server)"), options)
+        hosts = configured_server(server, "lifespan(server)")
+        clients = Clients(hosts, with_preference(hosts, options))
         connection = asyncio.create_task(clients.stay_connected())
         try:
             await asyncio.wait([clients._client], timeout=startup_wait)

@@ -32,7 +32,7 @@ from torch.distributed.elastic.rendezvous.dynamic_rendezvous import RendezvousBa
 from coord import BadVersion, NoAuth, NodeExists, NoNode
 from coord.blocking import Client, Lock, Party, TooSlowError, connect, fail_after
 from coord.client.environment import ACCESS_VARIABLES, options_from_environment
-from coord.contrib.configured_server import configured_server
+from coord.contrib.configured_server import configured_server, environment_applies_to, with_preference
 from coord.internal.retry import Retry
 from coord.internal.urgent_warning import warn
 from coord.internal.znode_names import znode_name
@@ -58,7 +58,7 @@ def _join_run(params: RendezvousParameters) -> RendezvousHandler:
     os.environ.setdefault("TORCH_DISABLE_SHARE_RDZV_TCP_STORE", "1")
     server = configured_server(params.endpoint, "--rdzv-endpoint")
     timeout = float(params.get("session_timeout", 10))
-    zk = connect(server, timeout=timeout, **_access_options(server)).start()
+    zk = connect(server, timeout=timeout, **with_preference(server, _access_options(server))).start()
     zk.ensure_chroot()
     run = f"{RUNS}/{znode_name(params.run_id)}"
     agents, membership = Party(zk, f"{run}/agents"), ExitStack()
@@ -78,7 +78,7 @@ def _join_run(params: RendezvousParameters) -> RendezvousHandler:
 def _access_options(server: str) -> dict[str, Any]:
     """Return the credentials, default ACL and TLS settings for `server`. They come from the environment,
     because torchrun logs its arguments. They belong to ``COORD_SERVER``, so no other server gets them."""
-    if os.environ.get("COORD_SERVER", "") in ("", server):
+    if environment_applies_to(server):
         return options_from_environment()
     if ignored := [variable for variable in ACCESS_VARIABLES if variable in os.environ]:
         warn(

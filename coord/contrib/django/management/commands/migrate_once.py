@@ -18,7 +18,7 @@ from django.db import connections
 
 from coord import CoordError
 from coord.blocking import Grant, Lock, TooSlowError, connect
-from coord.contrib.configured_server import configured_server
+from coord.contrib.configured_server import configured_server, with_preference
 from coord.internal.znode_names import znode_name
 
 
@@ -46,7 +46,7 @@ class Command(_migrate()):  # type: ignore[misc]  # the base class is chosen at 
             server = configured_server(
                 getattr(settings, "COORD_SERVER", None), "COORD_SERVER in the settings"
             )
-            with connect(server, **getattr(settings, "COORD_OPTIONS", {})) as zk:
+            with connect(server, **with_preference(server, getattr(settings, "COORD_OPTIONS", {}))) as zk:
                 zk.ensure_chroot()
                 lock = Lock(zk, path, data=identity.encode())
                 for other in lock.contenders()[:1]:

@@ -2,6 +2,9 @@
 
 The seed, and not the client's list of hosts, decides which member a connection reaches. It prefers members
 that lag, because those can show a client an older state.
+
+A client with a preferred server is the exception: each of its hosts is one member. Its preferred member
+refuses most handshakes, so that the client often has to return there with a voluntary move.
 """
 
 from __future__ import annotations
@@ -18,18 +21,23 @@ from trio_util import AsyncValue
 from coord import Client, SessionHandle
 from coord.client.connection.connector import Connector
 from coord.client.connection.hosts import Address, Host, HostProvider
+from coord.client.connection.session_guard import LiveSession
 from coord.client.protocol.requests import Chroot
 from coord.client.protocol.session import Session
 from coord.limits import REPLY_FRAME_BYTES_MAX
 from coord.testing import EmbeddedEnsemble, EmbeddedMember
 from coord.wire.frames import FrameBuffer, pack_frame
-from coord.wire.records import Op, Xid
+from coord.wire.records import WRITES, Op, Xid
 
 SESSION_SECONDS: Final = 10.0
 CONNECT_SECONDS: Final = 1.0
 LATENCY_SECONDS_MAX: Final = 0.01
 HOSTS: Final = [Host("127.0.0.1", port) for port in (1, 2, 3)]
 """Placeholders. No connection is opened to them."""
+REFUSAL_PROBABILITY: Final = 0.8
+"""How often a preferred member refuses a handshake."""
+MOVE_REFUSAL_PROBABILITY: Final = 0.2
+"""The same during a voluntary move."""
 
 _REPLY_HEADER: Final = struct.Struct(">iqi")
 
@@ -62,17 +70,22 @@ class Network:
         """The probability that a connection breaks after an event."""
         self.move_after_other = 0.0
         """The same after a reply or a request."""
+        self.voluntary_moves = 0
+        """How often a client has left a working connection and reached its preferred member."""
+        self.abandoned_writes: list[str] = []
+        """The writes that had no reply when their client began a voluntary move. There must be none."""
 
-    def client(self, name: str, session: SessionHandle | None = None) -> Client:
-        async def open_stream(_: Address) -> Connection:
-            member = self.choose_member()
+    def client(self, name: str, session: SessionHandle | None = None, prefer: Host | None = None) -> Client:
+        async def open_stream(address: Address) -> Connection:
+            member = self.ensemble.members[HOSTS.index(address.host)] if prefer else self.choose_member()
             self.note(f"{name} connects to member {member.id}")
-            return Connection(self, name, await trio.open_tcp_stream(member.host, member.port))
+            stream = await trio.open_tcp_stream(member.host, member.port)
+            return Connection(self, name, stream, connector.session, is_preferred=address.host == prefer)
 
         if name not in self.names:
             self.names.append(name)
         core = Session(SESSION_SECONDS, handle=session)
-        addresses = HostProvider(HOSTS, Random(self.random.random()))
+        addresses = HostProvider(HOSTS, Random(self.random.random()), [prefer] if prefer else [])
         connector = Connector(core, addresses, connect_timeout=CONNECT_SECONDS, open_stream=open_stream)
         return Client(connector, core, Chroot(""))
 
@@ -85,10 +98,21 @@ class Network:
 class Connection(trio.abc.Stream):
     """One connection of a client. It delivers one frame at a time, and may break after each."""
 
-    def __init__(self, network: Network, name: str, stream: trio.SocketStream) -> None:
+    def __init__(
+        self,
+        network: Network,
+        name: str,
+        stream: trio.SocketStream,
+        session: LiveSession,
+        *,
+        is_preferred: bool,
+    ) -> None:
         self._network = network
         self._name = name
         self._stream = stream
+        self._session = session
+        self._is_preferred = is_preferred
+        self._unanswered_writes: set[int] = set()
         self._requests = FrameBuffer(REPLY_FRAME_BYTES_MAX)
         self._replies = FrameBuffer(REPLY_FRAME_BYTES_MAX)
         self._undelivered: deque[bytes] = deque()
@@ -101,6 +125,9 @@ class Connection(trio.abc.Stream):
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         if not self._has_sent:  # a handshake or a four-letter word
             self._has_sent = True
+            if self._is_preferred and data[0] == 0:
+                probability = MOVE_REFUSAL_PROBABILITY if self._session.is_moving else REFUSAL_PROBABILITY
+                self._break_by_chance("refusal by a preferred member", probability)
             await self._forward(bytes(data))
             return
         self._requests.receive(bytes(data))
@@ -108,6 +135,8 @@ class Connection(trio.abc.Stream):
             xid, op = struct.unpack_from(">ii", frame)
             self._network.messages[Op(op).name] += 1
             self._network.note(f"{self._name} sends {Op(op).name} (xid {xid}) {frame[8:120]!r}")
+            if op in WRITES:
+                self._unanswered_writes.add(xid)
             await self._forward(pack_frame(frame))
             if op == Op.MULTI and self._name in self._network.after_transaction:
                 self._network.after_transaction.pop(self._name)(self)
@@ -141,6 +170,9 @@ class Connection(trio.abc.Stream):
         frame = self._undelivered.popleft()
         if self._has_received:
             frame = self._after_reply(frame)
+        elif self._is_preferred and self._session.is_moving:
+            self._network.voluntary_moves += 1
+            self._network.note(f"{self._name} has moved to its preferred member")
         self._has_received = True
         return pack_frame(frame)
 
@@ -148,6 +180,7 @@ class Connection(trio.abc.Stream):
         """Return the frame to deliver, and decide whether it is the last one."""
         network = self._network
         xid, zxid, error = _REPLY_HEADER.unpack_from(frame)
+        self._unanswered_writes.discard(xid)
         if xid == Xid.NOTIFICATION and not network.events_have_zxids:
             zxid = -1
         network.note(f"{self._name} receives xid {xid}, zxid {zxid:#x}, error {error}")
@@ -174,4 +207,8 @@ class Connection(trio.abc.Stream):
         return self._loses_frames
 
     async def aclose(self) -> None:
+        if self._session.is_moving:
+            self._network.abandoned_writes += [
+                f"xid {xid} of {self._name}" for xid in self._unanswered_writes
+            ]
         await self._stream.aclose()

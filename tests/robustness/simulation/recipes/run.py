@@ -19,11 +19,12 @@ from unittest.mock import patch
 import trio
 from trio.testing import MockClock
 
+from coord.client.connection import mover
 from coord.internal.tasks import leaf_exceptions
 from coord.server import environment
 from coord.testing import EmbeddedEnsemble, embedded_ensemble
 from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS, Faults
-from tests.robustness.simulation.recipes.network import SESSION_SECONDS, Network
+from tests.robustness.simulation.recipes.network import HOSTS, SESSION_SECONDS, Network
 from tests.robustness.simulation.recipes.scenarios import SCENARIOS
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
 from tests.support.leftovers import leftovers
@@ -35,6 +36,10 @@ FINISH_SECONDS: Final = FAULTY_SECONDS + 120
 SECONDS_PER_TICK: Final = 0.05
 """The unit of `now`, as in the other parts of the simulator."""
 UNIX_TIME: Final = 1_800_000_000
+PREFERENCES: Final = [*HOSTS, None, None, None, None]
+"""Each client gets one of these as its preferred server."""
+QUICK_MOVES: Final = {"STABLE_SECONDS": 0.1, "PROBE_SECONDS": 0.2, "PAUSE_SECONDS_MAX": 1.0}
+"""With the real periods, few connections would last until their client returns to its preferred server."""
 
 
 class RecipeRun:
@@ -59,7 +64,7 @@ class RecipeRun:
     def run(self) -> None:
         """Raise an error, usually an AssertionError, if the recipe violates its guarantee."""
         try:
-            with repeatable(self._seed, self._clock):
+            with repeatable(self._seed, self._clock), patch.multiple(mover, **QUICK_MOVES):
                 trio.run(self._main, clock=self._clock)
         except Exception as error:
             first, *_ = leaf_exceptions(ExceptionGroup("", [error]))
@@ -78,8 +83,10 @@ class RecipeRun:
         ):
             network = Network(ensemble, random.Random(self._seed), self._note, self.injected)
             self.messages = network.messages
-            names = [f"client {number}" for number in range(CLIENTS)]
-            clients = [await stack.enter_async_context(network.client(name)) for name in names]
+            clients = []
+            for number in range(CLIENTS):
+                client = network.client(f"client {number}", prefer=network.random.choice(PREFERENCES))
+                clients.append(await stack.enter_async_context(client))
             workload = Workload(network, clients, self._done)
             await workload.prepare()
             async with trio.open_nursery() as nursery:
@@ -88,7 +95,9 @@ class RecipeRun:
                     await SCENARIOS[self.scenario](workload)
                 assert not limit.cancelled_caught, f"it is stuck, with the znodes {_ephemerals(ensemble)}"
                 faults.cancel()
+            self._done["voluntary moves"] = network.voluntary_moves
             await _check_nothing_is_left(ensemble)
+            assert not network.abandoned_writes, f"voluntary moves have abandoned {network.abandoned_writes}"
 
 
 async def _check_nothing_is_left(ensemble: EmbeddedEnsemble) -> None:

@@ -490,6 +490,7 @@ def connect(
     core, calls = _create_session(auth, sasl, timeout, read_only=read_only, handle=session)
     seconds = seconds_of(connect_timeout) or max(1.0, timeout / 6)
     provider = HostProvider(addresses, Random(), parse_preferred(prefer, hosts))
+    provider.accepts_read_only = read_only
     connector = _create_connector(core, provider, seconds, _stream_opener(tls), observer)
     connector.process_file.enabled = bool(end_with_process)
     if _needs_cleanup_process(end_with_process):

@@ -101,7 +101,7 @@ class Connector:
         self._open_stream = open_stream
         self._mover = Mover(self, core, addresses, open_stream, self._log_disconnect)
         self._scope = trio.CancelScope(shield=True)
-        self._wake = trio.Event()  # wakes the send loop
+        self._wake: trio.Event = trio.Event()  # wakes the send loop
         self._transport: Transport | None = None
         self._flushes: dict[Call, trio.Event] = {}  # the events of `flush` that are not set yet
         self._hosts_changed = False
@@ -531,7 +531,8 @@ class Connector:
     async def _handshake(self, transport: Transport, address: Address) -> None:
         check = None if address.is_confirmed else ResumptionCheck(self._core.id)
         self.session.wake_up()  # accounts for a system suspend
-        self._core.attach(trio.current_time())  # queues the ConnectRequest
+        needs_quorum = self._addresses.has_priority(address)
+        self._core.attach(trio.current_time(), needs_quorum=needs_quorum)  # queues the ConnectRequest
         while not self._core.connected:
             transport.send(self._core.outgoing(trio.current_time()))
             await transport.drained()

@@ -6,8 +6,8 @@ or names the data directory of a server on this machine (``local:/directory#/chr
 `HostProvider` works in *rounds*. A round tries every address of every host once, in an order that is random
 per client, so that clients spread over the servers. A failed round is followed by exponential backoff.
 
-- Preferred hosts come first in each round, and share a short time limit. One that has exceeded it is tried
-  again at the end of the round.
+- Preferred hosts come first in each round, and share a short time limit. One that has exceeded it, or that
+  may be read-only, is tried again at the end of the round.
 - A series of short connections is followed by backoff, too. This slows down every loop that retries after a
   lost connection or an expired session.
 - All names are resolved again for each round, concurrently, so that a slow lookup does not delay the others.
@@ -236,9 +236,10 @@ class HostProvider:
         self.hosts = random.sample(distinct, len(distinct))
         """In the order of trying; a tried host moves to the end."""
         self.preferred = list(preferred)
+        self.accepts_read_only = False
         self._limited: list[Host] = []  # the preferred hosts that share the time until `_limited_until`
         self._limited_until = -inf
-        self._timed_out: list[Host] = []  # those that get another attempt at the end of the round
+        self._to_retry: list[Host] = []  # those that get another attempt at the end of the round
         self.resumes_at = -inf  # when the next round starts; inf during a round
         self._random = random
         self._lookups: dict[Host, _Lookup] = {}
@@ -261,7 +262,7 @@ class HostProvider:
         the backoff first. Names are resolved in the background, in `nursery`. Only a client that
         `has_session` gets unconfirmed addresses."""
         if self._attempt is not None:
-            self._note_timeout(*self._attempt)
+            self._plan_retry(*self._attempt)
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
@@ -277,8 +278,8 @@ class HostProvider:
                 await self._wait_for_lookup(self.resumes_at)
             elif self._untried_fallbacks:
                 self._fall_back(self._untried_fallbacks.pop(0))
-            elif self._timed_out:
-                self._untried += [host for host in self._timed_out if host not in self._untried]
+            elif self._to_retry:
+                self._untried += [host for host in self._to_retry if host not in self._untried]
                 self._end_limit()
             elif now < self._round_deadline:
                 await self._wait_for_slow_lookups(now, has_session)
@@ -292,7 +293,7 @@ class HostProvider:
         because an abandoned address often does not answer at all."""
         self._attempt = address, timeout
         now = trio.current_time()
-        if address.host in self._limited and now < self._limited_until:
+        if self.has_priority(address) and now < self._limited_until:
             waiting = [*self._untried, *(other.host for other in self._next_addresses)]
             shares = 1 + sum(host in self._limited for host in waiting)
             timeout.deadline = min(timeout.deadline, now + (self._limited_until - now) / shares)
@@ -336,6 +337,10 @@ class HostProvider:
         self._next_addresses = [address for address in (fallback, target) if address.host in self.hosts]
         self._limited = [target.host]
         self._limited_until = trio.current_time() + self.preferred_seconds
+
+    def has_priority(self, address: Address) -> bool:
+        """Whether `address` is being tried ahead of the others. Its server must then have a quorum."""
+        return address.host in self._limited
 
     @property
     def preferred_seconds(self) -> float:
@@ -417,11 +422,12 @@ class HostProvider:
 
     def _end_limit(self) -> None:
         self._limited = []
-        self._timed_out = []
+        self._to_retry = []
 
-    def _note_timeout(self, address: Address, timeout: trio.CancelScope) -> None:
-        if timeout.cancelled_caught and address.host in self._limited and address.host not in self._timed_out:
-            self._timed_out.append(address.host)
+    def _plan_retry(self, address: Address, timeout: trio.CancelScope) -> None:
+        may_succeed_later = timeout.cancelled_caught or self.accepts_read_only
+        if may_succeed_later and self.has_priority(address) and address.host not in self._to_retry:
+            self._to_retry.append(address.host)
 
     def _is_candidate(self, host: Host, now: float) -> bool:
         lookup = self._lookups[host]

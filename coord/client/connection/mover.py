@@ -15,12 +15,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 import trio
 
 from coord.client.connection.hosts import Address, Host, HostProvider, OpenStream
 from coord.client.connection.probes import CONNECTION_ERRORS, query_serving_zxid, try_resuming
+from coord.client.connection.session_guard import LiveSession
 from coord.client.connection.transport import Transport
 from coord.client.protocol.calls import Call
 from coord.client.protocol.request_gate import is_from_coord, new_probe
@@ -28,9 +29,6 @@ from coord.client.protocol.session import Session
 from coord.errors import CoordError
 from coord.wire.handshake import LOCAL_SESSION_BIT, zookeeper_password
 from coord.wire.records import REPLY_HEADER_BYTES, ConnectRequest, EphemeralsReply, GetEphemeralsRequest, Op
-
-if TYPE_CHECKING:
-    from coord.client.connection.connector import Connector
 
 STABLE_SECONDS: Final = 10.0
 """A server must have passed every probe for this long."""
@@ -46,12 +44,26 @@ POLL_SECONDS: Final = 0.002
 """How often to check for outstanding replies. A thread that reads its own reply wakes no task."""
 
 
+class _Connector(Protocol):
+    """The part of `Connector` that a move uses."""
+
+    session: LiveSession
+    closed: bool
+
+    @property
+    def is_coord_server(self) -> bool: ...
+
+    def send_soon(self) -> None: ...
+
+    async def wait(self, call: Call) -> bytes: ...
+
+
 class Mover:
     """Decides when the `connector` leaves its server for a preferred one."""
 
     def __init__(
         self,
-        connector: Connector,
+        connector: _Connector,
         core: Session,
         addresses: HostProvider,
         open_stream: OpenStream,
@@ -135,17 +147,21 @@ class Mover:
 
     async def _wait_ready(self, address: Address, transport: Transport) -> bool:
         """Wait briefly until no reply is outstanding, and return whether the session can move now."""
-        core, session = self._core, self._connector.session
+        session = self._connector.session
         if self._connector.closed:
             return False
         with trio.move_on_after(HOLD_SECONDS) as self._hold:
-            while core.oldest_in_flight or core.direct_calls or transport.has_unsent:  # noqa: ASYNC110
+            while self._awaits_reply or transport.has_unsent:  # noqa: ASYNC110 (see `POLL_SECONDS`)
                 await trio.sleep(POLL_SECONDS)
             # Only pings and liveness checks are sent from here on, and no caller waits for those.
             if await self._wait_caught_up(address) and not self._hold.cancel_called:
                 is_wanted = address.host in self._addresses.preferred
                 return is_wanted and session.is_confirmed() and not session.has_immediate_guards
         return False
+
+    @property
+    def _awaits_reply(self) -> bool:
+        return bool(self._core.oldest_in_flight or self._core.direct_calls)
 
     async def _wait_caught_up(self, address: Address) -> bool:
         """Return whether the server soon has all that this client has seen. Otherwise it would refuse it."""

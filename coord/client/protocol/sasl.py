@@ -43,9 +43,9 @@ class SaslSession(Session):
         self._connect_reply: ConnectReply | None = None
         self._sasl_xid = 0  # number of requests in this exchange, and the xid of the last one
 
-    def attach(self, now: float) -> None:
+    def attach(self, now: float, *, needs_quorum: bool = False) -> None:
         self._mechanism = self._connect_reply = None
-        super().attach(now)  # starts the handshake on a new connection
+        super().attach(now, needs_quorum=needs_quorum)  # starts the handshake on a new connection
 
     def take_calls(self) -> list[Call]:
         """Remove and return all unanswered calls, including `login`, so that the caller can fail them."""

@@ -256,14 +256,14 @@ class Session:
         """Announce this name on all later connections, so that `owner_names` can identify the client."""
         self._name = name
 
-    def attach(self, now: float) -> None:
+    def attach(self, now: float, *, needs_quorum: bool = False) -> None:
         """Start the handshake on a new connection."""
         assert self._phase is _Phase.DISCONNECTED
         self._phase = _Phase.HANDSHAKE
         self._attached_at = now
         self._frames = FrameBuffer(REPLY_FRAME_BYTES_MAX)
         timeout_ms = round(self.requested_timeout * 1000)
-        read_only = self.read_only and not self._must_sync  # a server without a quorum cannot sync
+        read_only = self.read_only and not (needs_quorum or self._must_sync)  # a sync needs a quorum, too
         password = self.password if self.id else CLIENT_MARKER
         request = ConnectRequest(0, self.last_zxid, timeout_ms, self.id, password, read_only)
         self._outbox = [pack_frame(request.encode())]

@@ -179,3 +179,16 @@ async def test_messages_of_two_threads_are_not_interleaved() -> None:
             await transport.close()
         assert received.count(large) == messages
         assert bytes(received).replace(large, b"") == small * count
+
+
+async def test_a_paused_direct_send_is_neither_registered_nor_sent() -> None:
+    registered: list[None] = []
+    async with plain() as (transport, far):
+        transport.allow_direct_io()
+        transport.set_direct_sends_paused(True)
+        assert not transport.send_from_thread(b"paused", lambda: registered.append(None))
+        assert not registered
+        transport.set_direct_sends_paused(False)
+        assert transport.send_from_thread(b"sent", lambda: registered.append(None))
+        assert registered
+        assert await far.receive_some() == b"sent"

@@ -32,7 +32,10 @@ class NotAwaitable(TypeError):
 
 def check_async(fn: object, api: str) -> None:
     """Raise TypeError if calling `fn` cannot return an awaitable."""
-    if not callable(fn) or _returns_only_constants(fn):
+    if not callable(fn):
+        # The blocking API passes such an argument on unchanged, so the message must not ask for `async def`.
+        raise TypeError(f"{api} requires a function, got {fn!r}: pass the function without calling it")
+    if _returns_only_constants(fn):
         raise _not_async(fn, api)
 
 

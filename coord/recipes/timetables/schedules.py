@@ -13,6 +13,7 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta, tzinfo
 from functools import partial
 from typing import Final
@@ -108,7 +109,7 @@ class CronExpression(Schedule):
         try:
             is_due = self.after(0) != NEVER
         except cronsim.CronSimError as error:
-            raise ValueError(f"invalid cron expression {line!r}: {error}") from None
+            raise ValueError(f"invalid cron expression {line!r}: {error}{_zone_hint(fields)}") from None
         if not is_due:
             raise ValueError(f"the cron expression {line!r} never matches")
 
@@ -119,6 +120,16 @@ class CronExpression(Schedule):
             if (seconds := int(due.timestamp()) if due.tzinfo else _timestamp(due, self.zone)) > moment:
                 return seconds
         return NEVER
+
+
+def _zone_hint(fields: Sequence[str]) -> str:
+    """Return advice if one of the fields of an invalid cron expression names a time zone, or else ""."""
+    for field in fields:
+        if match := re.fullmatch(r"(?:(?:CRON_)?TZ=)?([A-Za-z][\w+/-]{1,63})", field):
+            with suppress(ValueError):
+                zone = _zone(match[1])
+                return f". Remove the time zone, and pass it as zone={zone.key!r} (in a command, as --zone)"
+    return ""
 
 
 def cron_fields(line: str) -> list[str]:

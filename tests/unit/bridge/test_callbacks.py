@@ -50,9 +50,11 @@ def test_a_plain_function_is_refused_before_any_side_effect(world, flavor):
 
     async def scenario(c, zk):
         for call in TAKE_ASYNC.values():
-            for wrong in (plain, partial(plain, 1), "not a function"):
+            for wrong in (plain, partial(plain, 1)):
                 with pytest.raises(TypeError, match=r"requires an `async def` function|must be a function"):
                     await call(c, zk, wrong)
+            with pytest.raises(TypeError, match=r"requires a function|must be a function"):
+                await call(c, zk, "not a function")
         assert await zk.children("/") == ["zookeeper"]
 
     in_both_flavors(world, flavor, scenario)
@@ -103,6 +105,13 @@ def test_threads_refuse_coroutines_and_do_not_record_the_job(world):
         with pytest.raises(TypeError, match="requires a synchronous function"):
             blocking.Once(zk, "/a").run(lambda grant: job(), "turn")
         assert blocking.Once(zk, "/a").run(lambda grant: "done", "turn") == "done"
+
+
+def test_threads_are_not_told_to_pass_an_async_function(world):
+    with blocking.connect(world.hosts) as zk:
+        for call in TAKE_ASYNC.values():
+            with pytest.raises(TypeError, match=r"requires a function, got 42|must be a function"):
+                call(blocking, zk, 42)
 
 
 def test_every_function_that_may_return_an_awaitable_is_accepted():

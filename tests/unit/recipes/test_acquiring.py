@@ -74,7 +74,7 @@ async def test_other_bad_arguments_have_no_side_effect(zk: Client) -> None:
         await enter(Lock(zk, PATH).acquire(hold_at_most=-1))
     with pytest.raises(ValueError, match="can never be acquired"):
         await enter(Semaphore(zk, PATH, 1).acquire(2))
-    with pytest.raises(TypeError, match="requires an `async def` function"):
+    with pytest.raises(TypeError, match="requires a function, got None"):
         await Election(zk, PATH).run(None)
     with pytest.raises(ValueError, match="pause must be"):
         await Election(zk, PATH).run(enter, pause=-1)

@@ -65,7 +65,7 @@ $(VENV)/.compiled: $(VENV)/.ready
 	@$(BIN)/python -m pytest --collect-only >/dev/null || true  # the test run reports any error
 	@touch $@
 
-test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each main job (3 minutes)
+test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each main job (about 4 minutes on two cores with pyenv's Python, after the installation)
 	@$(MAKE) --no-print-directory --jobs 2 lint $(VENV)/.compiled
 	$(PYTEST) -m "not ($(SLOW) or $(SPECIAL))"
 

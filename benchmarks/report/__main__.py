@@ -6,8 +6,8 @@ rounded only for display.
 
 Synopsis::
 
-    python -m benchmarks.report  # writes the tables of `DOCUMENTS`
-    python -m benchmarks.report --data DIR --documents FILE
+    python -m benchmarks.report  # writes the tables of `DOCUMENTS` and `TLS_DOCUMENTS`
+    python -m benchmarks.report --data DIR --documents FILE --tls-documents FILE
 """
 
 from __future__ import annotations
@@ -26,7 +26,9 @@ DATA: Final = BENCHMARKS / "data"
 FILES: Final = {"Three members": "server-3.json", "One server": "server-1.json"}
 TLS_FILE: Final = "server-tls.json"
 DOCUMENTS: Final = (BENCHMARKS.parent / "docs" / "explanation" / "performance.md",)
-"""The pages that contain generated tables."""
+"""The pages that contain the tables of `FILES`."""
+TLS_DOCUMENTS: Final = (BENCHMARKS / "server.md",)
+"""The pages that contain the tables of `TLS_FILE`."""
 
 
 def read(directory: Path) -> tuple[dict[str, Data], dict[str, Data]]:
@@ -45,6 +47,7 @@ def main(argv: Sequence[str]) -> int:
     )
     parser.add_argument("--data", type=Path, default=DATA, metavar="DIR")
     parser.add_argument("--documents", type=Path, nargs="*", default=DOCUMENTS, metavar="FILE")
+    parser.add_argument("--tls-documents", type=Path, nargs="*", default=TLS_DOCUMENTS, metavar="FILE")
     options = parser.parse_args(argv)
     try:
         runs, tls = read(options.data)
@@ -52,7 +55,10 @@ def main(argv: Sequence[str]) -> int:
         print(f"benchmarks: {error}: python -m benchmarks.server --json writes it", file=sys.stderr)
         return 1
     for document in options.documents:
-        document.write_text(with_figures(document.read_text("utf-8"), runs, tls), encoding="utf-8")
+        document.write_text(with_figures(document.read_text("utf-8"), runs), encoding="utf-8")
+        print(document)
+    for document in options.tls_documents:
+        document.write_text(with_figures(document.read_text("utf-8"), tls, footprint=False), encoding="utf-8")
         print(document)
     print(not_ahead(runs) + not_ahead(tls, footprint=False), end="", file=sys.stderr)
     return 0

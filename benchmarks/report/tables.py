@@ -5,7 +5,8 @@ figures that are displayed, so a ratio of 1.00 does not count as ahead. This mod
 
 Synopsis::
 
-    text = with_figures(text, {"Three members": data, "One server": data}, by_encryption(data))
+    text = with_figures(text, {"Three members": data, "One server": data})
+    tls_text = with_figures(tls_text, by_encryption(data), footprint=False)
 """
 
 from __future__ import annotations
@@ -47,9 +48,8 @@ def _rows(data: Data, *, encrypted: bool) -> Data:
     return {**data, "sides": sides}
 
 
-def with_figures(text: str, runs: Mapping[str, Data], tls: Mapping[str, Data] | None = None) -> str:
-    """Replace the figures in a document; `runs` are the data by their headings, `tls` those of
-    `by_encryption`.
+def with_figures(text: str, runs: Mapping[str, Data], *, footprint: bool = True) -> str:
+    """Replace the figures in a document with the tables that `figures` returns.
 
     Raises `ValueError` unless each of the two comments is there exactly once, in order.
     """
@@ -57,7 +57,7 @@ def with_figures(text: str, runs: Mapping[str, Data], tls: Mapping[str, Data] | 
     _, end, after = rest.partition(END)
     if not (begin and end) or BEGIN in rest or END in after:
         raise ValueError(f"no place for figures: {BEGIN} … {END}")
-    new = figures(runs) + (f"\n{figures(tls, footprint=False)}" if tls else "")
+    new = figures(runs, footprint=footprint)
     return f"{before}{begin}\n\n{new}\n{end}{after}"
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from benchmarks.report import __main__ as report
-from benchmarks.report.__main__ import DATA, DOCUMENTS
+from benchmarks.report.__main__ import DATA, DOCUMENTS, TLS_DOCUMENTS
 from benchmarks.report.tables import BEGIN, END, by_encryption, figures, not_ahead, with_figures
 
 
@@ -29,9 +29,16 @@ def _side(factor: float, kills: int) -> dict[str, Any]:
 @pytest.mark.parametrize("document", DOCUMENTS, ids=[document.name for document in DOCUMENTS])
 def test_the_tables_in_the_documents_show_the_stored_data(document: Path) -> None:
     text = document.read_text("utf-8")
-    assert text == with_figures(text, *report.read(DATA)), (
-        f"{document.name}: python -m benchmarks.report regenerates it"
-    )
+    runs, _ = report.read(DATA)
+    assert text == with_figures(text, runs), "python -m benchmarks.report regenerates the tables"
+
+
+@pytest.mark.parametrize("document", TLS_DOCUMENTS, ids=[document.name for document in TLS_DOCUMENTS])
+def test_the_tls_tables_show_the_stored_data(document: Path) -> None:
+    text = document.read_text("utf-8")
+    _, tls = report.read(DATA)
+    expected = with_figures(text, tls, footprint=False)
+    assert text == expected, "python -m benchmarks.report regenerates the tables"
 
 
 def test_a_table_has_medians_ratios_and_the_rows_in_which_coord_is_behind() -> None:
@@ -79,10 +86,10 @@ def test_rows_with_tls_have_a_table_of_their_own() -> None:
         side[figure] = {"reads 1x1": [2000.0], "reads 1x1, TLS": [1000.0]}
     side["others"] = {"reads 1x1": [0.1], "reads 1x1, TLS": [0.3]}
     with_tls = by_encryption(_data(coord=side))
-    text = with_figures(f"{BEGIN}{END}", {"One server": _data(coord=_side(2, 0))}, with_tls)
+    text = with_figures(f"{BEGIN}{END}", with_tls, footprint=False)
     assert "| Without TLS, operations per second | coord |\n| --- | ---: |\n| reads 1x1 | 2,000 |\n" in text
     assert "| With TLS, operations per second | coord |\n| --- | ---: |\n| reads 1x1 | 1,000 |\n" in text
-    assert text.count("startup time") == 1
+    assert "startup time" not in text
     assert text.count("other programs had a median of 20 % and a maximum of 30 %.") == 1
 
 
@@ -102,7 +109,11 @@ def test_a_document_without_one_place_for_figures_is_refused(text: str) -> None:
 def test_the_command_writes_the_documents(tmp_path: Path) -> None:
     document = tmp_path / "page.md"
     document.write_text(f"{BEGIN}{END}", encoding="utf-8")
-    assert report.main(["--documents", str(document)]) == 0
+    tls_document = tmp_path / "tls.md"
+    tls_document.write_text(f"{BEGIN}{END}", encoding="utf-8")
+    assert report.main(["--documents", str(document), "--tls-documents", str(tls_document)]) == 0
+    assert "| With TLS" in tls_document.read_text("utf-8")
+    assert "TLS" not in document.read_text("utf-8")
     assert "| reads 1x1 |" in document.read_text("utf-8")
 
 

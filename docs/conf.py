@@ -22,11 +22,10 @@ extensions = [
     "myst_parser",
     "sphinx.ext.autodoc",
     "docs.extensions.api",
-    "docs.extensions.commands",
+    "docs.extensions.benchmark_links",
     "docs.extensions.drawings",
     "docs.extensions.names",
     "docs.extensions.not_run",
-    "docs.extensions.settings",
 ]
 
 # The public modules and their titles. Each gets a reference page with the names in its ``__all__``.

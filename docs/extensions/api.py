@@ -136,14 +136,14 @@ def _section(title: str) -> list[str]:
 def _topics(module: ModuleType) -> dict[str, list[str]]:
     """Return a module's names by topic. The APIs for threads and asyncio have the topics of `recipes`."""
     if module.__name__ not in FLAVORS:
-        return _groups(module)
-    topics = {**CLIENT_TOPICS, **_groups(recipes)}
+        return export_groups(module)
+    topics = {**CLIENT_TOPICS, **export_groups(recipes)}
     assigned = {name for names in topics.values() for name in names}
     topics["Other names"] = [name for name in public_names(module) if name not in assigned]
     return {topic: [name for name in names if name in module.__all__] for topic, names in topics.items()}
 
 
-def _groups(module: ModuleType) -> dict[str, list[str]]:
+def export_groups(module: ModuleType) -> dict[str, list[str]]:
     """Return the names in ``__all__`` by the comment above them. The result is empty without comments."""
     listing = _source(module.__name__).partition("\n__all__ = [")[2].partition("]")[0]
     groups = [group.partition("\n") for group in listing.split("# ")[1:]]
@@ -214,7 +214,13 @@ def _directive(module: ModuleType, name: str) -> list[str]:
     if not inspect.isclass(value):
         kind = "autofunction" if callable(value) and hasattr(value, "__code__") else "autodata"
         if kind == "autodata":
-            return [f".. py:data:: {name}", "   :no-index-entry:", "", f"   {_data_doc(module, name)}", ""]
+            return [
+                f".. py:data:: {name}",
+                "   :no-index-entry:",
+                "",
+                f"   {constant_docstring(module, name)}",
+                "",
+            ]
         return [f".. {kind}:: {module.__name__}.{name}", ""]
     kind = "autoexception" if issubclass(value, BaseException) else "autoclass"
     lines = [
@@ -231,7 +237,7 @@ def _directive(module: ModuleType, name: str) -> list[str]:
     return [*lines, ""]
 
 
-def _data_doc(module: ModuleType, name: str) -> str:
+def constant_docstring(module: ModuleType, name: str) -> str:
     """Return the docstring below a constant's assignment, or an empty string if there is none."""
     for submodule in sorted(loaded for loaded in sys.modules if loaded.partition(".")[0] == "coord"):
         if vars(sys.modules[submodule]).get(name) is not getattr(module, name):

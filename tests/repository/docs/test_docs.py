@@ -24,9 +24,9 @@ import coord
 import recipes
 from coord.cli.command_line import cli
 from coord.config.keys import KEYS
-from docs import limits_table
+from docs import limits_table, reference_pages, settings_tables
 from docs.check_links import check
-from docs.extensions import drawings, graph, import_graph, sequence, settings
+from docs.extensions import drawings, graph, import_graph, sequence
 from docs.extensions.api import separated
 from tests.repository.docs.documents import LANGUAGES, Block, Page, blocks, commands, has_tests, pattern_of
 from tests.repository.docs.readers import Environments, ReadersPage
@@ -271,8 +271,21 @@ def test_the_table_of_limits_is_current() -> None:
     assert page == limits_table.with_current_table(page), "run: python -m docs.limits_table"
 
 
+@pytest.mark.parametrize("name", reference_pages.PAGES)
+def test_the_generated_reference_is_current(name: str) -> None:
+    page = text_of(reference_pages.DIRECTORY / name)
+    assert page == reference_pages.current_text(name), "run: python -m docs.reference_pages"
+
+
+def test_the_api_index_has_every_public_name() -> None:
+    page = text_of(DOCS / "reference" / "api_index.md")
+    listed = set(re.findall(r"^- \*\*`(?:async )?(\w+)", page, re.MULTILINE))
+    for module in ("coord", "recipes", "coord.blocking", "coord.aio", "coord.testing"):
+        assert set(import_module(module).__all__) - listed == set()
+
+
 def test_every_key_of_zoo_cfg_has_a_meaning() -> None:
-    meanings = settings.field_docstrings() | settings.ELSEWHERE
+    meanings = settings_tables.field_docstrings() | settings_tables.ELSEWHERE
     assert [name for name, key in KEYS.items() if not meanings.get(key.field)] == []
 
 

@@ -1,4 +1,4 @@
-"""The ``{zoo-cfg-keys}`` and ``{zookeeper-keys}`` directives, which generate the tables of zoo.cfg keys.
+"""Generates the tables of zoo.cfg keys for `docs.reference_pages`.
 
 The tables come from `coord.config`. A key's valid values are taken from its error message, and its meaning
 from the docstring of the `Config` field that it sets.
@@ -9,15 +9,10 @@ from __future__ import annotations
 import ast
 import inspect
 import re
-from abc import abstractmethod
+from collections.abc import Sequence
 from dataclasses import MISSING, fields
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, ClassVar
-
-from docutils import nodes
-from sphinx.application import Sphinx
-from sphinx.util.docutils import SphinxDirective
 
 from coord.config import Config, settings
 from coord.config.keys import KEYS, NOTED, NUMBERED, Key
@@ -35,42 +30,28 @@ ELSEWHERE = {
 _KEY_OF = {key.field: name for name, key in KEYS.items()}
 
 
-class Table(SphinxDirective):
-    """A generated table. Cells may contain inline code and links."""
-
-    head: ClassVar[tuple[str, ...]]
-
-    @abstractmethod
-    def rows(self) -> list[tuple[str, ...]]:
-        """Return the rows, each with as many cells as `head`."""
-
-    def run(self) -> list[nodes.Node]:
-        rows = self.rows()
-        text = ["| " + " | ".join(cells) + " |" for cells in (self.head, ("---",) * len(self.head), *rows)]
-        return self.parse_text_to_nodes("\n".join(text))
+def supported_keys() -> str:
+    """Return the table of the keys that coord supports."""
+    meanings = field_docstrings() | ELSEWHERE
+    rows = [_row(name, key, meanings) for name, key in KEYS.items()]
+    rows += [_row(f"{name}.N", key, meanings) for name, key in NUMBERED.items()]
+    return _table(("Key", "Default", "Meaning"), rows)
 
 
-class Keys(Table):
-    head = ("Key", "Default", "Meaning")
+def other_keys() -> str:
+    """Return the table of ZooKeeper's keys that have no effect in coord."""
+    rows = [(f"`{key}`", f"{why}; see below") for key, why in WITHOUT_EFFECT.items()]
+    rows += [(f"`{key}`", f"a warning: {what}{_accepted_values(key)}") for key, what in UNENFORCED.items()]
+    quiet = [key for key in FULFILLED if key not in UNENFORCED]
+    rows += [(f"`{key}`", f"noted, without effect{_accepted_values(key)}") for key in quiet]
+    unneeded = UNNEEDED | {f"{prefix}*" for prefix in UNNEEDED_PREFIXES}
+    rest = sorted(unneeded - set(quiet), key=lambda key: (key.lower(), key))
+    rows.append((", ".join(f"`{key}`" for key in rest), "noted, without effect"))
+    return _table(("Key", "What coord does"), rows)
 
-    def rows(self) -> list[tuple[str, ...]]:
-        meanings = field_docstrings() | ELSEWHERE
-        rows = [_row(name, key, meanings) for name, key in KEYS.items()]
-        return rows + [_row(f"{name}.N", key, meanings) for name, key in NUMBERED.items()]
 
-
-class ZooKeepersKeys(Table):
-    head = ("Key", "What coord does")
-
-    def rows(self) -> list[tuple[str, ...]]:
-        rows = [(f"`{key}`", f"{why}; see below") for key, why in WITHOUT_EFFECT.items()]
-        rows += [
-            (f"`{key}`", f"a warning: {what}{_accepted_values(key)}") for key, what in UNENFORCED.items()
-        ]
-        quiet = [key for key in FULFILLED if key not in UNENFORCED]
-        rows += [(f"`{key}`", f"noted, without effect{_accepted_values(key)}") for key in quiet]
-        rest = sorted((UNNEEDED | {f"{prefix}*" for prefix in UNNEEDED_PREFIXES}) - set(quiet), key=str.lower)
-        return [*rows, (", ".join(f"`{key}`" for key in rest), "noted, without effect")]
+def _table(head: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> str:
+    return "\n".join("| " + " | ".join(cells) + " |" for cells in (head, ("---",) * len(head), *rows))
 
 
 def _accepted_values(key: str) -> str:
@@ -129,9 +110,3 @@ def field_docstrings() -> dict[str, str]:
         and isinstance(text.value, ast.Constant)
         and isinstance(text.value.value, str)
     }
-
-
-def setup(app: Sphinx) -> dict[str, Any]:
-    app.add_directive("zoo-cfg-keys", Keys)
-    app.add_directive("zookeeper-keys", ZooKeepersKeys)
-    return {"parallel_read_safe": True}

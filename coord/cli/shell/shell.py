@@ -45,6 +45,7 @@ from coord.cli.shell.readers import (
 )
 from coord.cli.shell.session import Auth, ShellSession, ShellWatches
 from coord.cli.static_help import version_line
+from coord.internal.signals import shutdown_signals
 from coord.tools.results import Result, encode_result
 from coord.wire.records import in_hex
 
@@ -275,10 +276,7 @@ class Shell:
         self.reader.redraw()
 
     async def handle_signals(self, task_status: trio.TaskStatus[None]) -> None:
-        wanted = [signal.SIGINT, signal.SIGTERM]
-        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-            wanted.append(signal.SIGHUP)
-        with trio.open_signal_receiver(*wanted) as signals:
+        with trio.open_signal_receiver(*shutdown_signals()) as signals:
             task_status.started()
             async for number in signals:
                 if number != signal.SIGINT or not self.reader.interactive:

@@ -27,6 +27,7 @@ import trio
 from coord.config.loading import load_config
 from coord.errors import ConfigError
 from coord.internal.child_python import child_environment, module_command
+from coord.internal.signals import shutdown_signals
 from coord.limits import TICK_TIME_MS
 from coord.wire.server_status import UNREACHABLE, mode_label, parse_status
 
@@ -180,10 +181,7 @@ async def run(members: Sequence[LocalMember]) -> int:
     """Run until SIGINT, SIGTERM or SIGHUP, or until no process is left. Return the exit status."""
     status = EXIT_OK
     running = trio.CancelScope()
-    wanted = [signal.SIGINT, signal.SIGTERM]
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-        wanted.append(signal.SIGHUP)
-    with trio.open_signal_receiver(*wanted) as signals:
+    with trio.open_signal_receiver(*shutdown_signals()) as signals:
         async with trio.open_nursery() as nursery:
 
             async def run_processes() -> None:

@@ -32,6 +32,7 @@ from coord.config.loading import load_config
 from coord.errors import ConfigError, CoordError
 from coord.internal.local_directory import DEFAULT_DATA_DIR
 from coord.internal.logs import FORMATS, LEVELS, fields, set_up
+from coord.internal.signals import shutdown_signals
 from coord.internal.tasks import leaf_exceptions
 from coord.operating.hooks import OperatorHooks, view_of
 from coord.operating.local_directory_control import replace_local_server
@@ -206,12 +207,6 @@ async def serve(
                 draining = True
                 nursery.start_soon(_drain, read_replicas, supervisor, nursery.cancel_scope)
             nursery.cancel_scope.cancel()
-
-
-def shutdown_signals() -> list[signal.Signals]:
-    """Return the signals that shut the server down cleanly. SIGHUP counts unless it is ignored (`nohup`)."""
-    hangs_up = signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN
-    return [signal.SIGTERM, signal.SIGINT, *([signal.SIGHUP] if hangs_up else [])]
 
 
 def _start_status_reporting(nursery: trio.Nursery, supervisor: Supervisor | JoinedMember) -> None:

@@ -51,7 +51,8 @@ class CoordError(Exception):
     """The base class of all errors that coord raises.
 
     `path` is the znode that the operation named, as the caller wrote it, without the chroot. `operation` is
-    the operation's name, such as ``"create"``. Both are "" if there is none.
+    the operation's name, such as ``"create"``. Both are "" if there is none. `detail` is the message without
+    the operation and the path.
     """
 
     code: ErrorCode = ErrorCode.SYSTEM_ERROR
@@ -60,9 +61,12 @@ class CoordError(Exception):
     def __init__(self, explanation: str = "", *, path: str = "", operation: str = "") -> None:
         self.path = path
         self.operation = operation
-        text = explanation or self.explanation
-        where = " ".join(part for part in (operation, path) if part)
-        super().__init__(f"{where}: {text}" if where else text)
+        self.detail = explanation or self.explanation
+        super().__init__(self._format_message())
+
+    def _format_message(self) -> str:
+        where = " ".join(part for part in (self.operation, self.path) if part)
+        return f"{where}: {self.detail}" if where else self.detail
 
 
 def how_to_install(extra: str) -> str:

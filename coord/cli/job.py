@@ -103,8 +103,8 @@ class Job(QuickDataclass):
                 and self.name
                 and error.operation not in (*STEP_OPERATIONS, self.name)
             ):
-                error.args = (f"{self.name}{str(error).removeprefix(error.operation)}",)
                 error.operation = self.name
+                error.args = (error._format_message(),)
             if self.failure_code is None:
                 raise
             raise ExitWith(self.failure_code, str(error) or type(error).__name__) from error

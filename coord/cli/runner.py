@@ -232,18 +232,19 @@ class LastLogMessage(logging.Handler):
     """
 
     text = ""
+    is_connection_failure = False  # whether `text` says why the client could not connect
     _logger = logging.getLogger("coord.client")
     _recipes = logging.getLogger("recipes")
     _null_handler = logging.NullHandler()
 
     def emit(self, record: logging.LogRecord) -> None:
-        # The suffix is removed because a command, unlike the client, gives up.
-        self.text = record.getMessage().partition("; still trying")[0]
-
-    @property
-    def is_connection_failure(self) -> bool:
-        """Whether the last message says why the client could not connect."""
-        return self.text.startswith("no connection to ")
+        outage = getattr(record, "outage", "")  # the connector passes the servers and why they failed
+        self.is_connection_failure = bool(outage)
+        if outage:
+            # The client's own message may say that it is still trying, but a command gives up.
+            self.text = f"no connection to {outage}"
+        else:
+            self.text = record.getMessage()
 
     def __enter__(self) -> LastLogMessage:
         self._level = self._logger.level

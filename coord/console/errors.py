@@ -30,7 +30,7 @@ from coord import (
 )
 from coord.internal.tasks import sole_exception
 
-ERROR_KINDS: Final[tuple[tuple[type[Exception], int, str], ...]] = (
+ERROR_KINDS: Final[tuple[tuple[type[CoordError], int, str], ...]] = (
     (NoNode, 404, "no_node"),
     (NoAuth, 403, "no_auth"),
     (AuthFailed, 401, "auth_failed"),
@@ -76,16 +76,15 @@ def to_api_error(error: BaseException) -> ApiError | None:
         return ApiError(504, "no_answer", UNREACHABLE_MESSAGE)
     for cls, status, kind in ERROR_KINDS:
         if isinstance(error, cls):
-            return ApiError(status, kind, _message_of(error), path=getattr(error, "path", ""))
+            return ApiError(status, kind, _message_of(error), path=error.path)
     return None
 
 
-def _message_of(error: BaseException) -> str:
+def _message_of(error: CoordError) -> str:
     """Return the message without the operation and the path, which the browser shows anyway."""
     if isinstance(error, RequestTooLarge):
         return (
             f"the request is probably too large: it has {error.size / 1e6:.1f} MB, and servers accept 1 MB "
             "unless jute.maxbuffer is raised"
         )
-    prefix = " ".join(filter(None, (getattr(error, "operation", ""), getattr(error, "path", ""))))
-    return str(error).removeprefix(f"{prefix}: ")
+    return error.detail

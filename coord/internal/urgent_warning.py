@@ -10,9 +10,15 @@ from __future__ import annotations
 import logging
 
 
-def warn(logger: logging.Logger, text: str, *args: object, error: BaseException | None = None) -> None:
+def warn(
+    logger: logging.Logger,
+    text: str,
+    *args: object,
+    error: BaseException | None = None,
+    extra: dict[str, object] | None = None,
+) -> None:
     """Log a warning, with the traceback of `error`. If `logger` is disabled, the root logger is used instead.
     The level of `logger` applies in both cases."""
     if logger.disabled and logger.getEffectiveLevel() <= logging.WARNING:
         logger = logging.getLogger()
-    logger.warning(text, *args, exc_info=error)
+    logger.warning(text, *args, exc_info=error, extra=extra)

@@ -205,8 +205,7 @@ class GuardedCommand:
                 self._options.report(f"acquired, token {grant.token}")
                 result = await self.run_under(grant)
         except (LockLost, LeadershipLost) as loss:
-            reason = str(loss).removeprefix(f"{loss.path}: ")
-            raise ExitWith(LOST, f"{reason}; the command was stopped") from None
+            raise ExitWith(LOST, f"{loss.detail}; the command was stopped") from None
         if not result.ended_by_itself and not self.revoked:  # it was stopped at its deadlines
             raise ExitWith(
                 LOST, "the lock or leadership could no longer be guaranteed; the command was stopped"

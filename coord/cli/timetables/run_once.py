@@ -180,7 +180,7 @@ class _ScheduledCommand:
     def _report_loss(self, run: Run) -> None:
         self.status, self.must_exit = LOST, True
         loss = run.grant.loss("" if run.lost else "its lock could no longer be guaranteed")
-        print_error(f"{str(loss).removeprefix(f'{loss.path}: ')}; the command was stopped")
+        print_error(f"{loss.detail}; the command was stopped")
 
 
 async def _owner_of_claim(zk: Client, worker: JobWorker) -> str:

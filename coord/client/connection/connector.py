@@ -478,7 +478,7 @@ class Connector:
         self.session.outage = outage.text
         now = trio.current_time()
         if text := outage.end_round(now):
-            warn(logger, "no connection to %s", text)
+            warn(logger, "no connection to %s", text, extra={"outage": outage.text})
         if outage.is_data_lost(now, self._core.lease.timeout):
             logger.warning(
                 "no server has the data that this client has seen (zxid %s): continuing with older data",
@@ -509,7 +509,7 @@ class Connector:
             self._record_failure(address, "no answer in time", reachable=transport is not None)
         except SessionExpired as error:
             self._outage.reset()
-            logger.info("no connection to %s: %s", address, error)
+            logger.info("no connection to %s: %s", address, error, extra={"outage": f"{address}: {error}"})
             if core.should_retry_at_once:
                 self._addresses.prefer(address)
         except (CoordError, *CONNECTION_ERRORS) as error:
@@ -525,7 +525,7 @@ class Connector:
 
     def _record_failure(self, address: Address, why: str, *, reachable: bool) -> None:
         if self._outage.record_failure(address, why, reachable=reachable):
-            logger.info("no connection to %s: %s", address, why)
+            logger.info("no connection to %s: %s", address, why, extra={"outage": f"{address}: {why}"})
         self.session.outage = self._outage.text
 
     async def _handshake(self, transport: Transport, address: Address) -> None:

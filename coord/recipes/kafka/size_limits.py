@@ -31,7 +31,8 @@ def explain_size(advice: str) -> Iterator[None]:
     try:
         yield
     except RequestTooLarge as error:
-        error.args = (f"{advice} ({error})",)
+        error.detail = f"{advice} ({error})"
+        error.args = (error.detail,)
         raise
 
 
@@ -39,6 +40,7 @@ async def check_size(zk: Client, path: str, size: int, advice: str) -> None:
     """Raise `RequestTooLarge` if the server would not accept `size` bytes for the znode."""
     if size > RECORD_BYTES_MAX:
         error = RequestTooLarge(size, path=path)
+        error.detail = advice
         error.args = (advice,)  # nothing was sent, so the connection was not lost
         raise error
     if size > REQUEST_BYTES:

@@ -12,7 +12,7 @@ import trio
 import coord
 from coord.recipes import Lock, Once
 from coord.testing import embedded_ensemble
-from tests.unit.operating.test_restore import zoo_cfg
+from tests.unit.operating.backups import zoo_cfg
 
 pytestmark = pytest.mark.slow
 

@@ -17,8 +17,7 @@ from coord.operating.takeover.zookeeper_files import read_state
 from coord.server.disk.recovery import recover
 from tests.support.waiting import wait_until
 from tests.unit.storage.test_formats import state_of
-from tests.unit.takeover.test_migrate import SAMPLE
-from tests.unit.takeover.test_samples import unpacked
+from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 
 @pytest.fixture

@@ -11,9 +11,8 @@ from coord.__main__ import main
 from coord.replica.clients.passwords import zookeeper_password
 from tests.interop.takeover.zookeeper_process import ZooKeeperProcess
 from tests.support.servers import Flavour
-from tests.unit.operating.test_restore import zoo_cfg
-from tests.unit.takeover.test_migrate import SAMPLE
-from tests.unit.takeover.test_samples import unpacked
+from tests.unit.operating.backups import zoo_cfg
+from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 
 @pytest.mark.java

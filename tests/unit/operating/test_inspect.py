@@ -11,8 +11,8 @@ import pytest
 import coord
 from coord.__main__ import main
 from coord.testing import embedded_server
+from tests.unit.operating.backups import a_backup
 from tests.unit.operating.test_archive import Disk
-from tests.unit.operating.test_restore import a_backup
 
 
 def inspect(capsys: pytest.CaptureFixture[str], *arguments: object) -> tuple[int, list[dict[str, Any]]]:

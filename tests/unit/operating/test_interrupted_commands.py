@@ -29,7 +29,7 @@ from coord.storage.unfinished import CommandInterrupted, is_unfinished
 from coord.storage.zookeeper import snapshot as zookeeper_snapshot
 from coord.wire.log_entry import Batch
 from coord.wire.records import ACL, CreateRequest, Id, Op, Perms
-from tests.unit.operating.test_restore import MEMBERS, a_backup
+from tests.unit.operating.backups import MEMBERS, a_backup
 from tests.unit.operating.test_rollback import clock  # noqa: F401 (a fixture)
 from tests.unit.state.applier import Applier
 from tests.unit.storage.crashes import Crashes

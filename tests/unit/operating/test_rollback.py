@@ -23,7 +23,7 @@ from coord.zab.clock_epochs import epoch_at, start_of
 from tests.integration.cli.recorder import Recorder
 from tests.support.servers import free_port
 from tests.support.waiting import until
-from tests.unit.operating.test_restore import MEMBERS, a_backup, zoo_cfg
+from tests.unit.operating.backups import MEMBERS, a_backup, zoo_cfg
 from tests.unit.state.applier import Applier
 
 NOW = 75_000_000

@@ -17,8 +17,7 @@ from coord.storage.files import FileGone, StorageDamaged, StorageFailed, delete_
 from coord.storage.log import Log
 from coord.storage.segments import segment_path, segment_paths
 from tests.unit.storage.test_log import fill
-from tests.unit.takeover.test_migrate import SAMPLE
-from tests.unit.takeover.test_samples import unpacked
+from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 
 @pytest.fixture

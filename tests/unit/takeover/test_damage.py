@@ -17,8 +17,7 @@ from coord.storage.zookeeper.snappy import decompress
 from coord.storage.zookeeper.snapshot import open_snapshot
 from coord.storage.zookeeper.transaction_log import LogEntry, changes_in, read_log
 from tests.support.extent import extent
-from tests.unit.takeover.test_migrate import SAMPLE
-from tests.unit.takeover.test_samples import SAMPLES, unpacked
+from tests.unit.takeover.sample_archives import SAMPLE, SAMPLES, unpacked
 
 TYPES = [1, 2, 5, 7, 13, 14, 15, 16, 19, 20, 21, -1, -10, -11, 99]
 

@@ -23,10 +23,9 @@ from coord.storage.metadata_files import TakeoverPoint
 from coord.storage.zookeeper.data_directories import last_zxid
 from coord.wire.records import Op
 from tests.support.servers import free_ports
-from tests.unit.operating.test_restore import zoo_cfg
+from tests.unit.operating.backups import zoo_cfg
 from tests.unit.storage.test_formats import state_of
-from tests.unit.takeover.test_migrate import SAMPLE
-from tests.unit.takeover.test_samples import unpacked
+from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 
 @pytest.fixture

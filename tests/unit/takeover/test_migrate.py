@@ -14,10 +14,8 @@ from coord.operating.takeover.zookeeper_files import read_state
 from coord.replica.clients.passwords import zookeeper_password
 from coord.storage import metadata_files
 from coord.testing import embedded_ensemble, embedded_server
-from tests.unit.operating.test_restore import zoo_cfg
-from tests.unit.takeover.test_samples import SAMPLES, unpacked
-
-SAMPLE = next(path for path in SAMPLES if path.name == "3.9.6.tar.xz")
+from tests.unit.operating.backups import zoo_cfg
+from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 
 async def test_a_session_survives_the_migration(tmp_path: Path) -> None:

@@ -16,12 +16,11 @@ from coord.server.disk.migration_record import MIGRATED, record_migration
 from coord.server.disk.recovery import recover
 from coord.storage import metadata_files
 from coord.storage.zookeeper.data_directories import last_zxid
-from tests.unit.operating.test_restore import MEMBERS, a_backup, zoo_cfg
+from tests.unit.operating.backups import MEMBERS, a_backup, zoo_cfg
 from tests.unit.operating.test_rollback import clock  # noqa: F401 (a fixture)
 from tests.unit.operating.test_salvage import write_segments
 from tests.unit.storage.test_scenarios import zxids
-from tests.unit.takeover.test_migrate import SAMPLE
-from tests.unit.takeover.test_samples import unpacked
+from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 from tests.unit.takeover.test_skipped_steps import earlier, member, prepare
 
 

@@ -3,24 +3,14 @@
 from __future__ import annotations
 
 import base64
-import json
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from coord.operating.takeover.replay import ZooKeeperState
 from coord.operating.takeover.zookeeper_files import read_state
 from coord.state.tree import CONTAINER
-from tests.support.archives import unpack
-
-SAMPLES = sorted(Path(__file__).with_name("samples").glob("*.tar.xz"))
-
-
-def unpacked(sample: Path, directory: Path) -> dict[str, Any]:
-    unpack(sample, directory)
-    contents: dict[str, Any] = json.loads((directory / "contents.json").read_text())
-    return contents
+from tests.unit.takeover.sample_archives import SAMPLES, unpacked
 
 
 def image(found: ZooKeeperState) -> bytes:

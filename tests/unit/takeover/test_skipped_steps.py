@@ -27,10 +27,9 @@ from coord.storage.zookeeper.data_directories import last_zxid
 from coord.testing import embedded_ensemble
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op
-from tests.unit.operating.test_restore import zoo_cfg
+from tests.unit.operating.backups import zoo_cfg
 from tests.unit.storage.test_formats import state_of
-from tests.unit.takeover.test_migrate import SAMPLE
-from tests.unit.takeover.test_samples import unpacked
+from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 MEMBERS = {member_id: Member("127.0.0.1", 2000 + member_id, 3000 + member_id) for member_id in (1, 2, 3)}
 

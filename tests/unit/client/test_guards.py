@@ -31,7 +31,7 @@ async def calls_in(work: Callable[[], Awaitable[object]]) -> int:
     return count
 
 
-async def test_a_request_costs_the_same_however_much_is_guarded(autojump_clock: MockClock) -> None:
+async def test_request_cost_is_independent_of_guard_count(autojump_clock: MockClock) -> None:
     async def cost(zk: Client) -> int:
         await zk.get("/a")
         return await calls_in(lambda: zk.get("/a"))

@@ -192,6 +192,15 @@ async def test_the_janitor_deletes_only_a_znode_with_its_mark(zk: Client) -> Non
     assert sorted(await zk.children("/of")) == ["nobodys", "others"]
 
 
+async def test_a_second_flush_of_the_janitor_waits_for_its_job(zk: Client) -> None:
+    for path in ("/first", "/second"):
+        await zk.create(path, ephemeral=True)
+        zk.janitor.delete(path)
+        await zk.janitor.flush()
+        assert zk.janitor.pending == 0
+        assert await zk.exists(path) is None
+
+
 async def test_set_and_delete_honour_the_version(zk: Client) -> None:
     await zk.create("/a", b"0")
     stat = await zk.set("/a", b"1", version=0)

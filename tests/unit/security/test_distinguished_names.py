@@ -120,6 +120,6 @@ def test_ids_in_acls() -> None:
 
 
 @pytest.mark.parametrize("text", LONG, ids=["blanks", "parts", "escapes"])
-def test_a_long_id_takes_no_longer_than_its_length(text: str) -> None:
+def test_parsing_takes_linear_time(text: str) -> None:
     """Were it quadratic, this would take hours."""
     assert not is_distinguished_name(text)

@@ -83,7 +83,7 @@ def test_arbitrary_cbor_raises_only_protocol_error(value: Any) -> None:
 
 
 @given(st.integers(0, 5), ANYTHING)
-def test_a_batch_with_one_column_wrong(column: int, value: Any) -> None:
+def test_an_invalid_column_is_rejected_or_round_trips(column: int, value: Any) -> None:
     """A batch that is accepted must be usable: it has entries, and can be encoded again."""
     try:
         batch = Batch.decode(cbor2.dumps([*COLUMNS[:column], value, *COLUMNS[column + 1 :]]))

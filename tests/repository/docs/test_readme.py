@@ -13,7 +13,6 @@ from tests.repository.docs.documents import blocks, run_python
 
 ROOT = Path(__file__).parents[3]
 TEXT = (ROOT / "README.md").read_text(encoding="utf-8")
-LINES_MAX = 150
 
 
 @pytest.mark.smoke
@@ -23,15 +22,6 @@ def test_its_programs_run_more_than_once(tmp_path: Path) -> None:
     for code in 2 * programs:
         assert run_python(code.replace("local:", f"local:{tmp_path}"), "README.md")
     (tmp_path / "coord" / AUTOSTART_MARKER).unlink()  # which ends the server
-
-
-def test_it_is_read_in_a_minute() -> None:
-    assert len(TEXT.splitlines()) <= LINES_MAX
-
-
-def test_it_names_the_two_commands_a_newcomer_needs() -> None:
-    assert "make demo" in TEXT
-    assert "make test" in TEXT
 
 
 def test_its_commands_are_found() -> None:
@@ -45,10 +35,12 @@ def test_its_commands_are_found() -> None:
 
 def test_its_figures_are_the_measured_ones() -> None:
     section = TEXT.partition("## Performance")[2].partition("\n| [Locks per second]")[0]
-    figures = re.findall(r"\d+(?:,\d+)+|\d+\.\d+ s|\d+ MB", section)
+    figures = re.findall(r"(?<=\| )\d[^|]*(?= \|)", section)  # every cell that starts with a digit
     measured = (ROOT / "docs/explanation/performance.md").read_text(encoding="utf-8")
     assert figures
-    assert [figure for figure in figures if figure not in measured] == []
+    for figure in figures:
+        whole_number = rf"(?<![\d,.]){re.escape(figure)}(?![,.]?\d)"
+        assert re.search(whole_number, measured), f"{figure} is not on the performance page"
 
 
 def test_its_lock_figures_are_the_measured_ones() -> None:

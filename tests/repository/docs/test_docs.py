@@ -22,6 +22,7 @@ import pytest
 
 import coord
 import recipes
+from coord.bridge.proxied_names import RECIPE_MODULES
 from coord.cli.command_line import cli
 from coord.config.keys import KEYS
 from docs import limits_table, reference_pages, settings_tables
@@ -187,11 +188,9 @@ def test_every_kazoo_name_is_in_the_table(name: str) -> None:
     assert re.search(rf"\b{name}\b", text_of(DOCS / "howto" / "kazoo.md"))
 
 
-RECIPES = (
-    *("Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Lease", "Election", "Once", "Queue", "Partitioner"),
-    *("Barrier", "DoubleBarrier", "Counter", "Party", "Discovery", "Cache", "watch_config"),
-    *("BrokerRegistry", "Topics", "Controller"),
-)
+BUILDING_BLOCKS = {"EphemeralNode", "ContenderQueue"}
+"""These classes are parts for new recipes, so the table of recipes does not list them."""
+RECIPES = sorted({*RECIPE_MODULES, "watch_config"} - BUILDING_BLOCKS)
 
 
 @pytest.mark.parametrize("name", RECIPES)
@@ -299,7 +298,7 @@ SEARCHES = {
     "service discovery": "howto/discovery",
     "cron": "howto/timetable",
     "local server": "howto/local",
-    "unlock": "howto/locks",
+    "unlock": "howto/stuck_locks",
     "rolling upgrade": "howto/upgrades",
     "split brain": "howto/recovery",
     "disaster recovery": "howto/recovery",

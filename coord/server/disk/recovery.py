@@ -99,6 +99,31 @@ class Recovered:
     """Whether an earlier run has saved the file `lineage`."""
 
 
+@dataclass(frozen=True, slots=True)
+class _StoredState:
+    """What `_load_disk` has found on the disk."""
+
+    machine: Machine
+    journal: Log
+    history: list[Batch]
+    epochs: Epochs
+    members: SavedMembership
+    stats: ServerStats
+    is_empty: bool
+    """Whether the disk had neither a snapshot nor a log file."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Metadata:
+    """The metadata with which the member starts, as `_reconcile_metadata` has determined it."""
+
+    epochs: Epochs
+    lineage: Lineage
+    starts: StartTracker
+    zookeeper: MigrationZxids
+    had_initialize_file: bool
+
+
 @contextmanager
 def recover(
     config: Config,
@@ -115,42 +140,119 @@ def recover(
         yield _recover_in_memory(config, memory or MemoryDisk(MemoryLog(), keep=config.is_ensemble))
         return
     assert config.log_dir is not None
-    coord_dir, coord_log_dir = directories = config.data_dir / COORD_DIR, config.log_dir / COORD_DIR
-    directory = coord_dir / SNAPSHOT_DIR
+    coord_dir = config.data_dir / COORD_DIR
+    coord_log_dir = config.log_dir / COORD_DIR
     require_log_volume(config)
     with lock_directories(coord_dir, coord_log_dir):
         require_finished(coord_dir)
         require_migrated_data(config, coord_dir, coord_log_dir)
         owner = claim_disk(coord_dir, coord_log_dir, config.my_id if config.members else None)
-        began = clock()
-        machine = loaded or load_newest_snapshot(directory)
-        loaded_at = clock()
-        is_empty = not machine.zxid and not any((coord_log_dir / LOG_DIR).glob("log.*"))
-        members = SavedMembership(config, is_new=is_empty)
-        _make_names_durable(directory)
-        journal, history, saved = _open_log(members.config, coord_dir, coord_log_dir, machine, members)
-        stats = _startup_stats(loaded_at - began, clock() - loaded_at, history)
-        with _closing_log(journal, machine):
-            saved = members.reconcile(_membership_on_disk(machine, history), coord_dir, saved)
-            config, last_zxid = members.config, journal.last_zxid
-            migration = check_migration(config, coord_dir, machine.zxid, last_zxid, saved)
-            _rewrite_metadata(coord_dir, saved, max(machine.zxid, last_zxid), seeded=migration.epochs.seeded)
-            initialize = has_initialize_file(coord_dir)
-            is_new, has_history = saved.recovering or initialize, saved.accepted > 0
-            starts = record_start(*directories, config.my_id, is_new=is_new, has_history=has_history)
-            waits = migration.awaits_migrated_leader
-            epochs = apply_initialize_file(config, coord_dir, migration.epochs, waits=waits)
-            lineage = Lineage(*metadata_files.load_lineage(coord_dir))
-            peer = _create_peer(config, machine, history, epochs, members, lineage, forget_commits=initialize)
-            _log_recovery(machine.zxid, last_zxid, peer.epochs.accepted)
-            alone, save = not config.is_ensemble, members.save
-            disk = ThreadedDisk(journal, coord_dir, clock, alone=alone, stats=stats, save_members=save)
-            ensemble = machine.ensemble or owner.ensemble or ensemble_id_from_log(history)
-            if ensemble and not owner.ensemble:
-                write_owner_files(*directories, owner._replace(ensemble=ensemble))
-            reason = why_recovering(coord_dir, epochs, is_empty=is_empty)
-            details = ensemble, starts, migration.zookeeper, stats, owner.disk, members, reason
-            yield Recovered(peer, machine, disk, history, directory, *details, has_lineage=bool(lineage.ends))
+        stored = _load_disk(config, coord_dir, coord_log_dir, clock=clock, loaded=loaded)
+        with _closing_log(stored.journal, stored.machine):
+            metadata = _reconcile_metadata(stored, coord_dir, coord_log_dir)
+            config = stored.members.config
+            peer = _create_peer(
+                config,
+                machine=stored.machine,
+                history=stored.history,
+                saved=metadata.epochs,
+                members=stored.members,
+                lineage=metadata.lineage,
+                forget_commits=metadata.had_initialize_file,
+            )
+            _log_recovery(stored.machine.zxid, stored.journal.last_zxid, peer.epochs.accepted)
+            disk = ThreadedDisk(
+                stored.journal,
+                coord_dir,
+                clock,
+                alone=not config.is_ensemble,
+                stats=stored.stats,
+                save_members=stored.members.save,
+            )
+            ensemble = _record_ensemble_id(stored, owner, coord_dir, coord_log_dir)
+            yield Recovered(
+                peer=peer,
+                machine=stored.machine,
+                disk=disk,
+                history=stored.history,
+                snapshot_directory=coord_dir / SNAPSHOT_DIR,
+                ensemble=ensemble,
+                starts=metadata.starts,
+                zookeeper=metadata.zookeeper,
+                stats=stored.stats,
+                disk_id=owner.disk,
+                saved_membership=stored.members,
+                why_recovering=why_recovering(coord_dir, metadata.epochs, is_empty=stored.is_empty),
+                has_lineage=bool(metadata.lineage.ends),
+            )
+
+
+def _load_disk(
+    config: Config,
+    coord_dir: Path,
+    coord_log_dir: Path,
+    *,
+    clock: Callable[[], float],
+    loaded: Machine | None,
+) -> _StoredState:
+    """Load the newest snapshot, unless it is `loaded`, and open the log, which the caller closes."""
+    snapshot_dir = coord_dir / SNAPSHOT_DIR
+    began = clock()
+    machine = loaded or load_newest_snapshot(snapshot_dir)
+    loaded_at = clock()
+    is_empty = not machine.zxid and not any((coord_log_dir / LOG_DIR).glob("log.*"))
+    members = SavedMembership(config, is_new=is_empty)
+    _make_names_durable(snapshot_dir)
+    journal, history, epochs = _open_log(members.config, coord_dir, coord_log_dir, machine, members)
+    stats = _startup_stats(
+        snapshot_seconds=loaded_at - began, log_seconds=clock() - loaded_at, history=history
+    )
+    return _StoredState(
+        machine=machine,
+        journal=journal,
+        history=history,
+        epochs=epochs,
+        members=members,
+        stats=stats,
+        is_empty=is_empty,
+    )
+
+
+def _reconcile_metadata(stored: _StoredState, coord_dir: Path, coord_log_dir: Path) -> _Metadata:
+    """Check the member list and the migration against the stored data, rewrite the metadata files, and record
+    this start. This step can change `stored.members.config`."""
+    membership = _membership_on_disk(stored.machine, stored.history)
+    saved = stored.members.reconcile(membership, coord_dir, stored.epochs)
+    config = stored.members.config
+    snapshot_zxid = stored.machine.zxid
+    last_zxid = stored.journal.last_zxid
+    migration = check_migration(config, coord_dir, snapshot_zxid, last_zxid, saved)
+    _rewrite_metadata(coord_dir, saved, max(snapshot_zxid, last_zxid), seeded=migration.epochs.seeded)
+    initialize = has_initialize_file(coord_dir)
+    is_new = saved.recovering or initialize
+    starts = record_start(
+        coord_dir, coord_log_dir, config.my_id, is_new=is_new, has_history=saved.accepted > 0
+    )
+    epochs = apply_initialize_file(
+        config, coord_dir, migration.epochs, waits=migration.awaits_migrated_leader
+    )
+    return _Metadata(
+        epochs=epochs,
+        lineage=Lineage(*metadata_files.load_lineage(coord_dir)),
+        starts=starts,
+        zookeeper=migration.zookeeper,
+        had_initialize_file=initialize,
+    )
+
+
+def _record_ensemble_id(
+    stored: _StoredState, owner: metadata_files.Owner, coord_dir: Path, coord_log_dir: Path
+) -> str:
+    """Return the ensemble's id, or "" if it is not known yet. Add it to the `owner` files if they lack it."""
+    ensemble = stored.machine.ensemble or owner.ensemble or ensemble_id_from_log(stored.history)
+    if ensemble and not owner.ensemble:
+        write_owner_files(coord_dir, coord_log_dir, owner._replace(ensemble=ensemble))
+    return ensemble
 
 
 @contextmanager
@@ -267,7 +369,7 @@ def _read_log(coord_dir: Path, directory: Path, machine: Machine) -> tuple[Log, 
 def _recover_in_memory(config: Config, memory: MemoryDisk) -> Recovered:
     history = [Batch.decode(payload) for _, _, payload in memory.records()]
     peer = _create_peer(config, Machine(), history, memory.epochs or Epochs(0, 0, config.has_other_voters))
-    return Recovered(peer, Machine(), memory, history)
+    return Recovered(peer=peer, machine=Machine(), disk=memory, history=history)
 
 
 def _membership_on_disk(machine: Machine, history: list[Batch]) -> Membership | None:

@@ -92,6 +92,6 @@ class Membership:
 
 def have_same_quorums(first: Membership, other: Membership) -> bool:
     """Whether both lists have the same members, voters, groups and weights, regardless of addresses."""
-    return (first.voters, first.groups, first.weights, first.members.keys()) == (
-        *(other.voters, other.groups, other.weights, other.members.keys()),
-    )
+    first_quorums = (first.voters, first.groups, first.weights, first.members.keys())
+    other_quorums = (other.voters, other.groups, other.weights, other.members.keys())
+    return first_quorums == other_quorums

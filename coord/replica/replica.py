@@ -103,7 +103,8 @@ log = logging.getLogger("coord.server")
 _NOOP = int(Op.NOOP)
 _ERROR = int(Op.ERROR)
 _SET_DATA = int(Op.SET_DATA)
-_CREATE_SESSION, _CLOSE_SESSION = int(Op.CREATE_SESSION), int(Op.CLOSE_SESSION)
+_CREATE_SESSION = int(Op.CREATE_SESSION)
+_CLOSE_SESSION = int(Op.CLOSE_SESSION)
 
 QUANTILE_WINDOW_MS = 5 * 60_000
 """The quantiles in the metrics cover the last one to two windows of this length."""
@@ -155,7 +156,8 @@ class Replica:
         self.batches_to_count: list[Batch] = []  # applied, but not in the statistics yet
         self._messages: deque[tuple[int, Link, Message]] = deque()
         """Messages from other replicas, each with the zxid that a leader must apply before handling it."""
-        self.expiry_tick_ms, self._ticks = context.expiry_tick_ms, 0
+        self.expiry_tick_ms = context.expiry_tick_ms
+        self._ticks = 0
         self.log_rolling = LogRolling(config, self._unapplied)
 
         self.submitted = SubmittedRequests()
@@ -163,7 +165,8 @@ class Replica:
         self.syncs = Syncs(context)
         self._blocked = BlockedConnections(context, self.syncs)
         # `local` holds the local sessions, which are not replicated.
-        self.local, self.read_only = LocalSessions(context, self.requests), ReadOnlyMode(context, boot)
+        self.local = LocalSessions(context, self.requests)
+        self.read_only = ReadOnlyMode(context, boot)
         self.handshakes = Handshakes(context, self.requests, self.local, self.read_only)
         self.clients = ConnectedClients(context, self.handshakes, self.local)
         self._moved = MovedSessions(context.by_session, self.local, peer.my_id)
@@ -284,7 +287,8 @@ class Replica:
         """Whether there is something to propose now. A reconfiguration waits until all earlier entries are
         applied. It is committed only with the next entry, whose presence in a log proves that the old and the
         new quorum both stored the change. A no-op is therefore due if no request follows it."""
-        submitted, peer = self.submitted, self.peer
+        submitted = self.submitted
+        peer = self.peer
         if not submitted.request_groups or not peer.may_propose:
             return peer.configurations.is_joint and peer.needs_entry_for_reconfig
         if not submitted.reconfigs or submitted.next_reconfig is None or peer.needs_entry_for_reconfig:
@@ -317,7 +321,8 @@ class Replica:
     def _next_batch(self, role: Leading) -> Batch | None:
         """Return a batch of requests, a no-op, or a reconfiguration, which is always alone in its batch.
         Return None if the requests were dropped because their follower's connection has closed."""
-        submitted, wall_ms = self.submitted, self.context.wall_ms
+        submitted = self.submitted
+        wall_ms = self.context.wall_ms
         if submitted.request_groups and not (submitted.reconfigs and submitted.next_reconfig):
             return submitted.take(role.next_zxid, wall_ms, role.routes)
         if self.peer.needs_entry_for_reconfig:
@@ -330,7 +335,8 @@ class Replica:
     def take_writes(self) -> WriteBatch | None:
         """Return what must be written to disk, or None. The proposals in it are also queued here, to be
         applied once they are committed."""
-        writes, members = self.peer.take_writes(), self.members.current
+        writes = self.peer.take_writes()
+        members = self.members.current
         if writes is None:
             return None
         if writes.truncate is not None:
@@ -389,9 +395,11 @@ class Replica:
         this may have made more work due."""
         if self.context.joined_role is self.peer.role and not self.has_unapplied_commits:
             return False
-        applied, scheduler = False, self.scheduler
+        applied = False
+        scheduler = self.scheduler
         must_wait = self._installing is not None or self._applying_paused
-        unapplied, committed = self._unapplied, 0 if must_wait else self.peer.committed
+        unapplied = self._unapplied
+        committed = 0 if must_wait else self.peer.committed
         if self._half_applied is not None:
             applied = self._do_step(self._half_applied)
         while (
@@ -489,7 +497,8 @@ class Replica:
     ) -> Generator[Pause, None, tuple[int, bytes, Sequence[Change]]]:
         """Apply a long entry and send its watch events, in steps. Return the same as `Machine.apply`."""
         session_id, _, op, identities, body = request
-        machine, audit = self.machine, self._audit
+        machine = self.machine
+        audit = self._audit
         steps = machine.apply_in_steps(zxid, time_ms, session_id, op, identities, body, origin is not None)
         try:
             while True:
@@ -497,7 +506,8 @@ class Replica:
                 yield "in an entry"
         except StopIteration as end:
             err, reply, changes = end.value
-        chunk_size, must_report = machine.tree.step, self.watches.watchers or audit is not None
+        chunk_size = machine.tree.step
+        must_report = self.watches.watchers or audit is not None
         for begin in range(0, len(changes) if must_report else 0, chunk_size):
             chunk = changes[begin : begin + chunk_size]
             if audit is not None and op == _CLOSE_SESSION:
@@ -586,8 +596,10 @@ class Replica:
         """
         if self.sessions.reports.is_due:
             self.context.send_session_report()
-        waiting, peer = self._messages, self.peer
-        payloads, leads = peer.ready.take_payloads(), peer.elected  # encoded messages; role is `Leading`
+        waiting = self._messages
+        peer = self.peer
+        payloads = peer.ready.take_payloads()  # the encoded messages
+        leads = peer.elected  # whether the role is `Leading`
         if leads and (payloads or waiting) and self.has_unapplied_commits:
             self.apply_committed()
         is_late = leads and self.has_unapplied_commits  # this leader's state lags behind its commits
@@ -684,7 +696,8 @@ class Replica:
 
     def expiry_tick(self) -> None:
         """Expire idle sessions, close overdue connections, and do other periodic work."""
-        context, role = self.context, self.peer.role
+        context = self.context
+        role = self.peer.role
         self._ticks += 1
         if self._ticks * self.expiry_tick_ms % QUANTILE_WINDOW_MS < self.expiry_tick_ms:
             self.stats.rotate_window()

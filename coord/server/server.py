@@ -146,7 +146,8 @@ class Server:
         Raises `StorageDamaged` or `StorageFailed` if the disk fails, or `OSError` if a port is in use.
         """
         environment = self._environment
-        loaded, environment.preloaded_state = environment.preloaded_state, None  # a restart reads the disk
+        loaded = environment.preloaded_state
+        environment.preloaded_state = None  # a restart reads the disk
         with (
             recover(self.config, environment.memory_disk, environment.seconds, loaded) as recovered,
             recovered.disk.monitor.running() if self.config.data_dir else nullcontext(),
@@ -181,7 +182,8 @@ class Server:
             SocketSelector(self, self._environment.seconds, self._environment.linger_seconds) as sockets,
         ):
             self.replica.set_audit(audit)
-            self.port, self.secure_port = ports.plain, ports.secure
+            self.port = ports.plain
+            self.secure_port = ports.secure
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 self.hooks.on_replica_created(self.replica, nursery)
@@ -221,7 +223,8 @@ class Server:
         await nursery.start(ports.run, sockets, self._environment.wrap_client_socket, processes)
 
     def _start_timers(self, nursery: trio.Nursery, snapshot_directory: Path | None) -> None:
-        ages, wall_ms = LogAges(), self._environment.wall_ms
+        ages = LogAges()
+        wall_ms = self._environment.wall_ms
         if snapshot_directory is not None:
             coord_dir = snapshot_directory.parent
             ages = LogAges.load(coord_dir, wall_ms())
@@ -267,7 +270,8 @@ class Server:
         from coord.server.network.client_sockets import serve_as_superuser
         from coord.server.network.member_network import MemberNetwork
 
-        replica, members = self.replica, self.replica.members
+        replica = self.replica
+        members = self.replica.members
         self._network = network = MemberNetwork(
             self,
             replica.peer,
@@ -279,7 +283,8 @@ class Server:
             on_handshake=self._on_handshake,
             serve_client=partial(serve_as_superuser, replica, sockets),
         )
-        members.peer_infos, members.connected = network.peer_infos, network.connected
+        members.peer_infos = network.peer_infos
+        members.connected = network.connected
         self.hooks.on_network_created(network)
         await nursery.start(network.run)
         if self._starts is not None:
@@ -470,7 +475,8 @@ class Server:
 
     async def _read_history(self, fetch: Fetch) -> None:
         assert self._network is not None
-        config, proposals = self.config, list[Proposal]()
+        config = self.config
+        proposals = list[Proposal]()
         try:
             if isinstance(self._disk, MemoryDisk):
                 proposals = self._disk.history(fetch)
@@ -499,7 +505,8 @@ class Server:
 
     def begin_iteration(self) -> None:
         """Pass the current time to the replica, which never reads a clock itself."""
-        now_ms, replica = self._environment.now_ms(), self.replica
+        now_ms = self._environment.now_ms()
+        replica = self.replica
         if now_ms < self._next_clock_read_ms and self._clock_role is replica.peer.role:
             context = replica.context
             context.begin_iteration(now_ms, context.wall_ms + now_ms - context.now_ms)
@@ -510,7 +517,8 @@ class Server:
             replica.on_resume()
         # After a change of role, accept the system clock as it is.
         if self._clock_role is not replica.peer.role:
-            self._clock_role, self._wall_clock = replica.peer.role, StableWallClock()
+            self._clock_role = replica.peer.role
+            self._wall_clock = StableWallClock()
         replica.context.begin_iteration(now_ms, self._wall_clock.read(now_ms, self._environment.wall_ms()))
         if jump_ms := self._wall_clock.take_jump_ms():
             log.warning("the system clock has jumped; ignoring the change for now", extra=fields(ms=jump_ms))

@@ -75,8 +75,10 @@ class Machine:
 
     def replace_state(self, other: Machine) -> None:
         """Take over the state of `other`, which must not be used afterwards."""
-        self.tree, self.sessions = other.tree, other.sessions
-        self.secret, self.zxid = other.secret, other.zxid
+        self.tree = other.tree
+        self.sessions = other.sessions
+        self.secret = other.secret
+        self.zxid = other.zxid
 
     @property
     def feature_level(self) -> int:
@@ -137,7 +139,8 @@ class Machine:
         txn.time_ms = time_ms
         txn.session_id = session_id
         txn.identities = identities
-        txn.want_reply, txn.changes = want_reply, []
+        txn.want_reply = want_reply
+        txn.changes = []
         try:
             operation = _CLIENT_OPERATIONS.get(op)
             if operation is None:
@@ -182,8 +185,10 @@ class Machine:
         txn.time_ms = time_ms
         txn.session_id = session_id
         txn.identities = identities
-        txn.want_reply, txn.changes = want_reply, []
-        err, reply = 0, b""
+        txn.want_reply = want_reply
+        txn.changes = []
+        err = 0
+        reply = b""
         try:
             if op != _MULTI:
                 yield from close_session(self.sessions, self.tree, txn)
@@ -228,7 +233,8 @@ class Machine:
 
     def _is_due(self, path: str, time_ms: int) -> bool:
         """Whether the znode has no children, and is a container that once had some or has an expired TTL."""
-        node, lifetime = self.tree.nodes[path], self.tree.lifetimes[path]  # a TTL in ms, or `CONTAINER`
+        node = self.tree.nodes[path]
+        lifetime = self.tree.lifetimes[path]  # a TTL in ms, or `CONTAINER`
         if node.children:
             return False
         return node.creates > 0 if lifetime == CONTAINER else time_ms - node.mtime > lifetime

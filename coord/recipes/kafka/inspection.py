@@ -92,9 +92,8 @@ class Inspector:
         view = await read_view(self._zk, self._chroot, topics)
         if unknown := sorted(set(topics or ()).difference(view.topics, view.damaged_topics)):
             raise NoNode(f"there is no topic {unknown[0]}", path=self._chroot + topic_path(unknown[0]))
-        live = (
-            await self.live_brokers()
-        )  # read last, so that a leader that has just registered is not called dead
+        # The brokers are read last, so that a leader that has just registered is not reported as dead.
+        live = await self.live_brokers()
         partitions = {}
         for keys in split(list(views.assignments_of(view.topics)), READ_BATCH):
             await trio.lowlevel.checkpoint()

@@ -317,9 +317,8 @@ class Listener:
     def _admit(self, sock: socket.socket, peer: Any) -> tuple[Connection, TlsChannel | None] | None:
         """Check and `admit` an accepted socket. `peer` is the address that `accept` returned."""
         local_address = endpoint_ip(sock.getsockname)
-        if (
-            not peer or not local_address
-        ):  # macOS has no addresses for a connection that was reset in the queue
+        # macOS has no addresses for a connection that was reset in the queue.
+        if not peer or not local_address:
             return None
         if not self._accepts_clients_at(local_address, peer[0]):
             return None

@@ -16,7 +16,7 @@ NO_EPOCH: Final = -1
 _LENGTH_MAX: Final = 2**63 - 1
 
 
-class StoredReplica(NamedTuple):
+class InventoryReplica(NamedTuple):
     topic: str
     topic_id: str | None
     partition: int
@@ -31,7 +31,7 @@ class Inventory(NamedTuple):
     """The name of the file, for messages."""
     cluster_id: str
     broker_id: int
-    replicas: Sequence[StoredReplica]
+    replicas: Sequence[InventoryReplica]
 
 
 def parse_inventory(source: str, data: bytes) -> Inventory:
@@ -53,7 +53,7 @@ def parse_inventory(source: str, data: bytes) -> Inventory:
         raise ValueError(f"{source}: {error}") from None
 
 
-def _parse_replicas(entries: object) -> list[StoredReplica]:
+def _parse_replicas(entries: object) -> list[InventoryReplica]:
     if not isinstance(entries, list):
         raise ValueError(f"replicas must be a list, got {reprlib.repr(entries)}")
     replicas = []
@@ -70,8 +70,8 @@ def _parse_replicas(entries: object) -> list[StoredReplica]:
     return replicas
 
 
-def _parse_replica(entry: object) -> StoredReplica:
-    replica = StoredReplica(*_values(entry, StoredReplica._fields))
+def _parse_replica(entry: object) -> InventoryReplica:
+    replica = InventoryReplica(*_values(entry, InventoryReplica._fields))
     _check_text("topic", replica.topic)
     check_topic(replica.topic)
     if replica.topic_id is not None:

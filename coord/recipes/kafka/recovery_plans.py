@@ -12,11 +12,11 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from coord.recipes.errors import WrongCluster
-from coord.recipes.kafka.inventories import NO_EPOCH, Inventory, StoredReplica
+from coord.recipes.kafka.inventories import NO_EPOCH, Inventory, InventoryReplica
 from coord.recipes.kafka.records import PartitionState, Replicas, TopicPartition, TopicRecord
 from coord.recipes.kafka.reports import name_brokers
 
-_Logs = dict[int, StoredReplica]
+_Logs = dict[int, InventoryReplica]
 """The logs of one partition, by broker."""
 
 _LogsById = dict[str | None, dict[int, _Logs]]

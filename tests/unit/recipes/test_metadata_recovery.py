@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import coord
-from coord.recipes.kafka.inventories import StoredReplica, parse_inventory
+from coord.recipes.kafka.inventories import InventoryReplica, parse_inventory
 from coord.recipes.kafka.recovery_plans import Metadata, plan_recovery
 from coord.recipes.kafka.removals import ReplicaRemoval, encode_removal
 from coord.testing import embedded_server
@@ -21,7 +21,7 @@ from tests.unit.recipes.kafka_cluster import ORDERS, broker
 
 
 def log(**fields):
-    return StoredReplica("orders", "A", 0, 3, 3, 10)._asdict() | fields
+    return InventoryReplica("orders", "A", 0, 3, 3, 10)._asdict() | fields
 
 
 def inventory(number, logs, **fields):

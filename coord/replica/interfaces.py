@@ -58,5 +58,5 @@ class KnownStarts(Protocol):
         """Whether another member's `recent` lacks a start that this disk has recorded for it."""
 
     def unknown_starts(self, met: str, *, as_outsider: bool = False) -> list[int]:
-        """Return this member's starts that another member's `met` lists, and that this disk has lost.
+        """Return this member's starts that another member has recorded, and that this disk has lost.
         `as_outsider` includes those that it recorded while this member was in another deployment."""

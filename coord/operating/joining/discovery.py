@@ -92,8 +92,7 @@ def parse_join_name(text: str) -> list[Host]:
 
 def non_member_info(disk: str, ensemble: str = "") -> PeerInfo:
     """Return the `PeerInfo` of a server that is not running as a member. `disk` identifies its disk."""
-    # `rules_known` is the highest feature level that the server supports.
-    return PeerInfo(ensemble=ensemble, rules_known=FEATURE_LEVEL_MAX, disk=disk)
+    return PeerInfo(ensemble=ensemble, feature_level_max=FEATURE_LEVEL_MAX, disk=disk)
 
 
 class ProbeResponse(NamedTuple):
@@ -272,10 +271,10 @@ class Discovery:
         return stream, ProbeResponse(address, member, peer_info, local_ip)
 
     def _with_host_name(self, info: PeerInfo) -> PeerInfo:
-        """Set `place`, the sender's server line, for a non-member that advertises a host name."""
+        """Set the sender's `server_line` for a non-member that advertises a host name."""
         address = self.advertised
         is_name = address is not None and bool(address.host) and not is_ip_address(address.host)
-        return replace(info, place=str(address)) if is_name and not info.place else info
+        return replace(info, server_line=str(address)) if is_name and not info.server_line else info
 
     def client(
         self, responses: Sequence[ProbeResponse], own_info: OwnPeerInfo

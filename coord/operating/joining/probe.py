@@ -6,8 +6,7 @@ rejecting it. Both sides of a conflict apply the same rules, and the side that l
 that was started with another --join name is in the DNS record by mistake, and stops nobody.
 
 A *run id* (`PeerInfo.start`) is a random number that tells two servers with the same disk apart.
-Also in `PeerInfo`, `listed` is the version of the configuration `members`, `place` is the sender's server
-line, `created` is when its data was first bootstrapped, and `generation` grows with each rollback.
+`PeerInfo.created` is when the data was first bootstrapped, and `generation` grows with each rollback.
 docs/design/membership.md explains the rules.
 """
 
@@ -95,7 +94,7 @@ class ConflictProbe:
         self._report(me, mine, foreign, trusted)
         self._report_outsiders(mine, foreign, probed)
         # This member may lag behind its ensemble, so use the configuration with the highest version.
-        newest = max([mine, *(peer.info for peer in trusted)], key=attrgetter("listed", "members"))
+        newest = max([mine, *(peer.info for peer in trusted)], key=attrgetter("members_version", "members"))
         mine = replace(mine, members=newest.members)
         if conflict := _preferred_ensemble(mine, foreign) or _preferred_clone(
             me, mine, own_responses, trusted
@@ -223,7 +222,7 @@ def _preferred_clone(
     def rank(info: PeerInfo) -> tuple[bool, bool, int]:
         responses = [peer for peer in (*own_responses, *clones) if peer.info.start == info.start]
         is_listed_there = line is not None and any(_is_at(peer, line) for peer in responses)
-        return is_listed_there, info.place == str(line), -int(info.start or "0", 16)
+        return is_listed_there, info.server_line == str(line), -int(info.start or "0", 16)
 
     return next((_cloned(peer) for peer in clones if rank(peer.info) > rank(mine)), None)
 

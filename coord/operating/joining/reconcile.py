@@ -245,9 +245,9 @@ class Reconciler:
 
 
 def _advertised_addresses(replica: Replica) -> dict[int, Member]:
-    """Return the address that each connected member advertises in its handshake (`place`), by id."""
+    """Return the address that each connected member advertises in its handshake, by id."""
     addresses = dict[int, Member]()
     for member in replica.members.connected():
         with suppress(KeyError, InvalidValue):
-            addresses[member] = parse_member(replica.members.peer_infos[member].place)
+            addresses[member] = parse_member(replica.members.peer_infos[member].server_line)
     return addresses

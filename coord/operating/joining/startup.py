@@ -151,10 +151,9 @@ class MemberStartup:
                 f"this directory away. {HOW_TO_KEEP_TOKENS}"
             )
         # This disk may be an old copy from before other members joined. They have the newer configuration.
-        # `listed` is the version of a peer's configuration.
-        newest = max((peer.info for peer in related), key=lambda info: info.listed, default=None)
-        if newest is not None and newest.listed > saved.version:
-            members = replace(Membership.from_text(newest.members), version=newest.listed)
+        newest = max((peer.info for peer in related), key=lambda info: info.members_version, default=None)
+        if newest is not None and newest.members_version > saved.version:
+            members = replace(Membership.from_text(newest.members), version=newest.members_version)
             return replace(config, kept_members=members)
         return config
 
@@ -189,8 +188,8 @@ class MemberStartup:
         former = self._disk.former_addresses()
         ours = PeerInfo(
             members="\n".join(saved.lines()),
-            place=str(config.own_line),
-            speaks=PROTOCOL_VERSION,
+            server_line=str(config.own_line),
+            protocol_version=PROTOCOL_VERSION,
             former=format_addresses(former),
             join=config.join_name,
         )
@@ -234,8 +233,7 @@ class MemberStartup:
                 me = earlier_id  # This member has lost its data, and may predate the disk records.
                 await records.set_disk(me, self._disk.owner.disk)
             else:
-                # `met` lists the members whose starts a peer has recorded.
-                seen_ids = {member for peer in members for member in parse_peer_starts(peer.info.met)}
+                seen_ids = {member for peer in members for member in parse_peer_starts(peer.info.peer_starts)}
                 limit = READ_REPLICA_ID_STEP - 1 if self._config.readers else MEMBER_ID_MAX
                 me = await records.register(
                     self._disk.owner.disk, membership.members, limit, avoided=seen_ids

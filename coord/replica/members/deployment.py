@@ -148,13 +148,13 @@ def _used_addresses(member: int, info: PeerInfo) -> Addresses:
 def _configured_addresses(member: int, info: PeerInfo) -> Addresses:
     configured = parse_addresses(info.configured)
     with suppress(InvalidValue):
-        configured |= {MemberAddress.of(member, parse_member(info.place))}
+        configured |= {MemberAddress.of(member, parse_member(info.server_line))}
     return frozenset(address for address in configured if not address.is_wildcard)
 
 
 def _is_moved_older_version(member: int, info: PeerInfo) -> bool:
     """An older version has no former addresses, and reports only its own configured address."""
-    if info.speaks >= _DEPLOYMENT_VERSION:
+    if info.protocol_version >= _DEPLOYMENT_VERSION:
         return False
     lines = _recorded_lines(info)
     return member in lines and not _configured_addresses(member, info) <= addresses_in(lines)
@@ -235,7 +235,9 @@ class Deployment:
         has_same_id = bool(ours.ensemble) and theirs.ensemble == ours.ensemble
         if not has_same_id or not self.is_outsider(ours, member, theirs):
             return
-        unknown_starts = self.starts.unknown_starts(theirs.met, as_outsider=True) if self.starts else []
+        unknown_starts = (
+            self.starts.unknown_starts(theirs.peer_starts, as_outsider=True) if self.starts else []
+        )
         if unknown_starts or self.has_own_history(theirs):
             raise PeerRejected(
                 f"members {self._config.my_id} and {member} disagree about their addresses, and one of them "

@@ -80,8 +80,7 @@ def is_stale(ours: PeerInfo, theirs: PeerInfo) -> bool:
 def _has_changed_voters(info: PeerInfo, other: PeerInfo) -> bool:
     """Whether `info`'s member has committed a configuration on its own branch, with voters that `other` does
     not list."""
-    # `listed` is the zxid of the entry that set the member list.
-    if not is_own_commit(info.listed, parse_lineage(info.lineage), parse_lineage(other.lineage)):
+    if not is_own_commit(info.members_version, parse_lineage(info.lineage), parse_lineage(other.lineage)):
         return False
     try:
         return Membership.from_text(info.members).voters != Membership.from_text(other.members).voters

@@ -3,8 +3,7 @@
 At first, each member takes the list of members from its zoo.cfg. The leader writes that list to the log when
 a new ensemble bootstraps, or once all members support feature level 2. From then on the log is authoritative.
 The *feature level* is the version of the state machine's behavior. What other members support is known from
-the `PeerInfo` in their handshakes, whose fields keep their wire names: `rules` is the current feature level,
-`rules_known` the highest supported one (`rules_max` in `Config`), and `speaks` the protocol version.
+the `PeerInfo` in their handshakes. `Config.rules_max` limits the feature level that this member supports.
 """
 
 from __future__ import annotations
@@ -129,19 +128,20 @@ class Members:
             ensemble=machine.ensemble or self.ensemble,
             created=records.ctime if records else 0,
             generation=self._generation(),
-            rules=level,
-            rules_known=max(level, config.rules_max),
+            feature_level=level,
+            feature_level_max=max(level, config.rules_max),
             members="\n".join(self.current.lines()),
-            listed=self.current.version or (config.kept_members.version if config.kept_members else 0),
-            place=self.server_line,
-            speaks=PROTOCOL_VERSION,
+            members_version=self.current.version
+            or (config.kept_members.version if config.kept_members else 0),
+            server_line=self.server_line,
+            protocol_version=PROTOCOL_VERSION,
             disk=self.disk,
             start=starts.start if starts else "",
-            met=starts.met if starts else "",  # the other members' starts that this disk recorded
+            peer_starts=starts.met if starts else "",
             starts=starts.recent if starts else "",
             recovering=not status.may_vote,
             zookeeper=f"{self.zookeeper.migrated:x}" if self.zookeeper.migrated else "",
-            guards=self._security,
+            security_features=self._security,
             followed_by=" ".join(map(str, self._followed_by())),
             lineage=format_lineage(status.lineage),
             configured=configured,
@@ -163,7 +163,9 @@ class Members:
         """Return, for each member including this one, the security features that it lacks and another member
         has. Connected members outside the configuration count, too, because they have the data."""
         others = {
-            member: info.guards for member, info in self.peer_infos.items() if member in self.connected()
+            member: info.security_features
+            for member, info in self.peer_infos.items()
+            if member in self.connected()
         }
         return missing_security_features({**others, self._peer.my_id: self._security})
 
@@ -177,7 +179,7 @@ class Members:
 
     def supports_touch_ack(self, member: int) -> bool:
         """Whether the member understands `TouchAck` and `SessionIdleTimes`."""
-        return self._info_of(member).speaks >= _TOUCH_ACK_VERSION
+        return self._info_of(member).protocol_version >= _TOUCH_ACK_VERSION
 
     def may_vote_for(self, leader: int) -> bool:
         """Whether the candidate has migrated everything in this member's ZooKeeper files. This applies only
@@ -186,13 +188,13 @@ class Members:
 
     def supports_early_commits(self, member: int) -> bool:
         """Whether this leader may send the member `EarlyCommit`."""
-        return self._config.early_commits and self._info_of(member).speaks >= _EARLY_COMMIT_VERSION
+        return self._config.early_commits and self._info_of(member).protocol_version >= _EARLY_COMMIT_VERSION
 
     def supports_lineage(self, member: int) -> bool:
-        return self._info_of(member).speaks >= _LINEAGE_VERSION
+        return self._info_of(member).protocol_version >= _LINEAGE_VERSION
 
     def supports_client_names(self, member: int) -> bool:
-        return self._info_of(member).speaks >= _CLIENT_NAMES_VERSION
+        return self._info_of(member).protocol_version >= _CLIENT_NAMES_VERSION
 
     def contacts(self) -> Collection[int]:
         """Return the servers to ask for the leader, besides the members in the log. Those may all have been
@@ -210,7 +212,7 @@ class Members:
 
     def may_serve_observers(self, leader: int) -> bool:
         """Whether this member acts as an observer master (`observerMasterPort`) under that leader."""
-        is_supported = self._info_of(leader).speaks >= _OBSERVER_MASTER_VERSION
+        is_supported = self._info_of(leader).protocol_version >= _OBSERVER_MASTER_VERSION
         return is_supported and self._config.observer_master_port > 0 and self._peer.is_voter
 
     def all_support_touch_ack(self) -> bool:
@@ -251,7 +253,7 @@ class Members:
         return (
             self.are_in_log
             and others <= connected
-            and all(self._info_of(member).rules_known >= level for member in connected)
+            and all(self._info_of(member).feature_level_max >= level for member in connected)
         )
 
     def _support_logged_members(self, members: Collection[int]) -> bool:
@@ -260,7 +262,7 @@ class Members:
             return False
         infos = [self._info_of(member) for member in members if member != self._peer.my_id]
         return all(
-            info.rules_known >= MEMBERS_LISTED
+            info.feature_level_max >= MEMBERS_LISTED
             and have_same_quorums(Membership.from_text(info.members), self._config.membership)
             for info in infos
         )

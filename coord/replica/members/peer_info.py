@@ -1,8 +1,9 @@
 """`PeerInfo`: what members tell each other in their handshake, and the check that two members are compatible.
 
-It is sent as a map, so that later versions can add fields. The field names are the map's keys, and must not
-change. The *feature level* is the version of the state machine's behavior. A *disk* is a member's data
-directory. A `--join` member discovers its ensemble at run time instead of reading server lines from zoo.cfg.
+It is sent as a map, so that later versions can add fields. The map's keys must not change, so a renamed
+field keeps its key in `_WIRE_KEYS`. The *feature level* is the version of the state machine's behavior. A
+*disk* is a member's data directory. A `--join` member discovers its ensemble at run time instead of reading
+server lines from zoo.cfg.
 """
 
 from __future__ import annotations
@@ -16,6 +17,17 @@ from coord.limits import FEATURE_LEVEL_MAX
 
 DISK_RECORDS: Final = "/zookeeper/disks"
 """The znode in which `--join` members record their disks' ids. `created` and `generation` derive from it."""
+
+_WIRE_KEYS: Final = {
+    "feature_level_max": "rules_known",
+    "feature_level": "rules",
+    "protocol_version": "speaks",
+    "server_line": "place",
+    "peer_starts": "met",
+    "security_features": "guards",
+    "members_version": "listed",
+}
+"""The key on the wire of each field whose name differs from its key."""
 
 
 class PeerRejected(CoordError):
@@ -37,23 +49,23 @@ class PeerInfo:
     generation: int = 0
     """Of two `--join` ensembles with the same `created`, the one with the higher generation is the later
     rollback. It is the accepted epoch, or the number of rollbacks if older versions have made them all."""
-    rules: int = 1
+    feature_level: int = 1
     """The ensemble's current feature level, as far as the member knows."""
-    rules_known: int = 1
+    feature_level_max: int = 1
     """The highest feature level that the member supports."""
     members: str = ""
     """The server lines from its log, or from its zoo.cfg if the log has none."""
-    listed: int = 0
+    members_version: int = 0
     """The zxid of the entry that set `members`, or 0 if they come from configuration files."""
-    place: str = ""
+    server_line: str = ""
     """Its own server line, with the address at which others reach it."""
-    speaks: int = 1
+    protocol_version: int = 1
     """The highest version of the protocol between members that it supports."""
     disk: str = ""
     """The id of its disk."""
     start: str = ""
     """Its *start number* in hex, which changes at each start and every hour. It reveals a restored disk."""
-    met: str = ""
+    peer_starts: str = ""
     """The start numbers of other members that it has recorded, as ``1=… 2=…``."""
     starts: str = ""
     """Its own recent start numbers, oldest first. They show the other side whether its disk is stale."""
@@ -63,7 +75,7 @@ class PeerInfo:
     zookeeper: str = ""
     """The last zxid of the ZooKeeper data that it has migrated, in hex, or ""."""
 
-    guards: str = ""
+    security_features: str = ""
     """Its security features, as ``acls=yes tls=no …`` (see `config.security_features`)."""
 
     followed_by: str = ""
@@ -85,14 +97,15 @@ class PeerInfo:
     """A server line at which it asks the other side to connect back, to test that address."""
 
     def encode(self) -> dict[str, object]:
-        return asdict(self)
+        return {_WIRE_KEYS.get(name, name): value for name, value in asdict(self).items()}
 
     @classmethod
     def decode(cls, value: Any) -> Self:
         """Decode the map, ignoring fields that later versions have added. Raises `PeerRejected`."""
         if not isinstance(value, dict):
             raise PeerRejected("the peer's handshake information is not a map")
-        known = {field.name: value[field.name] for field in fields(cls) if field.name in value}
+        keys = {field.name: _WIRE_KEYS.get(field.name, field.name) for field in fields(cls)}
+        known = {name: value[key] for name, key in keys.items() if key in value}
         if any(type(value) is not type(getattr(cls, name)) for name, value in known.items()):
             raise PeerRejected("the peer's handshake information has values of the wrong type")
         return cls(**known)
@@ -109,11 +122,11 @@ def check_compatible(ours: PeerInfo, theirs: PeerInfo) -> None:
         raise PeerRejected(
             f"the peer belongs to ensemble {theirs.ensemble}, but this member belongs to {ours.ensemble}"
         )
-    if theirs.rules_known < ours.rules:
-        older = f"the peer runs an older version, which supports feature level {theirs.rules_known}"
-        raise PeerRejected(f"{older}; this ensemble requires {ours.rules}")
-    if theirs.rules > FEATURE_LEVEL_MAX:
+    if theirs.feature_level_max < ours.feature_level:
+        older = f"the peer runs an older version, which supports feature level {theirs.feature_level_max}"
+        raise PeerRejected(f"{older}; this ensemble requires {ours.feature_level}")
+    if theirs.feature_level > FEATURE_LEVEL_MAX:
         raise PeerRejected(
-            f"the peer's ensemble is at feature level {theirs.rules}; this version of coord supports up to "
-            f"{FEATURE_LEVEL_MAX}"
+            f"the peer's ensemble is at feature level {theirs.feature_level}; this version of coord "
+            f"supports up to {FEATURE_LEVEL_MAX}"
         )

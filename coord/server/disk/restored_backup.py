@@ -125,7 +125,7 @@ class StartTracker:
         return f"{self._starts.numbers[-1]:x}"
 
     @property
-    def met(self) -> str:  # for `PeerInfo.met`: the start numbers that it has seen from other members
+    def met(self) -> str:  # for `PeerInfo.peer_starts`: the start numbers that it has seen from other members
         return metadata_files.format_peer_starts(self._peer_starts)
 
     @property
@@ -186,7 +186,7 @@ class StartTracker:
                 self._starts = starts
 
     def unknown_starts(self, met: str, *, as_outsider: bool = False) -> list[int]:
-        """Return this member's starts that another member's `met` lists, and that this disk has lost.
+        """Return this member's starts that another member has recorded, and that this disk has lost.
         `as_outsider` includes those that it recorded while this member was in another deployment."""
         peer_starts = metadata_files.parse_peer_starts(met)
         reported = peer_starts.get(self._my_id, ())
@@ -195,7 +195,7 @@ class StartTracker:
         return _lost_starts(self._starts.numbers, reported)
 
     def _check_for_restore(self, member: int, peer_info: PeerInfo) -> None:
-        unknown = self.unknown_starts(peer_info.met)
+        unknown = self.unknown_starts(peer_info.peer_starts)
         if not unknown or self._is_restarting:
             return
         voters: frozenset[int] = frozenset()

@@ -214,14 +214,14 @@ class NewerMembership(RestartRequired):
 def check_for_newer_membership(config: Config, member: int, peer_info: PeerInfo) -> None:
     """Raise `NewerMembership` if the handshake of `member` has a newer list with voters that this member,
     whose disk is empty, does not know."""
-    if not peer_info.ensemble and not peer_info.listed:
-        return  # the peer's list is also from zoo.cfg (`listed` is the zxid of a replicated list)
+    if not peer_info.ensemble and not peer_info.members_version:
+        return  # the peer's list is also from zoo.cfg
     try:
         theirs = Membership.from_text(peer_info.members)
     except ConfigError:
         return  # from a later version of coord, which this member can still follow
     has_others = theirs.voters - config.membership.voters - {config.my_id}
-    version = peer_info.listed or 1  # older versions do not send it
+    version = peer_info.members_version or 1  # older versions do not send it
     known = config.kept_members.version if config.kept_members else 0
     if config.my_id in theirs.members and has_others and version > known:
         raise NewerMembership(member, replace(theirs, version=version))

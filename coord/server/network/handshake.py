@@ -213,8 +213,8 @@ async def _authenticate_opener(
     """Complete the acceptor's side after the first message, and return the opener's `PeerInfo`."""
     mine, theirs = own_info(), PeerInfo()
     async with _sending_rejection(stream):
-        # `rules` is the feature level. Above level 1, the configuration is replicated.
-        accepts_any_id = mine.rules > 1 and opening.supports_peer_info
+        # Above feature level 1, the configuration is replicated.
+        accepts_any_id = mine.feature_level > 1 and opening.supports_peer_info
         _check_opening(me, purpose, None if accepts_any_id else others, opening)
         nonce = _new_nonce()
         exchange = _Exchange(purpose, opening.peer_id, me.my_id, opening.nonce, nonce)

@@ -30,8 +30,8 @@ class MemberAddresses:
         """By member id, the host from which the member last connected."""
 
     def candidates(self, member: int) -> list[Member]:
-        """Return the addresses at which to try the member. `PeerInfo.place` is its own server line."""
-        advertised = _parse_server_line(self.peer_infos.get(member, PeerInfo()).place)
+        """Return the addresses at which to try the member."""
+        advertised = _parse_server_line(self.peer_infos.get(member, PeerInfo()).server_line)
         lists = [*self._own_lists(), {member: advertised} if advertised else {}]
         addresses = self._usable(member, lists) or self._usable(member, self._lists_of_others())
         if advertised is None or member not in self.source_hosts:

@@ -386,7 +386,7 @@ class MemberNetwork:
         # A stale server is rejected only after the handshake, from which it learns that it is stale.
         if not self._deployment.is_stale(member, peer_info):
             self._reject_duplicate(member, peer_info, address)
-        claimed = advertised_host(peer_info.place)
+        claimed = advertised_host(peer_info.server_line)
         await self._tls.check_host(
             stream, address, self._addresses.hosts_of(member, claimed), claimed=claimed
         )
@@ -504,11 +504,11 @@ def _are_different_servers(one: PeerInfo, other: PeerInfo, *, has_other_host: bo
     """Whether two handshakes with the same member id are from different servers.
 
     A clone has the same disk id, but another `start` (a number unique to each run). A restarted server
-    differs in that, too, but keeps its host and its `place` (the server line that it advertises).
+    differs in that, too, but keeps its host and the server line that it advertises.
     """
     if one.disk and other.disk and one.disk != other.disk:
         return True
-    return one.start != other.start and (one.place != other.place or has_other_host)
+    return one.start != other.start and (one.server_line != other.server_line or has_other_host)
 
 
 def _members_authenticate(config: Config) -> bool:

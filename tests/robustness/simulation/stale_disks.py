@@ -257,7 +257,7 @@ def _peer_info(member: Member) -> PeerInfo:
     listed, voters = (changes[-1][0], changes[-1][1].quorum.voters) if changes else (0, {1})
     return PeerInfo(
         members="\n".join(f"server.{member_id}=host{member_id}:2888:3888" for member_id in sorted(voters)),
-        listed=listed,
+        members_version=listed,
         followed_by=str(member.id) if member.peer.leading else "",
         lineage=format_lineage(member.peer._core.lineage),
     )

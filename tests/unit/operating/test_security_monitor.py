@@ -18,7 +18,7 @@ OPEN, GUARDED = Config(**ENSEMBLE), Config(**ENSEMBLE, enforced_schemes=SASL)
 
 def about(config: Config) -> PeerInfo:
     """Return the `PeerInfo` that another member receives."""
-    return PeerInfo.decode(PeerInfo(guards=security_summary(config)).encode())
+    return PeerInfo.decode(PeerInfo(security_features=security_summary(config)).encode())
 
 
 def test_a_mismatch_is_logged_at_once_daily_and_when_resolved(caplog: pytest.LogCaptureFixture) -> None:

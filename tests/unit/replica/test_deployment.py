@@ -39,8 +39,8 @@ def lines(hosts: str) -> dict[int, Member]:
 def info(me: int, configured: str, recorded: str = ORIGINAL, former: str = "", join: str = "") -> PeerInfo:
     return PeerInfo(
         ensemble="e",
-        speaks=PROTOCOL_VERSION,
-        place=str(lines(configured)[me]),
+        protocol_version=PROTOCOL_VERSION,
+        server_line=str(lines(configured)[me]),
         members="\n".join(Membership(lines(recorded)).lines()),
         configured=format_addresses(addresses_in(lines(configured))),
         former=format_addresses(addresses_in(lines(former))),
@@ -49,7 +49,7 @@ def info(me: int, configured: str, recorded: str = ORIGINAL, former: str = "", j
 
 
 def older(current: PeerInfo) -> PeerInfo:
-    return replace(current, speaks=5, configured="", former="", join="")
+    return replace(current, protocol_version=5, configured="", former="", join="")
 
 
 @pytest.mark.parametrize(

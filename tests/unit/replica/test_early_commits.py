@@ -28,7 +28,7 @@ from tests.unit.replica.voter import BOOTSTRAP_ENTRIES, Voter
 def leader(*, speaks: int = 3, **settings: Any) -> tuple[Voter, dict[int, Link]]:
     """The leader of two members, which have acknowledged its whole log."""
     voter = Voter(**settings)
-    voter.replica.members.peer_infos = {member_id: PeerInfo(speaks=speaks) for member_id in (2, 3)}
+    voter.replica.members.peer_infos = {member_id: PeerInfo(protocol_version=speaks) for member_id in (2, 3)}
     voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])
     links = voter.lead()
     for link in links.values():

@@ -156,7 +156,7 @@ def load(number: int) -> bytes:
 def test_a_leader_hears_the_others_while_long_entries_come_without_a_gap() -> None:
     leader = Leader()
     replica, receive, link = leader.replica, leader.voter.peer.receive, leader.links[2]
-    replica.members.peer_infos = {member: PeerInfo(speaks=2) for member in leader.links}
+    replica.members.peer_infos = {member: PeerInfo(protocol_version=2) for member in leader.links}
     write = FAR, 2 << 56 | 1, int(Op.SET_DATA), (), SetDataRequest("/", b"far", -1).encode()
     replica.sessions.track(FAR, 1000)
     for number in range(3):

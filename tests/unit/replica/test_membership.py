@@ -281,8 +281,8 @@ def test_an_ensemble_enforces_quotas_once_all_members_know_its_feature_level() -
     members = voter.replica.members
     assert not members.all_support(3), "a follower does not decide it"
     links = voter.lead()
-    knows = {member_id: PeerInfo(rules_known=3) for member_id in (2, 3)}
-    members.peer_infos = knows | {3: PeerInfo(rules_known=2)}
+    knows = {member_id: PeerInfo(feature_level_max=3) for member_id in (2, 3)}
+    members.peer_infos = knows | {3: PeerInfo(feature_level_max=2)}
     assert not members.all_support(3)
     members.peer_infos = knows
     assert members.all_support(3)
@@ -358,7 +358,7 @@ def test_a_server_with_the_highest_feature_level_that_becomes_an_ensemble_lists_
     members = voter.replica.members
     assert voter.replica.machine.feature_level == 3
     text = "\n".join(members.current.lines())
-    members.peer_infos = {member_id: PeerInfo(rules_known=3, members=text) for member_id in (2, 3)}
+    members.peer_infos = {member_id: PeerInfo(feature_level_max=3, members=text) for member_id in (2, 3)}
     assert members.may_log_initial_config()
     assert not members.all_support(3), "the members come first"
 
@@ -367,14 +367,14 @@ def test_a_server_with_the_highest_feature_level_that_becomes_an_ensemble_lists_
 
 
 def test_members_of_other_ensembles_or_with_another_feature_level_are_refused() -> None:
-    mine = PeerInfo(ensemble="aa", rules=2, rules_known=2)
+    mine = PeerInfo(ensemble="aa", feature_level=2, feature_level_max=2)
     check_compatible(mine, replace(mine, ensemble=""))
-    check_compatible(replace(mine, rules=1), PeerInfo())
+    check_compatible(replace(mine, feature_level=1), PeerInfo())
     for other, complaint in (
         (replace(mine, ensemble="bb"), "belongs to ensemble bb, but this member belongs to aa"),
         (PeerInfo(), "supports feature level 1; this ensemble requires 2"),
         (
-            replace(mine, rules=99, rules_known=99),
+            replace(mine, feature_level=99, feature_level_max=99),
             f"level 99; this version of coord supports up to {FEATURE_LEVEL_MAX}",
         ),
     ):
@@ -383,7 +383,7 @@ def test_members_of_other_ensembles_or_with_another_feature_level_are_refused() 
 
 
 def test_additions_of_later_versions_are_ignored() -> None:
-    said = PeerInfo(ensemble="aa", rules=2, rules_known=2)
+    said = PeerInfo(ensemble="aa", feature_level=2, feature_level_max=2)
     assert PeerInfo.decode({**said.encode(), "colour": "blue"}) == said
     for wrong in ({"rules": "2"}, [], {"ensemble": 5}):
         with pytest.raises(PeerRejected):
@@ -397,7 +397,7 @@ async def test_guests_are_accepted_once_the_log_lists_the_members() -> None:
 
         async def open_it() -> None:
             try:
-                about = PeerInfo(ensemble="aa", rules_known=2, place="new:1:2")
+                about = PeerInfo(ensemble="aa", feature_level_max=2, server_line="new:1:2")
                 outcomes["opener"] = await initiate_handshake(
                     ours, Identity(9, None), Purpose.PEER, 2, lambda: about
                 )
@@ -406,7 +406,7 @@ async def test_guests_are_accepted_once_the_log_lists_the_members() -> None:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(open_it)
-            about = PeerInfo(ensemble="aa", rules=rules, rules_known=2)
+            about = PeerInfo(ensemble="aa", feature_level=rules, feature_level_max=2)
             try:
                 outcomes["acceptor"] = await accept_handshake(
                     theirs, Identity(2, None), Purpose.PEER, {1, 3}, lambda: about
@@ -417,7 +417,7 @@ async def test_guests_are_accepted_once_the_log_lists_the_members() -> None:
         return outcomes["acceptor"], outcomes["opener"]
 
     member, about, _ = (await shake(rules=2))[0]
-    assert (member, about.place) == (9, "new:1:2")
+    assert (member, about.server_line) == (9, "new:1:2")
     assert (await shake(rules=1))[
         0
     ] == "the peer claims to be member 9, which is not one of the other members"

@@ -25,7 +25,10 @@ OLD, NEW = 5, 6  # versions of the protocol between members
 
 def follower(leader_speaks: int = NEW) -> tuple[Voter, Link]:
     voter = Voter()
-    voter.replica.members.peer_infos = {2: PeerInfo(speaks=OLD), 3: PeerInfo(speaks=leader_speaks)}
+    voter.replica.members.peer_infos = {
+        2: PeerInfo(protocol_version=OLD),
+        3: PeerInfo(protocol_version=leader_speaks),
+    }
     return voter, voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])
 
 

@@ -100,7 +100,7 @@ def told(messages: list[LinkMessage]) -> list[Message]:
 def a_voter(speaks: int) -> tuple[Voter, Link, FakeClient]:
     """A voter with a client; `speaks` is the version of the other members' messages."""
     voter = Voter()
-    voter.replica.members.peer_infos = {member_id: PeerInfo(speaks=speaks) for member_id in (2, 3)}
+    voter.replica.members.peer_infos = {member_id: PeerInfo(protocol_version=speaks) for member_id in (2, 3)}
     link = voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])
     ann = voter.open_client(timeout_ms=TIMEOUT_MS)
     return voter, link, ann

@@ -332,7 +332,7 @@ async def test_a_clone_is_refused_while_the_original_is_connected() -> None:
             stream = await streams.enter_async_context(
                 await trio.open_tcp_stream(line.host, line.election_port)
             )
-            about = PeerInfo(disk="same", start=start, place=f"{host}:2888:3888")
+            about = PeerInfo(disk="same", start=start, server_line=f"{host}:2888:3888")
             await initiate_handshake(stream, Identity(3, None), Purpose.ELECTION, 1, lambda: about)
             await ensemble.until(lambda: 3 in network.connected() and network.peer_infos[3] == about)
 
@@ -355,12 +355,16 @@ async def test_the_server_at_the_recorded_address_displaces_only_an_outsider(
     async with running_ensemble(configs_of(3)) as ensemble:
         ensemble.members[3].stop()
         lines, network = ensemble.members[1].config.members, ensemble.members[1].network
-        own_info = PeerInfo(members="\n".join(ensemble.members[1].config.membership.lines()), speaks=6)
+        own_info = PeerInfo(
+            members="\n".join(ensemble.members[1].config.membership.lines()), protocol_version=6
+        )
         network._own_info = lambda: own_info
         await ensemble.until(lambda: 3 not in network.connected())
         former = format_addresses(addresses_in(lines)) if is_outsider else ""
-        first = replace(own_info, disk="same", start="1", place="127.0.0.3:2888:3888", former=former)
-        second = replace(own_info, disk="same", start="2", place=str(lines[3]), recovering=is_recovering)
+        first = replace(own_info, disk="same", start="1", server_line="127.0.0.3:2888:3888", former=former)
+        second = replace(
+            own_info, disk="same", start="2", server_line=str(lines[3]), recovering=is_recovering
+        )
 
         async def handshake(info: PeerInfo) -> None:
             stream = await trio.open_tcp_stream(lines[1].host, lines[1].election_port)

@@ -117,7 +117,7 @@ async def test_a_client_certificate_does_not_admit_a_member(certificates, caplog
     configs = {one: replace(config, quorum_tls=certificates(), ssl_quorum=True)
                for one, config in configs_of(3).items()}  # fmt: skip
     client = MemberTls(replace(configs[3], quorum_tls=certificates("ann")), trio.current_time)
-    claim = PeerInfo(place="ann:2888:3888:participant")
+    claim = PeerInfo(server_line="ann:2888:3888:participant")
     del configs[3]
     async with running_ensemble(configs) as ensemble:
         stream = await trio.open_tcp_stream("127.0.0.1", configs[1].members[1].election_port)

@@ -38,7 +38,7 @@ class Running:
         self.blank = blank
 
     def about(self, members: str = LINES) -> PeerInfo:
-        return PeerInfo(members=members, start=self.starts.start, met=self.starts.met)
+        return PeerInfo(members=members, start=self.starts.start, peer_starts=self.starts.met)
 
 
 def config(root: Path, member: int) -> Config:

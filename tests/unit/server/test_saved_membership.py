@@ -234,7 +234,9 @@ def test_an_invalid_list_matters_only_for_an_empty_disk(
 
 def told(*members: int, version: int = 7, ensemble: str = "abc") -> PeerInfo:
     return PeerInfo(
-        ensemble=ensemble, members="\n".join(LINES[member_id] for member_id in members), listed=version
+        ensemble=ensemble,
+        members="\n".join(LINES[member_id] for member_id in members),
+        members_version=version,
     )
 
 

@@ -72,7 +72,7 @@ def test_being_behind_is_no_divergence(ours, complete_before, expected):
 
 def about(text: str, listed: str, *voters: int) -> PeerInfo:
     lines = "\n".join(f"server.{voter}=host{voter}:2888:3888" for voter in voters)
-    return PeerInfo(lineage=format_lineage(lineage(text)), listed=zxid(listed), members=lines)
+    return PeerInfo(lineage=format_lineage(lineage(text)), members_version=zxid(listed), members=lines)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,40 @@
+"""The keys of `PeerInfo` on the wire, on which the released versions depend."""
+
+from coord.replica.members.peer_info import PeerInfo
+
+TEXT_KEYS = (
+    "ensemble members disk start starts zookeeper followed_by lineage configured former join dial_back"
+)
+UNCHANGED = {key: f"the {key}" for key in TEXT_KEYS.split()} | {
+    "created": 10,
+    "generation": 11,
+    "recovering": True,
+    "dials_back": True,
+}
+INFO = PeerInfo(
+    feature_level=2,
+    feature_level_max=3,
+    protocol_version=4,
+    members_version=5,
+    server_line="zk1:2888:3888",
+    peer_starts="2=ab",
+    security_features="acls=yes",
+    **UNCHANGED,
+)
+ON_THE_WIRE = UNCHANGED | {
+    "rules": 2,
+    "rules_known": 3,
+    "speaks": 4,
+    "listed": 5,
+    "place": "zk1:2888:3888",
+    "met": "2=ab",
+    "guards": "acls=yes",
+}
+
+
+def test_encoding_uses_the_released_keys():
+    assert INFO.encode() == ON_THE_WIRE
+
+
+def test_decoding_reads_the_released_keys():
+    assert PeerInfo.decode(ON_THE_WIRE) == INFO

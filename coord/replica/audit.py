@@ -87,8 +87,9 @@ class Audit:
             return
         if op == Op.NOOP:
             op = Op.RAISE_TOKENS
-        elif op == Op.ERROR and origin.pipeline:  # the error replaced the client's oldest pending request
-            op, body = origin.pipeline[0][1], b""
+        elif op == Op.ERROR and origin.pipeline.count:  # the error replaced the oldest pending request
+            op = origin.pipeline.head_op
+            body = b""
         try:
             lines = list(_describe_request(op, body, err, reply))
         except ProtocolError:  # the request was malformed, so it changed nothing

@@ -58,7 +58,7 @@ from coord.replica.clients.long_reads import (
     restore_watches,
 )
 from coord.replica.clients.passwords import NO_PASSWORD
-from coord.replica.clients.pipeline import Pipeline, may_show_writes
+from coord.replica.clients.pipeline import Pipeline, PipelineEntry, may_show_writes
 from coord.replica.clients.request_limits import (
     has_many_quotas,
     is_at_ephemeral_limit,
@@ -146,7 +146,8 @@ class Connection:
         self.address = address
         self.name = f"{address[0]}:{address[1]}"
         self.phase = ConnectionPhase.NEW
-        self.session_id = self.timeout_ms = 0
+        self.session_id = 0
+        self.timeout_ms = 0
         ip = "127.0.0.1" if address[0] == UNIX_SOCKET_HOST else address[0]
         self.identities: Identities = (Id("ip", ip),)
         self.transport: Transport | None = None
@@ -159,7 +160,8 @@ class Connection:
         self._recent = RecentCounts()  # not in the statistics yet
         self.close_reason = ""
         self.is_drained = False  # closed by a graceful shutdown; the transport discards further input
-        self.is_dirty = self.sends_read_only = False  # awaits a flush; its handshake has a readOnly field
+        self.is_dirty = False  # the connection awaits a flush
+        self.sends_read_only = False  # the client's handshake has a readOnly field
         self._protocol_version = 0  # for the ConnectReply
         self._frames = FrameBuffer(frame_limit)
         self._pipeline = Pipeline()
@@ -183,7 +185,7 @@ class Connection:
             return True
         if self._outbox_full:  # keep receiving the client's pings
             return len(self._frames) >= RECEIVE_BYTES_MAX
-        return self.stalled or (bool(self._pipeline) and self.pipeline_full)
+        return self.stalled or (self._pipeline.count > 0 and self.pipeline_full)
 
     @property
     def _outbox_full(self) -> bool:
@@ -192,13 +194,12 @@ class Connection:
     @property
     def waits_for_server(self) -> bool:
         """Whether the client's pings are not read because its earlier requests wait for this server."""
-        return bool(self._pipeline) and self.pipeline_full and not self._outbox_full
+        return self._pipeline.count > 0 and self.pipeline_full and not self._outbox_full
 
     @property
     def pipeline_full(self) -> bool:
         """Whether this connection, or the whole server, has reached its limit of pending requests."""
-        pipeline = self._pipeline
-        if len(pipeline) >= PIPELINE_REQUESTS_MAX or pipeline.bytes >= PIPELINE_BYTES_MAX:
+        if self._pipeline.count >= PIPELINE_REQUESTS_MAX or self._pipeline.bytes >= PIPELINE_BYTES_MAX:
             return True
         return self.context.limits_outstanding and self.context.listener.has_too_many_pending()
 
@@ -212,13 +213,13 @@ class Connection:
 
     @property
     def outstanding(self) -> int:
-        return len(self._pipeline)
+        return self._pipeline.count
 
     @property
     def memory_bytes(self) -> int:
         """The memory of this client's requests, replies and watches."""
-        unsent, pipeline = self.outbox_bytes + self._unsent_bytes, self._pipeline
-        waiting = pipeline.memory_bytes if pipeline else 0
+        unsent = self.outbox_bytes + self._unsent_bytes
+        waiting = self._pipeline.memory_bytes if self._pipeline.count else 0
         return unsent + waiting + len(self._frames) + self.context.watches.memory_bytes(self)
 
     @property
@@ -269,7 +270,7 @@ class Connection:
             self.context.listener.on_closed(self)
 
     def _forget_requests(self) -> None:
-        self._pipeline.clear()
+        self._pipeline.discard()
         self._long_read = None  # it refers to this connection
 
     # -- bytes in -------------------------------------------------------------------------------------
@@ -311,21 +312,19 @@ class Connection:
     def _serve_requests(self) -> None:
         """Serve received requests within this connection's share of the iteration, so that other clients are
         served, too. A few bytes of requests can ask for gigabytes of replies, or for hours of work."""
-        frames, pipeline, context = self._frames, self._pipeline, self.context
-        scheduler, bytes_before = context.scheduler, self.outbox_bytes
+        context = self.context
+        pipeline = self._pipeline
+        scheduler = context.scheduler
+        bytes_before = self.outbox_bytes
         bytes_max = OUTBOX_BYTES_MAX - self._unsent_bytes
-        is_limited = scheduler.budget <= 0 or not context.may_answer or bytes_before >= bytes_max
-        if is_limited and self._must_defer():
-            return
-        self.stalled = stalled = self.pipeline_full if pipeline else False
-        frame = None if stalled else frames.take()
+        frame = self._take_first_frame(bytes_max)
         if frame is None or not (self.session_id in context.sessions.touched or self.kind.touch(self)):
             return
-        cached_reply = _NO_REPLIES.get if self._needs_noop else context.machine.tree.response_cache.get
-        zxid, now = context.machine.zxid, context.now_ms
+        cached = _NO_REPLIES.get if self._needs_noop else context.machine.tree.response_cache.get
+        zxid = context.machine.zxid
         bytes_max = min(bytes_before + REPLY_BYTES_PER_ITERATION, bytes_max)
         writes: Writes = []
-        recent, self._inspects_writes = self._recent, None
+        self._inspects_writes = None
         left = share = min(scheduler.share, scheduler.budget)  # the first request is served in any case
         try:
             while frame is not None:
@@ -333,15 +332,17 @@ class Connection:
                     xid, op = _unpack_header(frame)
                 except struct.error:
                     raise _missing_header(frame) from None
-                recent.received += 1
+                self._recent.received += 1
                 if not self.client_name and op not in (_AUTH, _SASL):
                     self._name_client(op, frame[8:])
-                is_logged = op in self.logged_ops or (op == _CLOSE_SESSION and (pipeline or self._needs_noop))
+                is_logged = op in self.logged_ops or (
+                    op == _CLOSE_SESSION and (pipeline.count or self._needs_noop)
+                )
                 if is_logged and not pipeline.barriers:
                     left -= self._take_write(xid, op, frame, writes)
-                elif not pipeline and context.may_answer and (reply := cached_reply(frame[4:])) is not None:
+                elif not pipeline.count and context.may_answer and (reply := cached(frame[4:])) is not None:
                     left -= 1
-                    self.reply(xid, op, zxid, 0, reply, now)
+                    self.reply(xid, op, zxid, 0, reply, context.now_ms)
                 else:
                     if writes and op in (_AUTH, _SASL):  # earlier requests keep their identities
                         self.kind.submit(self, writes)
@@ -349,16 +350,25 @@ class Connection:
                     left -= self._handle_request(xid, op, frame)
                     if self.phase is not _OPEN:
                         break
-                if not frames.received:
+                if not self._frames.received:
                     break
-                if left <= 0 or self.outbox_bytes >= bytes_max or (pipeline and self.pipeline_full):
+                if left <= 0 or self.outbox_bytes >= bytes_max or (pipeline.count and self.pipeline_full):
                     self.stalled = True
                     break
-                frame = frames.take()
+                frame = self._frames.take()
         finally:
             scheduler.budget -= share - left + (self.outbox_bytes - bytes_before) // REPLY_BYTES_PER_COST
             if writes:
                 self.kind.submit(self, writes)
+
+    def _take_first_frame(self, bytes_max: int) -> bytes | None:
+        """Return the first request to serve, or None if it is incomplete or has to wait."""
+        context = self.context
+        is_limited = context.scheduler.budget <= 0 or not context.may_answer or self.outbox_bytes >= bytes_max
+        if is_limited and self._must_defer():
+            return None
+        self.stalled = self._pipeline.count > 0 and self.pipeline_full
+        return None if self.stalled else self._frames.take()
 
     def _name_client(self, op: int, body: bytes) -> None:
         """Name the client after its first request. A later announcement has no effect, so each connection
@@ -384,7 +394,8 @@ class Connection:
 
     def _take_write(self, xid: int, op: int, frame: bytes, writes: Writes) -> int:
         """Add a write to the pipeline, and append the request for the leader to `writes`. Return its cost."""
-        logged_op, cost = op, 1
+        logged_op = op
+        cost = 1
         if op != _SET_DATA and self._inspects_writes is None:  # only the size of a setData needs checking
             at_limit = is_at_ephemeral_limit(self.context.machine.tree, self.session_id)
             self._inspects_writes = at_limit or must_inspect_acls(self.context.config, self.identities)
@@ -394,16 +405,14 @@ class Connection:
             cost = write_cost(op, frame)
             if has_many_quotas(frame):
                 frame, logged_op, cost = inspect_write(self, op, frame)
-        size, pipeline = len(frame), self._pipeline
-        pipeline.append((xid, op, None, self.context.now_ms, size, self.identities, False))
-        pipeline.bytes += size  # `Pipeline.add`, inlined for speed
+        self._pipeline.add_submitted(xid, op, self.context.now_ms, len(frame), self.identities)
         writes.append((logged_op, frame[8:]))
         return cost
 
     def _handle_request(self, xid: int, op: int, frame: bytes) -> int:
         """Answer the request or put it into the pipeline. Return its cost."""
         context = self.context
-        now = self.context.now_ms
+        now = context.now_ms
         pipeline = self._pipeline
         if op in self.logged_ops:
             # This write is behind a barrier, so it is submitted only after the barrier is answered.
@@ -421,35 +430,35 @@ class Connection:
         cost = estimate_cost(context, self, op, frame[8:]) if op in MAY_BE_LONG else 0
         is_long = cost > CHEAP_COST_MAX or (op == _MULTI_READ and pipeline.largest_write > 0)
         is_barrier = is_long or (op == _SYNC and not self.read_only)
-        may_answer = not pipeline and (context.may_answer or self.read_only)
+        may_answer = not pipeline.count and (context.may_answer or self.read_only)
         if (may_answer and not is_barrier) or (op == _PING and self._may_overtake()):
             self._answer(xid, op, frame[4:], now)
             return 1 + cost
         cost = 0 if is_long else cost  # the scheduler charges a long read when it runs
         # A queued read counts toward the pipeline's size limit with its expected work and reply.
         size = len(frame) * WAITING_READ_WEIGHT + cost * WAITING_BYTES_PER_COST
-        if op == _GET_DATA and len(pipeline) >= FEW_READS:
+        if op == _GET_DATA and pipeline.count >= FEW_READS:
             size += max(pipeline.largest_write, requested_data_bytes(context.machine.tree, frame[8:]))
         pipeline.add(xid, op, frame[4:], now, size, self.identities, is_barrier=is_barrier)
-        if len(pipeline) == 1:
+        if pipeline.count == 1:
             self.answer_pending()
         return 1 + cost
 
     def _may_overtake(self) -> bool:
         """Whether a ping may be answered ahead of queued requests, so that the client stays connected. It may
         if they wait for this client's long read or no-op, or for a log entry that is applied in steps."""
-        has_long_wait = self._pipeline.has_long_read or self._pipeline.has_noop
-        return (has_long_wait and self.read_only) or self.context.may_answer_pings(
-            has_long_wait=has_long_wait
-        )
+        has_long_wait = self._pipeline.has_long_wait
+        if has_long_wait and self.read_only:
+            return True
+        return self.context.may_answer_pings(has_long_wait=has_long_wait)
 
     # -- replies ---------------------------------------------------------------------------------------
 
     def before_commit(self) -> None:
         """Answer the reads ahead of the first write in the pipeline, which is about to be applied, so that
         they do not see it. They were waiting for a leader, and the commit shows that there is one."""
-        while self._pipeline and self._pipeline[0][2] is not None:  # field 2 is None for a submitted write
-            self._answer_head()
+        while head := self._pipeline.unsubmitted_head():
+            self._answer_head(head)
             if self.outbox_bytes > REPLY_BYTES_MAX:  # the znodes have grown while the reads waited
                 self._abort_slow_reader()
 
@@ -461,19 +470,12 @@ class Connection:
         if err == _SESSION_MOVED:  # the leader's view; a client that is still here reconnects
             self.close("the session has moved to another member")
             return
-        pipeline = self._pipeline
-        xid, op, request, received_at, size, _, _ = pipeline.popleft()
-        pipeline.bytes -= size
-        if pipeline.largest_write:
-            pipeline.write_answered(size)
-        assert request is None, "commits arrive in the order of submission"
-        if op == _NOOP:
-            pipeline.has_noop = False
-        else:
+        xid, op, received_at = self._pipeline.take_committed()
+        if op != _NOOP:
             self.reply(xid, op, zxid, err, reply, received_at)
         if op == _CLOSE_SESSION:
             self.close("")
-        if (pipeline and pipeline[0][2] is not None) or self.context.draining:
+        if self._pipeline.unsubmitted_head() or self.context.draining:
             self.answer_pending()
 
     def synced(self) -> None:
@@ -497,21 +499,21 @@ class Connection:
         if pipeline.has_noop and self._may_overtake():  # pings may have waited for the leader's confirmation
             for xid, received_at in pipeline.take_pings():
                 self._answer_special(xid, _PING, b"", received_at)
-        while pipeline and self.phase is _OPEN and not self._sync_in_flight and self._long_read is None:
-            _, op, request, _, _, _, is_barrier = pipeline[0]
-            if request is None or not (
-                context.may_answer or self.read_only or (op == _PING and self._may_overtake())
+        while pipeline.count and self.phase is _OPEN and not self._sync_in_flight and self._long_read is None:
+            head = pipeline.unsubmitted_head()
+            if head is None or not (
+                context.may_answer or self.read_only or (head.op == _PING and self._may_overtake())
             ):
                 return
             if self.outbox_bytes + self._unsent_bytes >= OUTBOX_BYTES_MAX:
                 self._waits_for_outbox = self.stalled = True  # `resume` continues from here
                 return
-            if not is_barrier:
-                self._answer_head()
-            elif op == _NOOP:
+            if not head.is_barrier:
+                self._answer_head(head)
+            elif head.op == _NOOP:
                 self._submit_noop()
-            elif op != _SYNC:
-                self._long_read = LongRead(context, self, op, request[4:])
+            elif head.op != _SYNC:
+                self._long_read = LongRead(context, self, head.op, head.request[4:])
                 context.scheduler.add_read(self, self._long_read.estimated_cost)
             elif self._syncs_covered:
                 self._syncs_covered -= 1
@@ -520,21 +522,19 @@ class Connection:
                 self._finish_sync()
             else:
                 self._sync_in_flight = True
-        if context.draining and not pipeline and self.phase is ConnectionPhase.OPEN:
+        if context.draining and not pipeline.count and self.phase is ConnectionPhase.OPEN:
             self._finish_draining()
 
     def _queue_noop(self) -> None:
         """Add a no-op to the pipeline. Once it is applied, each write of the session's earlier connections
         has taken effect, or never will. It is a barrier until it reaches the head and is submitted."""
         self._needs_noop = False
-        self._pipeline.has_noop = True
-        self._pipeline.add(0, _NOOP, b"", self.context.now_ms, 0, self.identities, is_barrier=True)
-        if len(self._pipeline) == 1:
+        self._pipeline.add_noop(self.context.now_ms, self.identities)
+        if self._pipeline.count == 1:
             self.answer_pending()
 
     def _submit_noop(self) -> None:
-        self._pipeline.take()
-        self._pipeline.appendleft((0, _NOOP, None, self.context.now_ms, 0, self.identities, False))
+        self._pipeline.submit_noop()
         self.kind.submit(self, [(_NOOP, b"")])
         self._submit_held()
 
@@ -551,18 +551,19 @@ class Connection:
             self.stalled = False
             self.mark_dirty()  # the transport checks whether it may read again
 
-    def _answer_head(self) -> None:
-        xid, op, request, received_at, _, identities, _ = self._pipeline.take()
-        assert request is not None
-        latest, self.identities = self.identities, identities
-        self._answer(xid, op, request, received_at)
+    def _answer_head(self, head: PipelineEntry) -> None:
+        self._pipeline.remove_head()
+        latest, self.identities = self.identities, head.identities
+        self._answer(head.xid, head.op, head.request, head.received_at)
         if self.context.slow_requests.lacks_path:
-            self.context.slow_requests.waited(op, request)
+            self.context.slow_requests.waited(head.op, head.request)
         self.identities = latest
 
     def _finish_sync(self) -> None:
-        assert self._pipeline[0][1] == Op.SYNC
-        self._answer_head()
+        head = self._pipeline.unsubmitted_head()
+        assert head is not None
+        assert head.op == _SYNC
+        self._answer_head(head)
         self._submit_held()
 
     def run_step(self) -> tuple[int, bool]:
@@ -570,20 +571,20 @@ class Connection:
         read = self._long_read
         if self.phase is not _OPEN or read is None:
             return 1, True
-        xid, op, request, received_at, _, identities, _ = self._pipeline[0]
-        assert request is not None
-        latest, self.identities = self.identities, identities
+        head = self._pipeline.unsubmitted_head()
+        assert head is not None
+        latest, self.identities = self.identities, head.identities
         cost = read.advance()
         self.identities = latest
         if not read.is_finished:
             return cost, False
         self._long_read = None
-        self._pipeline.take()
+        self._pipeline.remove_head()
         if read.exceeded_limit:
-            log_exceeded_limit(self.name, op, len(request), limit=read.exceeded_limit)
-        self.reply(xid, op, self.context.machine.zxid, read.err, read.reply, received_at)
+            log_exceeded_limit(self.name, head.op, len(head.request), limit=read.exceeded_limit)
+        self.reply(head.xid, head.op, self.context.machine.zxid, read.err, read.reply, head.received_at)
         if self.context.slow_requests.lacks_path:
-            self.context.slow_requests.waited(op, request)
+            self.context.slow_requests.waited(head.op, head.request)
         self._submit_held()
         self.answer_pending()
         return cost, True
@@ -597,7 +598,8 @@ class Connection:
 
     def _answer(self, xid: int, op: int, request: bytes, received_at: int) -> None:
         """Answer a request that needs no log entry."""
-        context, zxid = self.context, self.context.machine.zxid
+        context = self.context
+        zxid = context.machine.zxid
         cached_reply = context.machine.tree.response_cache.get(request)
         if cached_reply is not None:
             self.reply(xid, op, zxid, 0, cached_reply, received_at)
@@ -606,7 +608,8 @@ class Connection:
         if read is None:
             self._answer_special(xid, op, request[4:], received_at)
             return
-        err, reply = 0, b""
+        err = 0
+        reply = b""
         try:
             if op == _EXISTS and (body := unwrap_owner_query(request[4:])) is not None:
                 reply = self._with_owner_name(read(context.machine, context.watches, self, body))
@@ -644,13 +647,12 @@ class Connection:
         else:
             # A ping that overtakes other requests gets zxid 0. With the latest zxid, the client would assume
             # that it has received all events up to that zxid.
-            overtakes = op == _PING and (self._pipeline or not (context.may_answer or self.read_only))
+            overtakes = op == _PING and (self._pipeline.count or not (context.may_answer or self.read_only))
             zxid = 0 if overtakes else context.machine.zxid
             self.reply(Xid.PING if op == _PING else xid, op, zxid, err, reply, received_at)
 
     def _execute_special(self, op: int, body: bytes) -> bytes:
         """Return the body of the reply. Raises `Refused` and `ProtocolError`."""
-        context = self.context
         if op == _PING:
             return b""
         if op == _CLOSE_SESSION:  # local and read-only sessions are closed without a log entry
@@ -662,7 +664,7 @@ class Connection:
             path = PathRequest.from_bytes(body).path
             return PathReply(ACK_PROBE_REPLY if path == ACK_PROBE_PATH else path).encode()
         if op in SETS_WATCHES:
-            return run_to_completion(restore_watches(context, self, op, body))
+            return run_to_completion(restore_watches(self.context, self, op, body))
         if op == _SASL:  # without SASL, ZooKeeper answers with no token
             return pack_buffer(None)
         raise Refused(ErrorCode.UNIMPLEMENTED)
@@ -686,7 +688,7 @@ class Connection:
                 self.auth.reject_request(self, xid, op)
                 return False
             self._handle_request(xid, op, frame)
-            self.stalled = bool(self._pipeline) and self.pipeline_full
+            self.stalled = self._pipeline.count > 0 and self.pipeline_full
             if self.phase is not _OPEN or self.stalled:
                 return False
         return True
@@ -710,7 +712,8 @@ class Connection:
         self._needs_noop = self.context.config.is_ensemble
 
     def set_session_kind(self, kind: SessionKind[Connection]) -> None:
-        self.kind, self.logged_ops = kind, kind.logged_ops
+        self.kind = kind
+        self.logged_ops = kind.logged_ops
 
     def open_session(
         self,
@@ -761,7 +764,8 @@ class Connection:
             self.mark_dirty()
 
     def reply(self, xid: int, op: int, zxid: int, err: int, reply: bytes, received_at: int) -> None:
-        now_ms, recent = self.context.now_ms, self._recent
+        now_ms = self.context.now_ms
+        recent = self._recent
         latency_ms = now_ms - received_at
         recent.last_reply = op, xid, zxid, now_ms, latency_ms
         latencies = recent.updates if op in WRITES else recent.reads

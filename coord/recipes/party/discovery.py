@@ -194,8 +194,8 @@ class Discovery:
     async def register(self, instance: ServiceInstance) -> AsyncIterator[ServiceMember]:
         """Register an instance for the block, also in later sessions.
 
-        Raises `MemberNameTaken` if another session has had the id for 1.5 session timeouts, and TypeError or
-        ValueError for an instance that Curator could not read.
+        Raises `MemberNameTaken` if another session keeps the id for longer than a dead one could, and
+        TypeError or ValueError for an instance that Curator could not read.
 
         Once the block has begun, a refusal by the server, such as `NoAuth`, does not end it. The refusal is
         logged and retried, and `ServiceMember.present` is false in the meantime.

@@ -214,9 +214,9 @@ class Party:
         """Be a member for the block, also in later sessions.
 
         `name` identifies the member across restarts, so that it is never listed twice. Curator's layout
-        requires it. Raises `MemberNameTaken` if another session has had the name for 1.5 session timeouts,
-        `BadArguments` for a name or data that the layout cannot store, and `LayoutConflict` if the path only
-        has members with another layout.
+        requires it. Raises `MemberNameTaken` if another session keeps the name for longer than a dead one
+        could, `BadArguments` for a name or data that the layout cannot store, and `LayoutConflict` if the
+        path only has members with another layout.
 
         Once the block has begun, a refusal by the server, such as `NoAuth`, does not end it. The refusal is
         logged and retried, and `Membership.present` is false in the meantime.

@@ -59,6 +59,9 @@ class Pipeline:
         self.syncs = 0  # how many of the barriers are syncs
         self.has_noop = False  # whether requests wait for the writes of an earlier connection
 
+    def __len__(self) -> int:
+        return self.count
+
     @property
     def head_op(self) -> int:
         """The opcode of the oldest request. The pipeline must not be empty."""

@@ -339,7 +339,7 @@ def test_the_site_is_complete(site: Path) -> None:
 @pytest.mark.timeout(600)  # the build takes minutes on a busy machine
 def test_the_command_reference_lists_every_command(site: Path) -> None:
     listed = re.findall(r'<section id="coord-([\w-]+)"', text_of(site / "reference" / "commands.html"))
-    assert set(listed) == set(cli.all_commands())
+    assert sorted(listed) == sorted(name.lower() for name in cli.all_commands())  # anchors are in lower case
 
 
 @pytest.mark.site

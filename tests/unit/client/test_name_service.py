@@ -93,20 +93,20 @@ async def test_the_session_resumes_at_the_last_known_address(network, seconds, d
 
 
 @pytest.mark.parametrize("seconds", [0, 20])
-@pytest.mark.parametrize("stranger_zxid", [0, 1000])
+@pytest.mark.parametrize("foreign_server_zxid", [0, 1000])
 async def test_another_ensemble_at_the_old_address_does_not_end_the_session(
-    network, nursery, seconds, stranger_zxid
+    network, nursery, seconds, foreign_server_zxid
 ):
-    stranger = ScriptedServer(nursery)
-    stranger.last_zxids["zk.test"] = stranger_zxid
+    foreign_server = ScriptedServer(nursery)
+    foreign_server.last_zxids["zk.test"] = foreign_server_zxid
     async with network.client() as zk:
         await zk.get("/a")
         network.break_lookups(seconds)
-        network.servers = {OLD: stranger, NEW: network.server}
+        network.servers = {OLD: foreign_server, NEW: network.server}
         await network.server.drop()
         await trio.sleep(60)
-        assert stranger.handshakes > 0
-        assert not stranger.sessions
+        assert foreign_server.handshakes > 0
+        assert not foreign_server.sessions
         network.ip = NEW
         network.seconds = 0
         network.fails = False

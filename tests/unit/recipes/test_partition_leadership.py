@@ -226,7 +226,7 @@ async def test_invalid_arguments_are_refused(zk, hosts):
         ]:
             with pytest.raises(ValueError, match="requires a registration with this client and chroot"):
                 await registry.run_leader(me, fn)
-        with pytest.raises(TypeError, match="async def"):
+        with pytest.raises(TypeError, match="requires a function, got None"):
             await BrokerRegistry(zk).run_leader(registration, None)
 
 

@@ -66,7 +66,9 @@ async def test_a_member_that_has_only_connected_is_tried_at_its_source_address()
 
 
 async def test_a_member_that_was_never_needed_is_resolved_in_advance(autojump_clock):
-    service, resolver, hosts = NameService(), Resolver(), []
+    service = NameService()
+    resolver = Resolver()
+    hosts = []
     async with trio.open_nursery() as nursery:
         nursery.start_soon(resolver.look_up_in_advance, lambda: hosts)
         await trio.sleep(5)

@@ -87,7 +87,7 @@ async def test_registrations_that_kafka_would_refuse_have_no_effect(zk: Client) 
                 pytest.fail("registered")
     with pytest.raises(ValueError, match="a broker id"):
         await BrokerRegistry(zk).run_controller(None, Controller(zk).run)
-    with pytest.raises(TypeError, match="requires a function, got <.*Controller"):
+    with pytest.raises(TypeError, match=r"requires a function, got <.*Controller"):
         await BrokerRegistry(zk).run_controller(1, Controller(zk))
     assert set(await zk.children("/")) <= {"zookeeper"}
     listeners = [("internal", "fe80::1%eth0", 65535), ("SSL", "db_1.example-a", 1), ("B", "db1", 1, "SSL")]

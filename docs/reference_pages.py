@@ -27,7 +27,7 @@ END = "<!-- End of the generated text -->\n"
 def commands() -> str:
     """Return a section for each command, with its help and that of its subcommands."""
     sections = []
-    for name in ["", *cli.all_commands()]:
+    for name in ["", *sorted(cli.all_commands())]:
         title = f"coord {name}".strip()
         subcommands = getattr(cli.commands.get(name), "commands", ())
         texts = [_help_of(name), *(_help_of(f"{name} {subcommand}") for subcommand in subcommands)]

@@ -213,7 +213,10 @@ with connect(HOSTS, timeout=60) as zk:
     script = Script(text, server.connect_string)
     script.says("leading")
     script.interrupt()
-    assert script.ends() == (0, "interrupted []\n", "")
+    status, output, errors = script.ends()
+    assert (status, output) == (0, "interrupted []\n")
+    (warning,) = errors.splitlines()
+    assert warning.startswith("leadership of /lead: cancelled a call of lead (next()) because the grace")
 
 
 def interrupted_twice(text: str, server: EmbeddedServer) -> tuple[int, str, str]:

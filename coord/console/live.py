@@ -9,9 +9,9 @@ a change that happened before the watch was set.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from contextlib import aclosing
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import trio
 from starlette.requests import Request
@@ -187,12 +187,14 @@ class LiveUpdates:
                 stream = self._streams[token] = PageWatches(zk, nursery, emit)
                 try:
                     await emit({"stream": token, "paths_max": PATHS_MAX})
-                    async for state in zk.session.state.eventual_values():
-                        kind, label = STATE_LABELS.get(state, ("bad", "no server is reachable"))
-                        await emit({"state": {"kind": kind, "text": label}})
-                        if kind != "bad":
-                            stream.restart()
-                            nursery.start_soon(self._console.members.discover, zk)
+                    states = cast("AsyncGenerator[SessionState]", zk.session.state.eventual_values())
+                    async with aclosing(states):
+                        async for state in states:
+                            kind, label = STATE_LABELS.get(state, ("bad", "no server is reachable"))
+                            await emit({"state": {"kind": kind, "text": label}})
+                            if kind != "bad":
+                                stream.restart()
+                                nursery.start_soon(self._console.members.discover, zk)
                 finally:
                     del self._streams[token]
 

@@ -12,9 +12,10 @@ import re
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, Collection, Iterator, Mapping
+from contextlib import aclosing
 from functools import partial
 from heapq import nlargest
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import trio
 from trio_util import AsyncValue
@@ -76,9 +77,11 @@ class MemberMonitor:
         """Yield the newest sample, and each one that follows."""
         self._subscribers.value += 1
         try:
-            async for sample in self._newest.eventual_values():
-                if sample is not None:
-                    yield sample
+            samples = cast("AsyncGenerator[dict[str, Any] | None]", self._newest.eventual_values())
+            async with aclosing(samples):
+                async for sample in samples:
+                    if sample is not None:
+                        yield sample
         finally:
             self._subscribers.value -= 1
 

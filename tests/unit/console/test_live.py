@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from typing import Any
 
 import httpx2
@@ -138,3 +138,13 @@ async def test_watches_are_counted_by_path(server: EmbeddedServer, zk: coord.Cli
         assert (await MemberMonitor(server.connect_string).watches())["total"] == 3
         inside = await MemberMonitor(f"{server.connect_string}/app").watches()
     assert inside == {"paths": [("/", 1), ("/busy", 1)], "total": 2}
+
+
+async def test_a_subscriber_that_leaves_after_a_sample_leaves_no_generator_open(
+    server: EmbeddedServer, nursery: trio.Nursery, recwarn: pytest.WarningsRecorder
+) -> None:
+    monitor = MemberMonitor(server.connect_string)
+    nursery.start_soon(monitor.run)
+    async with aclosing(monitor.samples()) as samples:
+        await anext(samples)
+    assert [str(warning.message) for warning in recwarn if "generator" in str(warning.message)] == []

@@ -23,7 +23,6 @@ Synopsis::
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
@@ -164,7 +163,7 @@ class Block(Generic[T]):
         return handled
 
     def _log_if_thread(self, error: Exception) -> None:
-        if isinstance(self.caller.runner, threading.Thread):
+        if self.caller.is_thread:
             log_delayed_error(error)
 
     async def _wait_for_body(self, value: T) -> BaseException | None:

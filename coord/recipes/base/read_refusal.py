@@ -8,7 +8,6 @@ znode is still unreadable.
 from __future__ import annotations
 
 import logging
-import threading
 from contextlib import suppress
 from typing import Final
 
@@ -31,7 +30,7 @@ class ReadRefusal:
         self._path = path
         self._logger = logger
         owner = current_owner()
-        self._is_in_thread = isinstance(owner, Caller) and isinstance(owner.runner, threading.Thread)
+        self._is_in_thread = isinstance(owner, Caller) and owner.is_thread
         self._backoff = Backoff()
         self.error: NoAuth | None = None
 

@@ -52,10 +52,15 @@ class Caller:
         """The owners that cannot release anything while this caller waits."""
         if (call := called_by.get()) is not None and call[0] == runner:
             self.enclosing.insert(0, call[1])
-        self.blocks_loop: Final = isinstance(runner, threading.Thread) and runs_event_loop()
+        self.blocks_loop: Final = self.is_thread and runs_event_loop()
         """Whether this caller's wait blocks an asyncio event loop in the same thread."""
         self.has_entered = False
         self.has_ended: bool = False
+
+    @property
+    def is_thread(self) -> bool:
+        """Whether the runner is a thread, rather than an asyncio task."""
+        return isinstance(self.runner, threading.Thread)
 
     def mark_entered(self) -> None:
         self.has_entered = True
@@ -178,7 +183,7 @@ class Claim:
 
     def is_known_to_wait_forever(self, is_bounded: bool) -> bool:
         """Like `may_wait_forever`, but false for an asyncio task, whose deadlines are not visible."""
-        is_asyncio = isinstance(self._owner, Caller) and not isinstance(self._owner.runner, threading.Thread)
+        is_asyncio = isinstance(self._owner, Caller) and not self._owner.is_thread
         return not is_asyncio and self.may_wait_forever(is_bounded)
 
     def report_deadlock(self, blocking: Sequence[Claim], waits_forever: bool, advice: str = "") -> None:

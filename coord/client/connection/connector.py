@@ -511,7 +511,7 @@ class Connector:
             self._outage.reset()
             logger.info("no connection to %s: %s", address, error, extra={"outage": f"{address}: {error}"})
             if core.should_retry_at_once:
-                self._addresses.prefer(address)
+                self._addresses.try_next(address)
         except (CoordError, *CONNECTION_ERRORS) as error:
             self._record_failure(address, failure_reason(error), reachable=transport is not None)
         finally:
@@ -565,7 +565,7 @@ class Connector:
     async def _find_read_write_server(self, _transport: Transport) -> None:
         """Return when a server with a quorum is found, which ends the connection to the read-only server."""
         address = await find_read_write_server(self._addresses, self._open_stream, self._connect_timeout)
-        self._addresses.prefer(address)
+        self._addresses.try_next(address)
         self._log_disconnect(f"switching to {address}, which has a quorum")
 
     def _log_disconnect(self, why: str) -> None:

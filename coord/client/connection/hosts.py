@@ -326,7 +326,7 @@ class HostProvider:
         self._connected_at = trio.current_time()
         self._session_timeout = session_timeout
 
-    def prefer(self, address: Address) -> None:
+    def try_next(self, address: Address) -> None:
         """Try this address next."""
         self._next_addresses.append(address)
 

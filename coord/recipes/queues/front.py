@@ -92,7 +92,7 @@ class QueueFront:
             ready = self._backoff.due(unclaimed, None if is_complete else max(names))
             failing, following = await self._scan(ready)
             if following or is_complete:
-                ready = [name for name in ready if not self._backoff.is_delayed(name)]
+                ready = [name for name in ready if not self._backoff.is_in_backoff(name)]
                 self._skipped = len(names) - len(ready) + len(failing)
                 ready = self._in_turn(ready, failing, following)
                 self._candidates = ready[:BATCH_ENTRIES]
@@ -109,7 +109,7 @@ class QueueFront:
                 return failing, name
             if self._needs_read(name):
                 await self._read_batch(names[index : index + BATCH_ENTRIES])
-            if self._backoff.is_delayed(name):
+            if self._backoff.is_in_backoff(name):
                 continue
             if not self._backoff.is_failing(self._backoff.tries(name)):
                 return failing, name
@@ -167,12 +167,12 @@ class QueueFront:
         delayed, or if the choice relied on a wrong number of tries."""
         expected = self._backoff.tries(name) or 0
         tries = tries_of(stat)
-        is_delayed = self._backoff.note(name, stat)
+        is_in_backoff = self._backoff.note(name, stat)
         if tries > expected and self._backoff.is_failing(tries):
             self._outdated = set(self._candidates) - {name}
             self._entry_bytes = stat.data_length
             return False
-        return not is_delayed and (tries >= expected or not self._turns)
+        return not is_in_backoff and (tries >= expected or not self._turns)
 
     def note_claim(self, name: str, tries: int) -> None:
         """Record that try number `tries` of an item begins."""

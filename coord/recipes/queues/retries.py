@@ -72,7 +72,7 @@ class RetryBackoff:
             seconds = retry_delay(tries_of(stat), self._longest)
             until = now + min(seconds, stat.mtime / 1000 + seconds - (now + self._clock_offset))
             self._known[name] = tries_of(stat), until
-        return self.is_delayed(name)
+        return self.is_in_backoff(name)
 
     def note_fresh(self, name: str) -> None:
         """Record an entry as if it had never been tried."""
@@ -86,7 +86,7 @@ class RetryBackoff:
         """Whether an item is delayed after this many tries."""
         return retry_delay(tries or 0, self._longest) > 0
 
-    def is_delayed(self, name: str) -> bool:
+    def is_in_backoff(self, name: str) -> bool:
         return self.delay_end(name) > trio.current_time()
 
     def delay_end(self, name: str) -> float:

@@ -45,7 +45,7 @@ class Network(trio.abc.HostnameResolver):
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (self.ip, 2181))]
 
     async def getnameinfo(self, *_):
-        raise NotImplementedError
+        raise AssertionError("coord makes no reverse lookups, but trio's interface requires this method")
 
     async def resolve_srv(self, *_, **_options):
         await trio.sleep(self.seconds)

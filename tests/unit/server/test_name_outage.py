@@ -34,7 +34,7 @@ class NameService(trio.abc.HostnameResolver):
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (self.address, port or 0))]
 
     async def getnameinfo(self, *_):
-        raise NotImplementedError
+        raise AssertionError("coord makes no reverse lookups, but trio's interface requires this method")
 
 
 def named_configs():

@@ -500,7 +500,7 @@ class Connector:
             self._end_after_exit(address.host)
             self._addresses.succeeded(core.lease.timeout)
             self._mover.connected(address)
-            self._outage.reset()
+            self._outage.record_connection()
             self.session.outage = ""
             self.session.server = str(address.host)
             logger.info("connected to %s, session %s", address, in_hex(core.id))

@@ -3,6 +3,7 @@
 A *round* is one connection attempt to every address. Sans-I/O: times are seconds on the caller's clock.
 
 - The first failed round is logged as a warning with the reasons, and later rounds at growing intervals. A
+  client that has been connected delays the first warning, because an election causes a short outage. A
   single attempt is logged only if its server has not failed for the same reason before.
 - A server refuses a client that has seen a newer zxid than its own. Such a server is *behind*: it either lags
   briefly or has lost its data. The data counts as lost only if all hosts have been behind for several rounds
@@ -20,6 +21,8 @@ from coord.client.connection.hosts import Address, Host
 from coord.client.connection.tls_errors import describe_tls_error
 from coord.wire.records import in_hex
 
+WARNING_DELAY: Final = 1.0
+"""For how many seconds rounds must fail before a client that has been connected logs a warning."""
 WARNING_INTERVAL_FIRST: Final = 60.0
 """The seconds between the first two warnings. The interval then doubles, up to `WARNING_INTERVAL_MAX`."""
 WARNING_INTERVAL_MAX: Final = 3600.0
@@ -33,6 +36,11 @@ class Outage:
     """The failures since the client was last connected."""
 
     def __init__(self) -> None:
+        self._warning_delay = 0.0
+        self.reset()
+
+    def record_connection(self) -> None:
+        self._warning_delay = WARNING_DELAY
         self.reset()
 
     def reset(self) -> None:
@@ -65,7 +73,7 @@ class Outage:
         """Record the servers whose last zxid is below the zxid that the client has `seen`."""
         behind = {address: zxid for address, zxid in zxids.items() if zxid < seen}
         if behind and not self._rounds_behind:
-            self._next_warning_at = -inf  # so that this is logged at once
+            self._next_warning_at = -inf  # so that an earlier warning does not postpone this one
         self._rounds_behind = {address: self._rounds_behind.get(address, 0) + 1 for address in behind}
         for address, zxid in behind.items():
             self._reasons[address] = (
@@ -81,7 +89,7 @@ class Outage:
             return ""
         self._all_behind_since = min(self._all_behind_since, now) if self._all_hosts_behind(reasons) else inf
         self._began_at = min(self._began_at, now)
-        if now < self._next_warning_at:
+        if now < max(self._next_warning_at, self._began_at + self._warning_delay):
             return ""
         self._next_warning_at = now + self._warning_interval
         self._warning_interval = min(2 * self._warning_interval, WARNING_INTERVAL_MAX)

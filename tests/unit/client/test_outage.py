@@ -131,6 +131,22 @@ async def test_a_client_warns_that_no_server_can_be_reached_and_why(
         assert "127.0.0.2:2181" in first
 
 
+@pytest.mark.parametrize(("seconds", "warnings"), [(0.2, 0), (5, 1)])
+async def test_a_client_that_was_connected_warns_only_of_a_longer_outage(
+    seconds: float, warnings: int, caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
+) -> None:
+    async with open_scripted() as server, client_of(server, hosts=2) as zk:
+        for _ in range(2):
+            caplog.clear()
+            server.refusing = True
+            await server.drop()
+            await trio.sleep(seconds)
+            assert "connection refused" in zk.session.outage
+            server.refusing = False
+            await zk.sync("/")
+            assert caplog.text.count("still trying") == warnings
+
+
 async def test_an_unreachable_server_is_logged_once_per_reason(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:

@@ -11,7 +11,15 @@ from coord.limits import FEATURE_LEVEL_MAX
 from coord.state.feature_levels import FIRST_VERSIONS
 from coord.storage import metadata_files
 
-FEATURE_LEVELS = {"0.1.0": 1, "0.1.1.dev1658+g9dbd3dc9f": 7, "0.2.0": 7, "0.3.0": 7, "0.4.0": 8, "0.5.0": 8}
+FEATURE_LEVELS = {
+    "0.1.0": 1,
+    "0.1.1.dev1658+g9dbd3dc9f": 7,
+    "0.2.0": 7,
+    "0.3.0": 7,
+    "0.4.0": 8,
+    "0.5.0": 8,
+    "0.6.0": 8,
+}
 """The highest feature level of each released version."""
 
 

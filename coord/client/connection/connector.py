@@ -500,11 +500,12 @@ class Connector:
             self._end_after_exit(address.host)
             self._addresses.succeeded(core.lease.timeout)
             self._mover.connected(address)
-            self._outage.record_connection()
+            self._outage.reset()
             self.session.outage = ""
             self.session.server = str(address.host)
             logger.info("connected to %s, session %s", address, in_hex(core.id))
             await self._run_connection(transport, address.host)
+            self._outage.record_disconnection(trio.current_time())
         except trio.TooSlowError:
             self._record_failure(address, "no answer in time", reachable=transport is not None)
         except SessionExpired as error:

@@ -3,7 +3,7 @@
 A *round* is one connection attempt to every address. Sans-I/O: times are seconds on the caller's clock.
 
 - The first failed round is logged as a warning with the reasons, and later rounds at growing intervals. A
-  client that has been connected delays the first warning, because an election causes a short outage. A
+  round that ends just after a disconnection causes no warning, because every election is a short outage. A
   single attempt is logged only if its server has not failed for the same reason before.
 - A server refuses a client that has seen a newer zxid than its own. Such a server is *behind*: it either lags
   briefly or has lost its data. The data counts as lost only if all hosts have been behind for several rounds
@@ -22,7 +22,7 @@ from coord.client.connection.tls_errors import describe_tls_error
 from coord.wire.records import in_hex
 
 WARNING_DELAY: Final = 1.0
-"""For how many seconds rounds must fail before a client that has been connected logs a warning."""
+"""For how many seconds after a disconnection no warning is logged."""
 WARNING_INTERVAL_FIRST: Final = 60.0
 """The seconds between the first two warnings. The interval then doubles, up to `WARNING_INTERVAL_MAX`."""
 WARNING_INTERVAL_MAX: Final = 3600.0
@@ -36,11 +36,7 @@ class Outage:
     """The failures since the client was last connected."""
 
     def __init__(self) -> None:
-        self._warning_delay = 0.0
-        self.reset()
-
-    def record_connection(self) -> None:
-        self._warning_delay = WARNING_DELAY
+        self._disconnected_at = -inf
         self.reset()
 
     def reset(self) -> None:
@@ -58,6 +54,9 @@ class Outage:
     def text(self) -> str:
         """A description of why each server failed, or "" if no attempt has failed."""
         return _format_reasons({**self._last_round, **self._reasons})
+
+    def record_disconnection(self, now: float) -> None:
+        self._disconnected_at = now
 
     def record_failure(self, address: Address, why: str, *, reachable: bool = False) -> bool:
         """Record a failed attempt, and return whether it should be logged."""
@@ -89,7 +88,7 @@ class Outage:
             return ""
         self._all_behind_since = min(self._all_behind_since, now) if self._all_hosts_behind(reasons) else inf
         self._began_at = min(self._began_at, now)
-        if now < max(self._next_warning_at, self._began_at + self._warning_delay):
+        if now < max(self._next_warning_at, self._disconnected_at + WARNING_DELAY):
             return ""
         self._next_warning_at = now + self._warning_interval
         self._warning_interval = min(2 * self._warning_interval, WARNING_INTERVAL_MAX)

@@ -89,6 +89,13 @@ def test_the_first_warning_comes_at_once_and_later_ones_less_often() -> None:
     assert outage.end_round(100_001) == "[::1]:2181: late; still trying"
 
 
+def test_the_delay_of_the_first_warning_counts_from_the_disconnection() -> None:
+    outage = Outage()
+    outage.record_disconnection(100)
+    outage.record_failure(TWO, "late")
+    assert outage.end_round(105) == "[::1]:2181: late; still trying"
+
+
 def test_a_reason_is_logged_once_with_all_its_servers() -> None:
     outage = Outage()
     for address, why in ((ONE, "refused"), (TWO, "late"), (THREE, "refused")):

@@ -65,11 +65,11 @@ $(VENV)/.compiled: $(VENV)/.ready
 	@$(BIN)/python -m pytest --collect-only >/dev/null || true  # the test run reports any error
 	@touch $@
 
-test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each main job (about 4 minutes on two cores with pyenv's Python, after the installation)
+test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each main job (about 5 minutes on two cores with pyenv's Python, after the installation)
 	@$(MAKE) --no-print-directory --jobs 2 lint $(VENV)/.compiled
 	$(PYTEST) -m "not ($(SLOW) or $(SPECIAL))"
 
-test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (7 minutes)
+test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (12 minutes)
 	$(PYTEST) -m "$(SLOW) and not ($(SPECIAL))"
 
 test-all: lint  ## before a pull request: everything in `make test` and `make test-slow`

@@ -151,7 +151,7 @@ class Mover:
         if self._connector.closed:
             return False
         with trio.move_on_after(HOLD_SECONDS) as self._hold:
-            while self._awaits_reply or transport.has_unsent:  # noqa: ASYNC110 (see `POLL_SECONDS`)
+            while self._awaits_reply or transport.has_unsent:  # noqa: ASYNC110  no event signals this
                 await trio.sleep(POLL_SECONDS)
             # Only pings and liveness checks are sent from here on, and no caller waits for those.
             if await self._wait_caught_up(address) and not self._hold.cancel_called:

@@ -90,11 +90,13 @@ def main() -> None:
     options = parser.parse_args()
 
     # These modules import coord, and the last one imports modules that the oldest releases do not have.
+    from tests.repository.released.chart_interface import chart_interface
     from tests.repository.released.command_interface import accepted_keys, command_interface
     from tests.repository.released.python_interface import python_interface
 
     keys = {line.split()[1] for line in recorded_lines() if line.startswith("zoo.cfg ")}
     lines = {*python_interface(), *command_interface(), *accepted_keys(keys, search=options.find_keys)}
+    lines.update(chart_interface())
     if options.ports:
         from tests.repository.released.server_interface import server_interface
 

@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "a513bfd2e77059890ca63f28f4e4420b42181a38"
+RELEASE = "0e95c5fab7e5346e21aaf219d02845f16daa3150"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

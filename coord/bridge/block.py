@@ -39,7 +39,7 @@ from coord.bridge.portal import Portal
 from coord.errors import ClientClosed
 from coord.internal.proxy_markers import is_losable
 from coord.internal.tasks import on_background_failure
-from coord.recipes.base.delayed_error import log_delayed_error
+from coord.recipes.base.background_errors import log_delayed_error, serves_thread
 from coord.recipes.base.grant import SHUTDOWN
 from coord.recipes.base.reentrancy import Caller, acting_for
 
@@ -163,7 +163,7 @@ class Block(Generic[T]):
         return handled
 
     def _log_if_thread(self, error: Exception) -> None:
-        if self.caller.is_thread:
+        if serves_thread(self.caller):
             log_delayed_error(error)
 
     async def _wait_for_body(self, value: T) -> BaseException | None:

@@ -208,7 +208,9 @@ class CancellableCall(CallFuture[T], ABC):
         if self._portal.is_exiting or self.done():
             return
         if type(error) is trio.TooSlowError:
-            error = TooSlowError(*error.args).with_traceback(error.__traceback__)
+            copy = TooSlowError(*error.args).with_traceback(error.__traceback__)
+            vars(copy).update(vars(error))
+            error = copy
         self.set_error(error)
 
 

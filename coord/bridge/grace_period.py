@@ -1,25 +1,22 @@
-"""The rules for a callback of `coord.blocking` that was asked to stop, but still holds its grant.
+"""Decides when a call of a thread's function is cancelled, because the function has to stop. Sans-I/O.
 
-`GracePeriod` says when its calls are cancelled, and `ThreadGate` keeps it from getting new work.
-`thread_callback` applies both. docs/design/stop_requests.md gives the reasons for the rules.
+A thread cannot be cancelled, so a user callback of `coord.blocking` is notified once: either it sees that it
+has to stop, or one of its calls to coord is cancelled. That happens at the latest of these times:
+
+- While its grant is still held, it may finish its piece of work. A call that was pending at the request has a
+  period of its own, and all later calls share one period. A loss or a second Ctrl-C ends both.
+- If only another thread has seen the request, that thread may or may not have told the function. Its calls
+  therefore get `CLEANUP_SECONDS`.
+- A scheduled job should finish during a shutdown. Unless its run is lost, each call gets `JOB_CALL_SECONDS`.
+
+docs/design/stop_requests.md gives the reasons for the rules.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from enum import Enum, auto
 from math import inf
-from typing import Final, NoReturn, TypeVar
-
-import trio
-from trio.lowlevel import Task
-
-from coord.bridge.calls import current_call
-from coord.bridge.thread_deadlines import Cancelled
-from coord.recipes.base.reentrancy import Caller, current_owner
-from coord.recipes.base.stopping import WorkGate
-from coord.recipes.base.timeouts import WaitLimit
-
-T = TypeVar("T")
+from typing import Final
 
 GRACE_SECONDS: Final = 3.0
 """The default length of a grace period in a thread."""
@@ -27,74 +24,99 @@ GRACE_SECONDS: Final = 3.0
 SIGNAL_SECONDS: Final = 0.5
 """How long a call may continue if it was pending at a request to stop, and a signal has arrived."""
 
+JOB_CALL_SECONDS: Final = 3.0
+"""How long a scheduled job's call may block during a shutdown. This is long enough for a leader election."""
+
+CLEANUP_SECONDS: Final = 10.0
+"""How long a function may continue to make calls after only another thread has seen the request to stop."""
+
+
+class Seen(Enum):
+    """How a thread has learned that the function has to stop."""
+
+    LOST = auto()
+    """The function may return early, or take further items."""
+    STOPPING = auto()
+    """The function may return early, and gets no further items."""
+    EVEN_IF_ENDING = auto()
+    """The function finishes its work."""
+
 
 class GracePeriod:
-    """The deadline of a function's calls after a request to stop. Each `now` is a trio time.
+    """The state of one call of a function. The `note_` methods are its inputs, and `cancel_time` is its
+    output. Any thread may call `note_seen` and `note_cancellation`, which only set flags."""
 
-    A call that was pending at the request has a period of its own. All later calls share one period.
-    """
-
-    def __init__(self, seconds: float | None) -> None:
+    def __init__(self, seconds: float | None, *, has_grace: bool = True, is_job: bool = False) -> None:
         self.seconds: Final = GRACE_SECONDS if seconds is None else seconds
-        self.deadline = inf
-        """When the current call is to be cancelled."""
         self.call_seconds = self.seconds
-        """The length of the period that ends at `deadline`."""
+        """The length of the period that applies to the current call."""
+        self.has_grace = has_grace
+        """Whether the period applies. It never does after a loss."""
+        self.is_notified = False
+        """Whether the function has seen the request in its own thread."""
+        self.may_be_incomplete = False
+        """Whether the function may have returned early because of the request."""
+        self.may_take = False
+        """Whether the function has seen that `lost` is true, and so takes further items on purpose."""
+        self._is_live_job = is_job
+        self._is_requested = False
         self._is_shared = False
+        self._is_seen_by_another_thread = False
+        self._period_end = inf
+        self._cleanup_end = inf
 
     def note_request(self, now: float) -> None:
-        self.deadline = min(self.deadline, now + self.seconds)
+        """Record that the function has to stop. A repeated request changes nothing."""
+        self._is_requested = True
+        self._period_end = min(self._period_end, now + self.seconds)
 
     def note_signal(self, now: float) -> None:
-        if not self._is_shared and now + SIGNAL_SECONDS < self.deadline:
+        """Record that the function's caller was interrupted. This can precede the request that it causes."""
+        if not self._is_shared and now + SIGNAL_SECONDS < self._period_end:
             self.call_seconds = min(self.seconds, SIGNAL_SECONDS)
-            self.deadline = now + self.call_seconds
+            self._period_end = now + self.call_seconds
 
     def note_call(self, now: float) -> None:
-        """Record that a call has begun after the request."""
-        if not self._is_shared:
+        """Record that the function has begun a call."""
+        if self._is_requested and not self._is_shared:
             self._is_shared = True
             self.call_seconds = self.seconds
-            self.deadline = now + self.seconds
+            self._period_end = now + self.seconds
 
+    def note_end_of_grace(self) -> None:
+        """Record a second signal, or the loss of a grant whose function has called this one."""
+        self.has_grace = False
 
-class ThreadGate(WorkGate):
-    """The gate of a function's own thread. `cancel` raises the exception that unwinds that thread."""
+    def note_loss(self) -> None:
+        """Record the loss of the function's own grant or run."""
+        self.has_grace = False
+        self._is_live_job = False
 
-    def __init__(self, cancel: Callable[[], NoReturn]) -> None:
-        super().__init__()
-        self.is_bypassed = False
-        """Whether the function has seen that `lost` is true, and so takes further items on purpose."""
-        self._cancel = cancel
-        self._has_expired_deadline = False  # whether it has made a `fail_after` or `move_on_after` expire
-        self._has_call = False
+    def note_seen(self, seen: Seen, *, in_own_thread: bool) -> None:
+        if in_own_thread:
+            self.is_notified = True
+        else:
+            self._is_seen_by_another_thread = True
+        if in_own_thread and seen is Seen.LOST:
+            self.may_take = True
+        if seen is not Seen.EVEN_IF_ENDING:
+            self.may_be_incomplete = True
 
-    @property
-    def is_ending_call(self) -> bool:
-        """Whether the function's pending call is a `take` that this gate is about to end."""
-        return self._is_closed and self._has_call
+    def note_cancellation(self) -> None:
+        """Record that a cancelled call has notified the function. The calls of its cleanup then succeed."""
+        self.is_notified = True
+        self.may_be_incomplete = True
 
-    async def admit(self, claim: Callable[[], Awaitable[T]], limit: WaitLimit, path: str) -> T:
-        if not self._concerns(current_owner()):
-            return await claim()
-        self._has_call = True
-        try:
-            return await super().admit(claim, limit, path)
-        finally:
-            self._has_call = False
-
-    def _applies_to(self, owner: Task | Caller) -> bool:
-        return self._is_function_itself(owner) and not self.is_bypassed
-
-    def _is_early_timeout(self, error: Exception) -> bool:
-        is_from_fail_after = isinstance(error.__cause__, Cancelled)
-        return (is_from_fail_after and self._has_expired_deadline) or super()._is_early_timeout(error)
-
-    async def _end_idle_call(self, owner: Task | Caller) -> None:
-        call = current_call.get()
-        assert call is not None
-        if call.scope.deadline < inf and self._grant_early_timeout(owner):
-            self._has_expired_deadline = True
-            call.scope.cancel()
-            await trio.lowlevel.checkpoint()
-        self._cancel()
+    def cancel_time(self, now: float) -> float:
+        """Return when to cancel the pending call, or `inf`. Ask after each input while a call is pending."""
+        if self.is_notified or not self._is_requested:
+            return inf
+        times = [now]
+        if self.has_grace:
+            times.append(self._period_end)
+        if self._is_seen_by_another_thread:
+            self._cleanup_end = min(self._cleanup_end, now + CLEANUP_SECONDS)  # it starts with a call
+            times.append(self._cleanup_end)
+        if self._is_live_job:
+            times.append(now + JOB_CALL_SECONDS)
+        return max(times)

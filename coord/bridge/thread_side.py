@@ -49,6 +49,7 @@ from coord.bridge.callback import AwaitedCallback
 from coord.bridge.calls import SIGNAL_POLL_SECONDS, CallFuture, CancellableCall, TaskCall, TooSlowError
 from coord.bridge.docstrings import FOR_THREADS
 from coord.bridge.fast_path import FastCall, FastOperation, NextEvent, ThreadDirectReader, keyword_checker
+from coord.bridge.grace_period import Seen
 from coord.bridge.portal import Portal
 from coord.bridge.proxy import (
     END,
@@ -501,13 +502,13 @@ class StoppableGrant(Proxy):
     def lost(self) -> bool:
         """Whether the guarantee lapsed before the block ended. In a function that coord calls, as in
         `Election.run`, this is also true if the function has to stop for another reason."""
-        return self._record_notification(self._is_stopping())
+        return self._record_notification(self._is_stopping(), Seen.LOST)
 
     @property
     def stopping(self) -> bool:
         """Whether the function that received this grant should return, because it was asked to stop or the
         grant is lost. Test this between pieces of work."""
-        return self._record_notification(self._is_stopping(), may_take=False)
+        return self._record_notification(self._is_stopping(), Seen.STOPPING)
 
     def ensure(self, *, even_if_ending: bool = False) -> None:
         """Raise the grant's error if it is `lost` or its block has ended. Call this before a side effect.
@@ -515,7 +516,8 @@ class StoppableGrant(Proxy):
         With `even_if_ending`, it does not raise if the function only has to stop because the program is
         shutting down. The function can then finish its current work while the grant is still held.
         """
-        stopped = self._record_notification(self._stop_requested, continues=even_if_ending)
+        seen = Seen.EVEN_IF_ENDING if even_if_ending else Seen.LOST
+        stopped = self._record_notification(self._stop_requested, seen)
         self._factory.call_in_trio(self._portal, self._real.ensure)  # first, for the more precise error
         if stopped and not even_if_ending:
             raise self._factory.call_in_trio(self._portal, self._real.loss, "the function was asked to stop")
@@ -529,7 +531,7 @@ class StoppableGrant(Proxy):
         try:
             self._factory.call_in_trio(self._portal, self._real.renew)
         except GrantLost:
-            self._record_notification(True)  # so that the calls of its cleanup are not cancelled
+            self._record_notification(True, Seen.LOST)  # so that the calls of its cleanup are not cancelled
             raise
 
     def verify(self, *, even_if_ending: bool = False, timeout: Duration | None = None) -> None:
@@ -554,12 +556,12 @@ class StoppableGrant(Proxy):
     def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Wait until the grant is `lost` (returns True), or until its block has ended normally or `timeout`
         seconds have passed (returns False)."""
-        return self._record_notification(self._wait_until_stopping(timeout, "wait_lost"))
+        return self._record_notification(self._wait_until_stopping(timeout, "wait_lost"), Seen.LOST)
 
     def wait_stopping(self, timeout: Duration | None = None) -> bool:
         """Wait until `stopping` is true (returns True), or until the block has ended normally or `timeout`
         seconds have passed (returns False)."""
-        return self._record_notification(self._wait_until_stopping(timeout, "wait_stopping"), may_take=False)
+        return self._record_notification(self._wait_until_stopping(timeout, "wait_stopping"), Seen.STOPPING)
 
     def _wait_until_stopping(self, timeout: Duration | None, call_name: str) -> bool:
         async def wait() -> bool:
@@ -586,10 +588,10 @@ class StoppableGrant(Proxy):
     def _stop_requested(self) -> bool:
         return self._callback is not None and self._callback.stop_requested.is_set()
 
-    def _record_notification(self, stopped: bool, *, continues: bool = False, may_take: bool = True) -> bool:
+    def _record_notification(self, stopped: bool, seen: Seen) -> bool:
         """Return `stopped`. If it is true, record that this thread has seen the request to stop."""
         if stopped and self._callback is not None:
-            self._callback.record_notification(continues=continues, may_take=may_take and not continues)
+            self._callback.record_notification(seen)
         return stopped
 
 

@@ -43,8 +43,8 @@ from coord.internal.retry import idempotent
 from coord.internal.tasks import background_task
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
+from coord.recipes.base.background_errors import ReadRefusal
 from coord.recipes.base.names import checked_path
-from coord.recipes.base.read_refusal import ReadRefusal
 from coord.recipes.base.timeouts import LongWait
 
 T = TypeVar("T")

@@ -48,8 +48,8 @@ from coord.internal.callbacks import AsyncFunction
 from coord.internal.proxy_markers import async_callbacks
 from coord.internal.tasks import on_background_failure, unwrap_group
 from coord.internal.values import Duration, seconds_of
+from coord.recipes.base.background_errors import log_delayed_error, serves_thread
 from coord.recipes.base.contender_names import KAZOO, KAZOO_SHALLOW
-from coord.recipes.base.delayed_error import log_delayed_error
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.names import checked_name, invalid_name, key_text, stripped_path
 from coord.recipes.base.stopping import GracefulScope, checked_grace
@@ -324,7 +324,7 @@ class _Run:
 
     def log_if_threads(self, error: Exception) -> None:
         """`run` raises `error` only after all workers have ended, which a thread can delay indefinitely."""
-        if self.latest_grant is not None and self.latest_grant.stop_request.is_for_thread:
+        if serves_thread(self.latest_grant):
             log_delayed_error(error)
 
     def stop(self) -> None:

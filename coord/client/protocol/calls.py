@@ -73,6 +73,7 @@ class Call:
         "body",
         "error",
         "finished",
+        "is_liveness_check",
         "op",
         "operation",
         "path",
@@ -107,6 +108,7 @@ class Call:
         self.xid = 0
         self.sent_at = -inf
         self.abandoned = False
+        self.is_liveness_check = False
         self.finished = False
         self.reply = b""
         self.zxid = 0

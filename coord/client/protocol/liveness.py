@@ -54,8 +54,6 @@ from coord.wire.records import (
     encode_multi,
 )
 
-LIVENESS_CHECK: Final = "liveness check"
-"""The `operation` of the calls of a check."""
 TOUCH_DELAY: Final = 1 / 4
 """How long a follower may take to forward a touch to its leader, as a fraction of the session timeout."""
 TOUCH_SLACK_SECONDS: Final = 0.05  # added to that delay, for late timers
@@ -253,7 +251,8 @@ class LivenessRequests:
         return None
 
     def _new_call(self, op: int, body: bytes) -> Call:
-        self.call = Call(op, body, operation=LIVENESS_CHECK)
+        self.call = Call(op, body, operation="liveness check")
+        self.call.is_liveness_check = True
         self.call.abandoned = True  # no caller waits for it
         return self.call
 

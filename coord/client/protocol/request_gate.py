@@ -21,7 +21,6 @@ from typing import Final
 
 from coord.client.protocol.calls import NO_PASSWORD, Call
 from coord.client.protocol.lease import SessionLease
-from coord.client.protocol.liveness import LIVENESS_CHECK
 from coord.client.protocol.missing_operations import MissingOperations, newer_operation
 from coord.limits import FRAME_BYTES_MAX
 from coord.wire.handshake import COORD_PROTOCOL_VERSION, zookeeper_password
@@ -156,7 +155,7 @@ class RequestGate:
     def must_wait(self) -> bool:
         """Whether the first call in the queue cannot be sent yet."""
         call = next(iter(self._queue))
-        if self._is_holding and call.operation != LIVENESS_CHECK:
+        if self._is_holding and not call.is_liveness_check:
             return True
         if not self._checks_calls:
             return False

@@ -83,8 +83,8 @@ class WorkGate(ABC):
         """The owners of the function's open item blocks."""
         self._timed_out: set[object] = set()
         """The threads and tasks that have been given an early timeout."""
-        self._early_messages: set[str] = set()
-        """The messages of the early timeouts. They identify the errors, which the bridge may copy."""
+        self._mark = object()
+        """Identifies the early timeouts of this gate. The bridge copies it along with such an error."""
 
     @abstractmethod
     def _applies_to(self, owner: Task | Caller) -> bool:
@@ -107,7 +107,7 @@ class WorkGate(ABC):
         )
 
     def _is_early_timeout(self, error: Exception) -> bool:
-        return str(error) in self._early_messages
+        return getattr(error, "_gate_mark", None) is self._mark
 
     async def admit(self, claim: Callable[[], Awaitable[T]], limit: WaitLimit, path: str) -> T:
         """Return ``await claim()``, unless the gate closes first. A cancelled `claim` must undo itself."""
@@ -128,10 +128,10 @@ class WorkGate(ABC):
             with trio.move_on_at(min(limit.deadline, trio.current_time() + POLL_SECONDS)):
                 await self._end_idle_call(owner)
         await trio.lowlevel.checkpoint()
-        error = trio.TooSlowError if limit.wait else limit.busy_error
-        message = f"no item was taken from {path}, because the function was asked to stop"
-        self._early_messages.add(message)
-        raise error(message)
+        kind = trio.TooSlowError if limit.wait else limit.busy_error
+        error = kind(f"no item was taken from {path}, because the function was asked to stop")
+        vars(error)["_gate_mark"] = self._mark
+        raise error
 
     @contextmanager
     def hold_item(self) -> Iterator[None]:

@@ -66,8 +66,8 @@ from coord.internal.tasks import background_task
 from coord.internal.usage_hints import AsyncWithOnly
 from coord.recipes.base.acquire import SharedContextManager
 from coord.recipes.base.attempts import allows_attempts
+from coord.recipes.base.background_errors import ReadRefusal
 from coord.recipes.base.names import checked_path
-from coord.recipes.base.read_refusal import ReadRefusal
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.caches.tree import Change, TreeCopy, apply_changes, difference
 from coord.wire.paths import join, parent_of

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from coord import aio, blocking
-from coord.bridge import thread_callback
+from coord.bridge import grace_period
 from coord.bridge.thread_callback import thread_state
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import WAIT_SECONDS, wait_until
@@ -72,7 +72,7 @@ def test_a_scheduled_job_can_use_coord_during_a_shutdown(
         with blocking.Lock(zk, "/lock"):
             zk.create("/effect")
 
-    monkeypatch.setattr(thread_callback, "JOB_CALL_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr(grace_period, "JOB_CALL_SECONDS", WAIT_SECONDS)
     timetable = blocking.Timetable(zk, "/jobs")
     timetable.add("report", work, every=1)
     with pytest.raises(SystemExit):
@@ -90,7 +90,7 @@ def test_a_blocked_call_does_not_prevent_a_shutdown(
             zk.exists("/never", watch=watch)
             watch.wait(timeout=WAIT_SECONDS)
 
-    monkeypatch.setattr(thread_callback, "JOB_CALL_SECONDS", 0.01)
+    monkeypatch.setattr(grace_period, "JOB_CALL_SECONDS", 0.01)
     timetable = blocking.Timetable(zk, "/jobs")
     timetable.add("report", work, every=1)
     with pytest.raises(SystemExit):

@@ -233,7 +233,7 @@ def test_a_function_whose_call_succeeded_is_notified_by_the_next_one(
     world.pass_time(5)
     world.pass_time_until(lambda: callbacks[0].cancelled_call is not None)  # the grace period
     world.portal.call_sync(proceed.set)
-    world.pass_time_until(lambda: callbacks[0].notified)  # the next call starts the shared period
+    world.pass_time_until(lambda: callbacks[0]._period.is_notified)  # the next call starts the shared period
     join(thread)
     assert steps == ["came through"]
 

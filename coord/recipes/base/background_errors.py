@@ -1,8 +1,11 @@
-"""Handles a `NoAuth` that `watch_config` or `Cache` gets in the background, after its block was entered.
+"""The rule for an error that a recipe gets in the background, while the user's code runs.
 
-In async code, the error ends the block. A thread cannot be interrupted and would continue with an outdated
-value, so there the error is logged once and the read is retried. The block raises the error at its end if the
-znode is still unreadable.
+In async code, the error cancels that code and is raised. A thread cannot be cancelled, so the error has to
+wait until the thread's block or function ends, and is logged when it occurs:
+
+- After a `NoAuth` of `watch_config` or `Cache`, the thread would continue with an outdated value, so the read
+  is retried. The block raises the error at its end if the znode is still unreadable (`ReadRefusal`).
+- Any other error ends the recipe's work (`log_delayed_error`).
 """
 
 from __future__ import annotations
@@ -14,11 +17,31 @@ from typing import Final
 import trio
 
 from coord import Client, CoordError, NoAuth, NoNode
+from coord.errors import ClientClosed
 from coord.internal.backoff import Backoff
+from coord.internal.urgent_warning import warn
+from coord.recipes.base.grant import Grant
 from coord.recipes.base.reentrancy import Caller, current_owner
+from coord.recipes.errors import GrantLost
+
+logger = logging.getLogger("recipes")
 
 LAST_READ_SECONDS: Final = 1.0
 """How long the end of a block waits to learn whether a refusal still applies."""
+
+
+def serves_thread(user: object) -> bool:
+    """Whether the user's code runs in a thread. `user` is the owner of a block, or a function's grant."""
+    if isinstance(user, Grant):
+        return user.stop_request.is_for_thread
+    return isinstance(user, Caller) and user.is_thread
+
+
+def log_delayed_error(error: Exception) -> None:
+    """Log `error`, unless it is a loss, which the grant logs itself, or the client was closed."""
+    if not isinstance(error, GrantLost | ClientClosed):
+        text = "a recipe has stopped working, and raises this error when its block or function ends: %s: %s"
+        warn(logger, text, type(error).__name__, error)
 
 
 class ReadRefusal:
@@ -29,8 +52,7 @@ class ReadRefusal:
         self._zk = zk
         self._path = path
         self._logger = logger
-        owner = current_owner()
-        self._is_in_thread = isinstance(owner, Caller) and owner.is_thread
+        self._is_in_thread = serves_thread(current_owner())
         self._backoff = Backoff()
         self.error: NoAuth | None = None
 

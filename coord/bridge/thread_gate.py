@@ -1,0 +1,60 @@
+"""Keeps a callback of `coord.blocking` from getting new work after it was asked to stop."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from math import inf
+from typing import NoReturn, TypeVar
+
+import trio
+from trio.lowlevel import Task
+
+from coord.bridge.calls import current_call
+from coord.bridge.grace_period import GracePeriod
+from coord.bridge.thread_deadlines import Cancelled
+from coord.recipes.base.reentrancy import Caller, current_owner
+from coord.recipes.base.stopping import WorkGate
+from coord.recipes.base.timeouts import WaitLimit
+
+T = TypeVar("T")
+
+
+class ThreadGate(WorkGate):
+    """The gate of a function's own thread. `cancel` raises the exception that unwinds that thread."""
+
+    def __init__(self, period: GracePeriod, cancel: Callable[[], NoReturn]) -> None:
+        super().__init__()
+        self._period = period
+        self._cancel = cancel
+        self._has_expired_deadline = False  # whether it has made a `fail_after` or `move_on_after` expire
+        self._has_call = False
+
+    @property
+    def is_ending_call(self) -> bool:
+        """Whether the function's pending call is a `take` that this gate is about to end."""
+        return self._is_closed and self._has_call
+
+    async def admit(self, claim: Callable[[], Awaitable[T]], limit: WaitLimit, path: str) -> T:
+        if not self._concerns(current_owner()):
+            return await claim()
+        self._has_call = True
+        try:
+            return await super().admit(claim, limit, path)
+        finally:
+            self._has_call = False
+
+    def _applies_to(self, owner: Task | Caller) -> bool:
+        return self._is_function_itself(owner) and not self._period.may_take
+
+    def _is_early_timeout(self, error: Exception) -> bool:
+        is_from_fail_after = isinstance(error.__cause__, Cancelled)
+        return (is_from_fail_after and self._has_expired_deadline) or super()._is_early_timeout(error)
+
+    async def _end_idle_call(self, owner: Task | Caller) -> None:
+        call = current_call.get()
+        assert call is not None
+        if call.scope.deadline < inf and self._grant_early_timeout(owner):
+            self._has_expired_deadline = True
+            call.scope.cancel()
+            await trio.lowlevel.checkpoint()
+        self._cancel()

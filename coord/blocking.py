@@ -26,9 +26,9 @@ Differences, because a thread cannot be cancelled:
   set a deadline for all calls of the thread in a block. Ctrl-C cancels a blocking call, and waits until the
   call has released what it had acquired. A second Ctrl-C ends that wait, too.
 - A function that coord calls (as in `Election.run`) runs in its own thread, and coord waits for it. It should
-  return when `grant.lost` is true. If the grant is lost while the function waits in a coord operation, only
-  that operation is cancelled, so the function can still use coord to clean up. A second Ctrl-C is raised in
-  the function itself. Predicates (as in `wait_value`) and parsers (as in `watch_config`) are called in the
+  return when `grant.stopping` is true. If the grant is lost while the function waits in a coord operation,
+  only that operation is cancelled, so the function can still use coord to clean up. A second Ctrl-C is raised
+  in the function itself. Predicates (as in `wait_value`) and parsers (as in `watch_config`) are called in the
   trio thread, and must not block.
 - After a fork, clients of the parent raise `ForkedClient`, whereas a `LazyClient` connects again. Clients
   that are still open when the process exits are closed.

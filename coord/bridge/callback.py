@@ -102,6 +102,9 @@ class AwaitedCallback(ABC):
         with trio.move_on_after(self._warning_seconds):
             await self.ended.wait()
         if not self.ended.is_set():
-            message = "still waiting for %s to return (%.0f s so far): it should return when `lost` is true"
+            message = (
+                "still waiting for %s to return (%.0f s so far): it should return when its grant is "
+                "`stopping`, or when its item or run is `lost`"
+            )
             warn(logger, message, self.name, self._warning_seconds)
             await self.ended.wait()

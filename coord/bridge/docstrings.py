@@ -65,20 +65,20 @@ _GRACE_IN_THREADS: Final = "It limits the calls to coord, starts with the first 
 
 _CALLBACKS_IN_THREADS: Final = {
     "`fn` is cancelled when its term ends, and called again in the next term.": (
-        "`fn` runs in its own thread, and has to return when `term.lost` becomes true. It is called again "
-        "in the next term."
+        "`fn` runs in its own thread, and has to return when `term.stopping` becomes true. It is called "
+        "again in the next term."
     ),
     "`fn` is cancelled if the session may have expired or `/controller` is no longer ours, and the campaign "
     "then starts again.": (
-        "`fn` runs in its own thread, and has to return when `term.lost` becomes true, which happens if the "
-        "session may have expired or `/controller` is no longer ours. The campaign then starts again."
+        "`fn` runs in its own thread, and has to return when `term.stopping` becomes true, which happens if "
+        "the session may have expired or `/controller` is no longer ours. The campaign then starts again."
     ),
     "each in its own task. This method runs until it is cancelled.": (
         "each in its own thread. This method runs until it is interrupted."
     ),
     "down. This method runs until it is cancelled.": "down. This method runs until it is interrupted.",
     "`fn` is cancelled before the session can expire,": (
-        "`fn` has to return when `grant.lost` becomes true. That happens before the session can expire,"
+        "`fn` has to return when `grant.stopping` becomes true. That happens before the session can expire,"
     ),
     "before `fn` has been cancelled": "before `fn` has returned",
     "Act as the controller until cancelled.": "Act as the controller until the term ends.",
@@ -88,7 +88,7 @@ _CALLBACKS_IN_THREADS: Final = {
     ),
     "in a task of its own": "in a thread of its own",
     "A worker is cancelled when its item moves": (
-        "A worker has to return when `grant.lost` becomes true. That happens when its item moves"
+        "A worker has to return when `grant.stopping` becomes true. That happens when its item moves"
     ),
     "Raises TypeError if `fn` is not async. If that shows only after `fn` has run, the turn is recorded "
     "first.": ("Raises TypeError if `fn` is an async function."),

@@ -22,7 +22,7 @@ GRACE_SECONDS: Final = 3.0
 """The default length of a grace period in a thread."""
 
 SIGNAL_SECONDS: Final = 0.5
-"""How long a call may continue if it was pending at a request to stop, and a signal has arrived."""
+"""How long a call outside an item's block may continue if it was pending at a signal."""
 
 JOB_CALL_SECONDS: Final = 3.0
 """How long a scheduled job's call may block during a shutdown. This is long enough for a leader election."""
@@ -70,9 +70,10 @@ class GracePeriod:
         self._is_requested = True
         self._period_end = min(self._period_end, now + self.seconds)
 
-    def note_signal(self, now: float) -> None:
-        """Record that the function's caller was interrupted. This can precede the request that it causes."""
-        if not self._is_shared and now + SIGNAL_SECONDS < self._period_end:
+    def note_signal(self, now: float, *, in_item: bool) -> None:
+        """Record that the function's caller was interrupted. This can precede the request that it causes.
+        `in_item` says whether the function works on a queue item, in which case no call is an idle wait."""
+        if not (in_item or self._is_shared) and now + SIGNAL_SECONDS < self._period_end:
             self.call_seconds = min(self.seconds, SIGNAL_SECONDS)
             self._period_end = now + self.call_seconds
 

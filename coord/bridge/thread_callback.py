@@ -33,7 +33,8 @@ from coord.bridge.thread_deadlines import Cancelled
 from coord.bridge.thread_gate import ThreadGate
 from coord.internal.callbacks import not_synchronous
 from coord.internal.proxy_markers import is_job_run
-from coord.recipes.base.exit_status import in_job
+from coord.internal.thread_context import copy_for_thread
+from coord.recipes.base.exit_status import as_interruption, in_job
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.stopping import warn_of_cut_work
 
@@ -49,7 +50,7 @@ class ThreadCallback(AwaitedCallback):
         self.cancelled_call: CallFuture[Any] | None = None
         """The call that was cancelled to notify the function."""
         self._fn = fn
-        self._context = context.copy()
+        self._context = copy_for_thread(context)
         self._args = args
         self._interrupted = False
         self._pending_call: _Call | None = None
@@ -71,7 +72,6 @@ class ThreadCallback(AwaitedCallback):
             has_grace=self._grant is not None,
             is_job=self._job_run is not None,
         )
-        self._warning_seconds = max(self._warning_seconds, self._period.seconds)
         self._thread_gate = ThreadGate(self._period, self._cancel_idle_call)
         if self._grant is not None:
             self._grant.stop_request.is_for_thread = True
@@ -106,12 +106,13 @@ class ThreadCallback(AwaitedCallback):
         self.stop_requested.set()
         self._update_period()
         if self._grant is not None and self._period.has_grace:
+            self._warning_seconds = max(self._warning_seconds, self._period.seconds)
             self._thread_gate.close()
             trio.lowlevel.spawn_system_task(self._notify_of_loss, self._grant)
         self._notify()
 
     def note_interruption(self) -> None:
-        self._period.note_signal(trio.current_time())
+        self._period.note_signal(trio.current_time(), in_item=self._thread_gate.holds_item)
         self._notify()
 
     def end_grace_period(self) -> None:
@@ -127,7 +128,7 @@ class ThreadCallback(AwaitedCallback):
         if not self.ended.is_set():
             self._interrupted = True
             thread = ctypes.c_ulong(self._thread.ident or 0)
-            ctypes.pythonapi.PyThreadState_SetAsyncExc(thread, ctypes.py_object(kind))
+            ctypes.pythonapi.PyThreadState_SetAsyncExc(thread, ctypes.py_object(as_interruption(kind)))
 
     def register_wait(self, call: _Call) -> None:
         """Register the call that the function is blocked in, so that a stop request can cancel it."""
@@ -179,8 +180,9 @@ class ThreadCallback(AwaitedCallback):
             self._has_cut_work = self._period.has_grace
             call.cancel()  # if this comes too late, the next call is cancelled
 
-    def _cancel_idle_call(self) -> NoReturn:
-        self._period.note_cancellation()
+    def _cancel_idle_call(self, is_period_over: bool) -> NoReturn:
+        self._has_cut_work = is_period_over and self._period.has_grace
+        self.record_cancellation("take")
         raise Cancelled(self, "take")
 
     # -- in any thread --------------------------------------------------------------------------------
@@ -192,13 +194,15 @@ class ThreadCallback(AwaitedCallback):
         if in_own_thread and seen is Seen.STOPPING:
             self._portal.post(self._thread_gate.close)  # a loss has left the gate open
 
-    # -- in the function's thread ---------------------------------------------------------------------
-
     def record_cancellation(self, call_name: str) -> None:
-        """Record that `cancelled_call` has notified the function."""
+        """Record that a cancelled call has notified the function."""
         self._period.note_cancellation()
         if self._grant is not None and self._has_cut_work:
-            warn_of_cut_work(self._grant, f"a call of {self.name} ({call_name})", self._period.call_seconds)
+            seconds = self._period.call_seconds
+            cancelled = f"a call of {self.name} ({call_name})"
+            warn_of_cut_work(self._grant, cancelled, seconds, after_signal=seconds < self._period.seconds)
+
+    # -- in the function's thread ---------------------------------------------------------------------
 
     def _run_in_thread(self) -> None:
         thread_state.callback = self

@@ -13,16 +13,17 @@ from coord.bridge.calls import current_call
 from coord.bridge.grace_period import GracePeriod
 from coord.bridge.thread_deadlines import Cancelled
 from coord.recipes.base.reentrancy import Caller, current_owner
-from coord.recipes.base.stopping import WorkGate
+from coord.recipes.base.stopping import WorkGate, warn_of_endless_loop
 from coord.recipes.base.timeouts import WaitLimit
 
 T = TypeVar("T")
 
 
 class ThreadGate(WorkGate):
-    """The gate of a function's own thread. `cancel` raises the exception that unwinds that thread."""
+    """The gate of a function's own thread. `cancel` raises the exception that unwinds that thread, and
+    its argument says whether the end of the `period` is the reason."""
 
-    def __init__(self, period: GracePeriod, cancel: Callable[[], NoReturn]) -> None:
+    def __init__(self, period: GracePeriod, cancel: Callable[[bool], NoReturn]) -> None:
         super().__init__()
         self._period = period
         self._cancel = cancel
@@ -34,9 +35,16 @@ class ThreadGate(WorkGate):
         """Whether the function's pending call is a `take` that this gate is about to end."""
         return self._is_closed and self._has_call
 
+    @property
+    def holds_item(self) -> bool:
+        """Whether the function's own thread is inside the block of an item."""
+        return any(self._is_function_itself(holder) for holder in self._holders.value)
+
     async def admit(self, claim: Callable[[], Awaitable[T]], limit: WaitLimit, path: str) -> T:
         if not self._concerns(current_owner()):
             return await claim()
+        if self._is_closed:  # the call may not have been registered yet
+            self._period.note_call(trio.current_time())
         self._has_call = True
         try:
             return await super().admit(claim, limit, path)
@@ -50,11 +58,20 @@ class ThreadGate(WorkGate):
         is_from_fail_after = isinstance(error.__cause__, Cancelled)
         return (is_from_fail_after and self._has_expired_deadline) or super()._is_early_timeout(error)
 
-    async def _end_idle_call(self, owner: Task | Caller) -> None:
+    def _refuse(self, owner: Task | Caller, path: str) -> bool:
+        now = trio.current_time()
+        if self._refusals and self._period.cancel_time(now) <= now:
+            self._cancel(True)
+        return super()._refuse(owner, path)
+
+    async def _end_idle_call(self, owner: Task | Caller, path: str, *, is_bounded: bool) -> None:
         call = current_call.get()
         assert call is not None
-        if call.scope.deadline < inf and self._grant_early_timeout(owner):
+        has_deadline = call.scope.deadline < inf
+        if has_deadline and self._refuse(owner, path):
             self._has_expired_deadline = True
             call.scope.cancel()
             await trio.lowlevel.checkpoint()
-        self._cancel()
+        if has_deadline or is_bounded:
+            warn_of_endless_loop(path)
+        self._cancel(False)

@@ -39,8 +39,8 @@ from coord.bridge.portal import Portal, monotonic_seconds
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_innermost_block
 from coord.errors import ClientClosed
-from coord.internal.callbacks import with_own_context
 from coord.internal.proxy_markers import has_threading_style, is_grant_method
+from coord.internal.thread_context import with_thread_context
 from coord.internal.urgent_warning import warn
 from coord.recipes.base.timeouts import timeout_seconds
 from coord.recipes.errors import GrantLost
@@ -185,7 +185,7 @@ class ReleasableRecipe(Proxy):
             grant._attach_block(block, frame)
             block.task.add_done_callback(functools.partial(_remove_ended, self._reference, block))
             if on_lost is not None:
-                _listen(grants, with_own_context(on_lost))
+                _listen(grants, with_thread_context(on_lost))
         except BaseException:  # Ctrl-C can arrive between any two steps
             block.enter_future.cancel_and_wait()
             if (unwanted := self._held.pop(block, None)) is not None:

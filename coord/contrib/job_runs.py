@@ -14,7 +14,6 @@ import threading
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Executor, Future
 from contextlib import suppress
-from contextvars import copy_context
 from datetime import UTC, datetime
 from enum import Enum, auto
 from typing import Any, Final, TypeVar
@@ -35,6 +34,7 @@ from coord.internal.run_history import (
     worker_name,
 )
 from coord.internal.run_outcomes import DONE, FAILED, INTERRUPTED, RUNNING, SKIPPED
+from coord.internal.thread_context import with_thread_context
 from coord.internal.znode_names import znode_name
 
 try:
@@ -243,7 +243,7 @@ class Attempt:
             self.result.set_result(run_job(_Submitted(self._job), *self._arguments))
             self.recorded.wait(RECORD_SECONDS)  # the process waits for this thread before it ends
 
-        pool.submit(copy_context().run, call)
+        pool.submit(with_thread_context(call))
 
     def start_in_loop(self, loop: asyncio.AbstractEventLoop, time_limit: float | None) -> None:
         async def call() -> Events:

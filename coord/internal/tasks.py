@@ -65,6 +65,19 @@ async def background_task(work: Callable[[], Awaitable[object]]) -> AsyncIterato
         raise error  # outside the `except` clause, to preserve its exception chain
 
 
+@asynccontextmanager
+async def move_on_when(wait: Callable[[], Awaitable[object]]) -> AsyncIterator[None]:
+    """Cancel the block when ``await wait()`` returns. As in `background_task`, errors get no group."""
+
+    async def cancel_after_wait() -> None:
+        await wait()
+        scope.cancel()
+
+    with trio.CancelScope() as scope:
+        async with background_task(cancel_after_wait):
+            yield
+
+
 @contextmanager
 def on_background_failure(listener: Callable[[Exception], None]) -> Iterator[None]:
     """During the block, call `listener` as soon as a `background_task` of the current task fails, including

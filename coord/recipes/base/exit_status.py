@@ -6,9 +6,13 @@ functions. But signal handlers often call `sys.exit(0)` as well, and in that cas
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import dis
+import inspect
+import signal
+from collections.abc import Awaitable, Callable, Iterable
 from contextvars import ContextVar
-from types import TracebackType
+from functools import partial
+from types import CodeType, TracebackType
 from typing import Final, Self, TypeGuard, TypeVar
 
 A = TypeVar("A")
@@ -19,10 +23,16 @@ RECORD_SECONDS: Final = 5.0
 
 in_job: Final = ContextVar("in_job", default=False)
 
+_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+
+_handlers: Final[set[CodeType]] = set()
+"""The code of the signal handlers that have been seen."""
+
 
 async def call_job(job: Callable[[A], Awaitable[T]], argument: A) -> T:
     """Await ``job(argument)`` with `in_job` set. If the job runs in a thread and completes despite a
     cancellation, that flag makes `coord.bridge` return its result, so that the caller can record it."""
+    remember_handlers()
     token = in_job.set(True)
     try:
         return await job(argument)
@@ -39,7 +49,20 @@ def is_successful_exit(error: BaseException | None) -> bool:
 
 def is_deliberate_exit(error: BaseException | None) -> TypeGuard[SystemExit]:
     """Whether `error` is a `SystemExit`, with any status, that does not come from a signal handler."""
-    return isinstance(error, SystemExit) and not _comes_from_signal(error.__traceback__)
+    if not isinstance(error, SystemExit) or isinstance(error, _Interruption):
+        return False
+    return not _comes_from_signal(error.__traceback__)
+
+
+class _Interruption:
+    """Marks an exit that a signal handler has raised in another thread."""
+
+
+def as_interruption(kind: type[BaseException]) -> type[BaseException]:
+    """Return the class with which to repeat a signal handler's exception in another thread."""
+    if not issubclass(kind, SystemExit) or issubclass(kind, _Interruption):
+        return kind
+    return type(kind.__name__, (kind, _Interruption), {})
 
 
 class DelayedExit:
@@ -48,6 +71,7 @@ class DelayedExit:
     _exit: BaseException | None = None
 
     def __enter__(self) -> Self:
+        remember_handlers()
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
@@ -61,10 +85,30 @@ class DelayedExit:
             raise self._exit
 
 
+def remember_handlers(signals: Iterable[int] = _STOP_SIGNALS) -> None:
+    """Record the installed handlers. Call this before a job, because a handler may uninstall itself."""
+    for number in signals:
+        handler: object = signal.getsignal(number)
+        while isinstance(handler, partial):
+            handler = handler.func
+        if callable(handler) and not inspect.isroutine(handler):
+            handler = type(handler).__call__
+        if isinstance(code := getattr(handler, "__code__", None), CodeType):
+            _handlers.add(code)
+
+
 def _comes_from_signal(trace: TracebackType | None) -> bool:
-    """Whether the traceback has a signal handler, the only function that receives its caller's frame."""
+    """Whether the traceback has a signal handler, the only function that receives its caller's frame.
+
+    A handler that changes its parameters may have dropped that frame, so it is recognized by its code. Other
+    handlers are not, because a job that has finished may call one of them as an ordinary function.
+    """
+    remember_handlers(signal.valid_signals())
     interrupted = None
     while trace is not None:
+        code = trace.tb_frame.f_code
+        if code in _handlers and _may_change_parameters(code):
+            return True
         for value in trace.tb_frame.f_locals.values():
             # the handler may be declared with `*args`
             arguments = value if isinstance(value, tuple) else (value,)
@@ -72,3 +116,14 @@ def _comes_from_signal(trace: TracebackType | None) -> bool:
                 return True
         interrupted, trace = trace.tb_frame, trace.tb_next
     return False
+
+
+def _may_change_parameters(code: CodeType) -> bool:
+    """Whether a function, or a function inside it, may assign or delete one of its parameters."""
+    changed = set(code.co_cellvars)
+    for instruction in dis.get_instructions(code):
+        if instruction.opname.startswith(("STORE_FAST", "DELETE_FAST")):
+            names = instruction.argval  # since Python 3.13, one instruction can have two names
+            changed.update(names if isinstance(names, tuple) else [names])
+    parameters = inspect.getargs(code)
+    return not changed.isdisjoint([*parameters.args, parameters.varargs])

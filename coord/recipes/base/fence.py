@@ -8,24 +8,34 @@ transaction after a lost reply.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Protocol, Self
 
 from coord import BadVersion, Client, NoNode, Stat, Transaction
+from coord.internal.tasks import background_task
 from coord.internal.usage_hints import AsyncWithOnly
-from coord.recipes.base.exit_status import is_successful_exit
+from coord.recipes.base.exit_status import is_successful_exit, remember_handlers
 from coord.recipes.errors import GrantLost
 
 Write = Callable[["Transaction | CollectedWrites"], None]
+
+
+class Losable(Protocol):
+    """The part of `Grant` that a transaction uses."""
+
+    async def wait_lost(self) -> bool: ...
+    def loss(self) -> GrantLost: ...
 
 
 class CollectedWrites(AsyncWithOnly, ABC):
     """A transaction that is committed at the end of its block. `results` has one item for each added write,
     or is empty if the reply was lost."""
 
-    def __init__(self, client: object) -> None:
+    def __init__(self, client: object, grant: Losable | None = None) -> None:
         self._client = client
+        self._fencing_grant = grant
         self.done = False
         self.results: list[str | Stat | None] = []
         self._writes: list[Write] = []
@@ -54,6 +64,7 @@ class CollectedWrites(AsyncWithOnly, ABC):
         """Apply all writes or none, never twice, and return `results`."""
 
     async def __aenter__(self) -> Self:
+        remember_handlers()
         return self
 
     async def __aexit__(
@@ -80,6 +91,23 @@ def check_can_add(transaction: Transaction | CollectedWrites, zk: Client, path: 
         raise RuntimeError("the transaction was already committed: create a new one")
 
 
+@asynccontextmanager
+async def until_lost(transaction: Transaction | CollectedWrites) -> AsyncIterator[None]:
+    """End the block with the error of the transaction's grant, if it has one, when that grant is lost. The
+    loss does not cancel a thread, which would otherwise wait for as long as an outage lasts."""
+    grant = transaction._fencing_grant if isinstance(transaction, CollectedWrites) else None
+    if grant is None:
+        yield
+        return
+
+    async def raise_loss() -> None:
+        if await grant.wait_lost():
+            raise grant.loss()
+
+    async with background_task(raise_loss):
+        yield
+
+
 class FencedTransaction(CollectedWrites):
     """A transaction that first checks a grant's znode. `results` has one item for each added operation."""
 
@@ -91,10 +119,11 @@ class FencedTransaction(CollectedWrites):
         lost: Callable[[str], GrantLost],
         *,
         ensure: Callable[[], None] | None = None,
+        grant: Losable | None = None,
     ) -> None:
         """If the server rejects the check, ``lost(reason)`` creates the error. `ensure` raises if the grant
         is known to be gone. It is needed if another client could have recreated `path` in the meantime."""
-        super().__init__(transaction._client)
+        super().__init__(transaction._client, grant)
         self._transaction = transaction
         self._ensure = ensure
         self._lost = lost

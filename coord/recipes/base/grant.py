@@ -44,7 +44,7 @@ from coord import Client, CoordError, Guard, Loss, NoAuth, NoNode, SessionExpire
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.observer import Acquisition
 from coord.internal.proxy_markers import can_be_lost, internal_members
-from coord.internal.tasks import background_task, leaf_exceptions
+from coord.internal.tasks import leaf_exceptions, move_on_when
 from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
 from coord.recipes.base.hold_limit import HoldLimit
@@ -237,14 +237,8 @@ class Grant:
 
     async def wait_stopping(self) -> bool:
         """Wait until `stopping` is true (returns True) or the block has ended normally (returns False)."""
-        with trio.CancelScope() as scope:
-
-            async def cancel_on_request() -> None:
-                await self.stop_request.made.wait()
-                scope.cancel()
-
-            async with background_task(cancel_on_request):
-                await self.wait_lost()
+        async with move_on_when(self.stop_request.made.wait):
+            await self.wait_lost()
         return self.stopping
 
     @allows_attempts()
@@ -272,7 +266,7 @@ class Grant:
         # The check accepts any version, because a revocation writes to the znode. If another client has
         # reused the name, `ensure` knows about it: a request cannot outlive the session that sent it.
         transaction = self._client.transaction()
-        return FencedTransaction(transaction, self.path, -1, self._mark_lost, ensure=self.ensure)
+        return FencedTransaction(transaction, self.path, -1, self._mark_lost, ensure=self.ensure, grant=self)
 
     def _mark_lost(self, why: str) -> GrantLost:
         """Record a loss that a server's reply has revealed, which cancels the block. Returns the error."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
@@ -34,8 +35,11 @@ T = TypeVar("T")
 
 logger = logging.getLogger("recipes")
 
+REFUSALS_MAX: Final = 10
+"""How often one queue refuses a `take` of one thread or task at once, by raising its usual error."""
+
 POLL_SECONDS: Final = 1.0
-"""How long a repeated `take` with a time limit waits after the request, so that its loop does not spin."""
+"""How long a further `take` with a time limit waits, so that its loop does not spin."""
 
 current_gate: Final[ContextVar[WorkGate | None]] = ContextVar("current_gate", default=None)
 """The gate of the function that the current code belongs to."""
@@ -59,15 +63,27 @@ def checked_grace(grace: Duration | None) -> float | None:
     return seconds
 
 
-def warn_of_cut_work(grant: Grant, cancelled: str, grace: float) -> None:
+def warn_of_cut_work(grant: Grant, cancelled: str, grace: float, *, after_signal: bool = False) -> None:
     """Log that the end of the grace period has cancelled something, which `cancelled` names."""
+    remedy = "pass a longer `grace=` to `run`, or let the function return sooner"
+    if after_signal:
+        remedy = "call `stop()` in the signal handler, so that such a call gets all of `grace=`"
     warn(
         logger,
-        "%s: cancelled %s because the grace period of %g s is over, so its work may be repeated: return "
-        "when `stopping` is true, or pass a longer `grace=` to Election.run or Partitioner.run",
+        "%s: cancelled %s because the grace period of %g s is over, so its work may be repeated: %s",
         grant.description,
         cancelled,
         grace,
+        remedy,
+    )
+
+
+def warn_of_endless_loop(path: str) -> None:
+    warn(
+        logger,
+        "cancelled a function that kept calling take() on %s after it was asked to stop, which skips the "
+        "code after its loop: return when `stopping` is true",
+        path,
     )
 
 
@@ -81,8 +97,8 @@ class WorkGate(ABC):
         self._waits: set[trio.CancelScope] = set()
         self._holders = AsyncValue[frozenset[Task | Caller]](frozenset())
         """The owners of the function's open item blocks."""
-        self._timed_out: set[object] = set()
-        """The threads and tasks that have been given an early timeout."""
+        self._refusals = Counter[tuple[object, str]]()
+        """The number of early timeouts, by thread or task and by queue."""
         self._mark = object()
         """Identifies the early timeouts of this gate. The bridge copies it along with such an error."""
 
@@ -91,8 +107,8 @@ class WorkGate(ABC):
         """Whether the calls of `owner` outside the block of an item have to pass this gate."""
 
     @abstractmethod
-    async def _end_idle_call(self, owner: Task | Caller) -> None:
-        """Cancel a call that gets no work. If this returns, the call proceeds as an ordinary one."""
+    async def _end_idle_call(self, owner: Task | Caller, path: str, *, is_bounded: bool) -> None:
+        """Cancel a call that gets no work from the queue at `path`. If this returns, the call proceeds."""
 
     def close(self) -> None:
         self._is_closed = True
@@ -122,11 +138,11 @@ class WorkGate(ABC):
                 finally:
                     self._waits.remove(wait)
         if not limit.is_bounded:
-            await self._end_idle_call(owner)
+            await self._end_idle_call(owner, path, is_bounded=False)
             return await claim()
-        if not self._grant_early_timeout(owner):
+        if not self._refuse(owner, path):
             with trio.move_on_at(min(limit.deadline, trio.current_time() + POLL_SECONDS)):
-                await self._end_idle_call(owner)
+                await self._end_idle_call(owner, path, is_bounded=True)
         await trio.lowlevel.checkpoint()
         kind = trio.TooSlowError if limit.wait else limit.busy_error
         error = kind(f"no item was taken from {path}, because the function was asked to stop")
@@ -148,12 +164,11 @@ class WorkGate(ABC):
             if owner not in holders_before:
                 self._holders.value -= {owner}
 
-    def _grant_early_timeout(self, owner: Task | Caller) -> bool:
-        """Return True the first time that this is called for a thread or task."""
+    def _refuse(self, owner: Task | Caller, path: str) -> bool:
+        """Count an early timeout for a call with a time limit. Returns False if it gets none."""
         runner = owner.runner if isinstance(owner, Caller) else owner
-        is_first = runner not in self._timed_out
-        self._timed_out.add(runner)
-        return is_first
+        self._refusals[runner, path] += 1
+        return self._refusals[runner, path] <= REFUSALS_MAX
 
     def _concerns(self, owner: Task | Caller) -> bool:
         return self._applies_to(owner) and not self._is_inside_item(owner)
@@ -195,9 +210,11 @@ class _AsyncGate(WorkGate):
             return False  # its cleanup; in asyncio, the other tasks may not have been cancelled yet
         return not self.function_ended.is_set()
 
-    async def _end_idle_call(self, owner: Task | Caller) -> None:
+    async def _end_idle_call(self, owner: Task | Caller, path: str, *, is_bounded: bool) -> None:
         if self._is_function_itself(owner):
             await self._holders.wait_value(frozenset())
+            if is_bounded and not self._scope.cancel_called:
+                warn_of_endless_loop(path)
             self._cancel()
         await self.function_ended.wait()
 

@@ -58,7 +58,9 @@ class Term(Grant):
     def transaction(self) -> FencedTransaction:
         """A transaction that the server refuses once another controller has been elected."""
         fence = self.chroot + CONTROLLER_EPOCH
-        return FencedTransaction(self._client.transaction(), fence, self.zk_version, self._mark_lost)
+        return FencedTransaction(
+            self._client.transaction(), fence, self.zk_version, self._mark_lost, grant=self
+        )
 
 
 def check_chroot(term: Term, chroot: str) -> None:

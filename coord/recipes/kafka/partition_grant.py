@@ -254,7 +254,7 @@ class _LeaderTransaction(CollectedWrites):
     """A transaction that checks the version of the partition's state, which it reads first."""
 
     def __init__(self, grant: PartitionGrant) -> None:
-        super().__init__(grant._client)
+        super().__init__(grant._client, grant)
         self._grant = grant
 
     async def commit(self) -> list[str | Stat | None]:

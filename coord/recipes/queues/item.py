@@ -41,7 +41,7 @@ class Consumption(CollectedWrites):
 
     def __init__(self, zk: Client, entry: str, lock: OwnZnode, grant: Grant) -> None:
         """`entry` is the path of the item's znode, and `grant` is the handle of its held `lock` znode."""
-        super().__init__(zk)
+        super().__init__(zk, grant)
         self._zk = zk
         self._entry = entry
         self._lock = lock

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from coord import ACL, Client, NoAuth, NoNode, Transaction
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, bytes_of, seconds_of
-from coord.recipes.base.fence import CollectedWrites, check_can_add
+from coord.recipes.base.fence import CollectedWrites, check_can_add, until_lost
 from coord.recipes.errors import OutcomeUnknown
 from coord.recipes.queues.delays import DELAY_MAX, delayed_prefix
 from coord.recipes.queues.layout import QueueLayout, child_path
@@ -71,7 +71,8 @@ class Producer:
         """Add one item to the caller's transaction, which does not change until all requests are done."""
         check_can_add(transaction, self.zk, self.path)
         batch = self._batch([data], priority, delay)
-        prefix = await self._prepare(batch)
+        async with until_lost(transaction):
+            prefix = await self._prepare(batch)
         check_can_add(transaction, self.zk, self.path)  # another task may have committed it meanwhile
         self._add(transaction, batch, prefix)
 

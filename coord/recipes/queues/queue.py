@@ -197,7 +197,8 @@ class Queue:
 
         This call sends requests that prepare the queue, and the `delay` counts from it. If the queue's path
         is deleted afterwards, the commit raises `NoNode` and applies nothing. Raises ValueError for a
-        transaction of another client, and RuntimeError for one that was already committed.
+        transaction of another client, RuntimeError for one that was already committed, and the error of
+        the transaction's grant if that is lost.
         """
         await self._producer().put_in(transaction, data, priority, delay)
 
@@ -303,8 +304,9 @@ class Queue:
         item can no longer be guaranteed, the block is cancelled and raises `ItemLost`: another consumer then
         gets the item, unless our request to consume it was applied.
 
-        A function of `Election.run` or `Partitioner.run` gets no item once it is asked to stop. Its first
-        call with a `timeout` or without `wait` raises the usual error at once. Other calls end the function.
+        A function of `Election.run` or `Partitioner.run` gets no item once it is asked to stop. A call with a
+        `timeout` or without `wait` then raises the usual error at once, up to ten times for each queue. Other
+        calls end the function.
         """
         limit = WaitLimit.start(timeout, wait=wait)
         if not wait:  # also with a timeout of 0

@@ -202,7 +202,7 @@ class RunTransaction(CollectedWrites):
     write, or is empty if the reply was lost."""
 
     def __init__(self, run: Run) -> None:
-        super().__init__(run._znode._zk)
+        super().__init__(run._znode._zk, run.grant)
         self._run = run
 
     async def commit(self) -> list[str | Stat | None]:

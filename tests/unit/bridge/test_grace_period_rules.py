@@ -10,7 +10,8 @@ from coord.bridge.grace_period import GracePeriod, Seen
 
 INPUTS = {
     "request": lambda period, now: period.note_request(now),
-    "signal": lambda period, now: period.note_signal(now),
+    "signal": lambda period, now: period.note_signal(now, in_item=False),
+    "signal in item": lambda period, now: period.note_signal(now, in_item=True),
     "call": lambda period, now: period.note_call(now),
     "second signal": lambda period, now: period.note_end_of_grace(),
     "loss": lambda period, now: period.note_loss(),
@@ -41,6 +42,7 @@ def cancel_time(period, events):
         ("call@0, signal@1, request@1", 1.5),
         ("call@0, request@1, signal@2", 2.5),
         ("call@0, request@1, signal@8.75", 9),
+        ("call@0, signal in item@1, request@1", 9),
         ("signal@1, request@1, call@2", 10),
         ("request@1, call@2, signal@3", 10),
         ("signal@1, request@1, call@2, second signal@3", 3),

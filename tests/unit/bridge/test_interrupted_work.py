@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from coord.blocking import Client, Once, Queue, connect
+from coord.blocking import Client, Lock, Once, Queue, connect
 from tests.unit.bridge.conftest import World
 
 
@@ -29,10 +29,44 @@ class Program:
         sys.exit()
 
 
-@pytest.fixture(
-    params=[lambda *_: sys.exit(0), Program().end, partial(lambda status, *_: sys.exit(status), 0)],
-    ids=["lambda", "method", "partial"],
-)
+class Rebinding:
+    def __call__(self, *_: object) -> None:
+        for _ in range(4):
+            pass
+        sys.exit(0)
+
+    def uninstall(self, number: int, frame: object) -> None:
+        del frame
+        signal.signal(number, signal.SIG_IGN)
+        sys.exit(0)
+
+
+def delete_arguments(status: int, number: int, frame: object) -> None:
+    del number, frame
+    sys.exit(status)
+
+
+def rebind_in_a_closure(_number: int, frame: object) -> None:
+    def forget() -> None:
+        nonlocal frame
+        frame = None
+
+    forget()
+    sys.exit(0)
+
+
+HANDLERS = {
+    "lambda": lambda *_: sys.exit(0),
+    "method": Program().end,
+    "partial": partial(lambda status, *_: sys.exit(status), 0),
+    "object that rebinds": Rebinding(),
+    "method that deletes and uninstalls": Rebinding().uninstall,
+    "partial that deletes": partial(delete_arguments, 0),
+    "closure that rebinds": rebind_in_a_closure,
+}
+
+
+@pytest.fixture(params=HANDLERS.values(), ids=HANDLERS)
 def terminated(request: pytest.FixtureRequest) -> Iterator[Callable[[], None]]:
     before = signal.signal(signal.SIGTERM, request.param)
     yield partial(signal.raise_signal, signal.SIGTERM)
@@ -58,3 +92,25 @@ def test_an_item_is_taken_again(zk: Client, terminated: Callable[[], None]) -> N
         terminated()
     with queue.take(wait=False) as item:
         assert item.data == b"4711"
+
+
+def test_a_transaction_is_not_committed(zk: Client, terminated: Callable[[], None]) -> None:
+    with Lock(zk, "/lock") as grant, pytest.raises(SystemExit), grant.transaction() as writes:  # noqa: PT012  # a block is tested
+        writes.create("/half")
+        terminated()
+    assert zk.exists("/half") is None
+
+
+def test_a_job_that_calls_its_handler_itself_has_succeeded(zk: Client) -> None:
+    def shut_down(number: int | None = None, frame: object = None) -> None:
+        sys.exit(0)
+
+    queue = Queue(zk, "/queue")
+    queue.put(b"4711")
+    before = signal.signal(signal.SIGTERM, shut_down)
+    try:
+        with pytest.raises(SystemExit), queue.take():
+            shut_down()
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    assert queue.size() == 0

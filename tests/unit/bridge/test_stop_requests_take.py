@@ -17,11 +17,14 @@ from coord.blocking import (
     fail_after,
     move_on_after,
 )
+from coord.recipes.base.stopping import REFUSALS_MAX
 from tests.support.threaded_service import (
     CHECKS,
     GRACE,
     REOPENING_CHECKS,
+    SIGNALS,
     for_each_request,
+    for_each_signal,
 )
 from tests.support.waiting import wait_until
 
@@ -76,20 +79,53 @@ for_each_bounded_take = pytest.mark.parametrize(
 
 
 @for_each_bounded_take
-def test_the_first_bounded_take_raises_its_usual_error_and_the_second_is_cancelled(service, options, error):
+def test_ten_bounded_takes_raise_their_usual_error_and_the_next_is_cancelled(service, options, error):
     service.queue.put(b"ready")
 
     def work(grant):
         service.request()
-        with pytest.raises(error, match="asked to stop"):
-            service.take(**options)
+        for _ in range(10):
+            with pytest.raises(error, match="asked to stop"):
+                service.take(**options)
         service.zk.create("/continued")
         service.take(**options)
 
     assert service.run(work) == "cancelled"
     assert service.zk.exists("/continued")
     assert service.tries_of_next_item() == 1
+    (warning,) = service.warnings
+    assert "kept calling take() on /queue" in warning
+
+
+@for_each_request
+@for_each_bounded_take
+def test_a_loop_over_many_queues_reaches_its_cleanup(service, kind, options, error):
+    queues = [Queue(service.zk, f"/queue-{number}") for number in range(3 * REFUSALS_MAX)]
+
+    def work(grant):
+        while not grant.lost:
+            service.request()
+            for queue in queues:
+                with pytest.raises(error), queue.take(**options):
+                    pass
+
+    assert service.run(work, kind=kind) == "returned"
     assert service.warnings == []
+
+
+def test_a_bounded_take_is_cancelled_when_the_shared_period_is_over(service):
+    refusals = []
+
+    def work(grant):
+        while True:
+            with suppress(TooSlowError):
+                service.take(timeout=600)
+            refusals.append("refused")
+            service.pass_time(GRACE + 1)
+
+    assert service.run(work, service.request_when_idle) == "cancelled"
+    assert len(refusals) == 2  # the pending call, and the one that starts the shared period
+    service.assert_one_warning(GRACE)
 
 
 @for_each_request
@@ -103,7 +139,7 @@ def test_a_polling_loop_sees_lost_at_once(service, kind):
     assert service.warnings == []
 
 
-def test_move_on_after_around_take_expires_early_once(service):
+def test_move_on_after_around_take_expires_early(service):
     scopes = []
 
     def work(grant):
@@ -113,8 +149,9 @@ def test_move_on_after_around_take_expires_early_once(service):
                 service.take()
 
     assert service.run(work, service.request_when_idle) == "cancelled"
-    assert [scope.cancelled_caught for scope in scopes] == [True, False]
-    assert service.warnings == []
+    assert [scope.cancelled_caught for scope in scopes] == [True] * REFUSALS_MAX + [False]
+    (warning,) = service.warnings
+    assert "kept calling take() on /queue" in warning
 
 
 def take_within_fail_after(service):
@@ -180,6 +217,41 @@ def test_a_waiting_take_inside_the_block_of_an_item_has_the_grace_period(service
 
     assert service.run(work, operate) == "cancelled"
     service.assert_one_warning(GRACE)
+
+
+@for_each_signal
+@pytest.mark.parametrize("is_inside", [True, False], ids=["inside", "after"])
+def test_a_signal_shortens_a_pending_call_only_outside_the_block_of_an_item(service, kind, is_inside):
+    service.queue.put(b"1")
+    seconds = 8 if is_inside else 0.5
+
+    def work(grant):
+        with service.queue.take():
+            if is_inside:
+                service.block()
+        service.block()
+
+    def operate():
+        service.request_when_blocked()
+        service.expect_cancellation_after(seconds)
+
+    assert service.run(work, operate, kind=kind, grace=8) == "cancelled"
+    service.assert_one_warning(seconds)
+    assert ("call `stop()` in the signal handler" in service.warnings[0]) == (not is_inside)
+
+
+def test_a_second_exit_in_a_handler_does_not_consume_the_item_of_a_thread(service):
+    service.queue.put(b"half done")
+
+    def work(grant):
+        with service.queue.take():
+            service.request()
+            service.send_signal(SIGNALS["SystemExit"])
+            wait_until(lambda: False, "the exit in this thread")
+
+    service.run(work, kind="SystemExit")
+    assert wait_until(lambda: service.outcome) == "SystemExit"
+    assert service.queue.size() == 1
 
 
 def test_a_take_in_another_thread_is_an_ordinary_call(service, in_thread):

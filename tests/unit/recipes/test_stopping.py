@@ -15,7 +15,7 @@ import pytest
 import trio
 
 import recipes
-from coord.recipes.base.stopping import POLL_SECONDS
+from coord.recipes.base.stopping import POLL_SECONDS, REFUSALS_MAX
 from coord.testing.scene import SESSION_SECONDS
 from tests.conformance import adapters
 from tests.conformance.scene import Scene, open_world
@@ -375,7 +375,7 @@ def test_a_pending_take_with_a_timeout_raises_at_once(service):
 
 
 @each_limit
-def test_the_first_limited_take_raises_and_the_second_cancels(service, limit, error):
+def test_ten_limited_takes_raise_and_the_next_cancels(service, limit, error):
     async def function(grant):
         await grant.wait_stopping()
         while True:
@@ -384,9 +384,30 @@ def test_the_first_limited_take_raises_and_the_second_cancels(service, limit, er
     service.put("1")
     service.start(function)
     service.request()
-    service.assert_ends("cancelled")
-    assert service.events == [error]
+    service.wait(lambda: service.actor.done)
+    assert service.endings == [("cancelled", False)]
+    assert service.events == [error] * 10
     assert service.drain() == {"1": 1}
+    (warning,) = service.warnings
+    assert "kept calling take()" in warning
+
+
+@each_request
+@each_limit
+def test_a_loop_over_many_queues_reaches_its_cleanup(service, scene, limit, error):
+    paths = [f"{scene.root}/queue-{number}" for number in range(3 * REFUSALS_MAX)]
+    queues = [service.build(service.api.Queue, service.zk, path) for path in paths]
+
+    async def function(grant):
+        await grant.wait_stopping()
+        for queue in queues:
+            with pytest.raises(error):
+                async with queue.take(**limit):
+                    pass
+
+    service.start(function)
+    service.request()
+    service.assert_ends("returned")
 
 
 def test_an_idle_function_is_cancelled_when_its_tasks_have_finished_their_items(service):
@@ -417,9 +438,11 @@ def test_a_task_that_keeps_polling_gets_no_item_and_does_not_spin(service, limit
     service.put("1")
     service.start(lambda _: service.with_tasks(service.sleep, poll))
     service.request()
-    assert service.events == [error]
+    service.wait(lambda: len(service.events) == REFUSALS_MAX)
+    service.settle()
+    assert service.events == [error] * REFUSALS_MAX
     service.advance(1.5 * POLL_SECONDS)
-    assert service.events == [error, error]
+    assert service.events == [error] * (REFUSALS_MAX + 1)
     service.advance(GRACE)
     service.assert_ends("cancelled", warnings=1)
     assert service.drain() == {"1": 1}

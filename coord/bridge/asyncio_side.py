@@ -39,7 +39,7 @@ from coord.bridge.block import (
     find_exiting_block,
     key_of,
 )
-from coord.bridge.callback import AwaitedCallback
+from coord.bridge.callback import AwaitedCallback, grant_of_item
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.docstrings import FOR_ASYNCIO
 from coord.bridge.fast_path import keyword_checker
@@ -61,6 +61,7 @@ from coord.bridge.proxy import (
 from coord.internal.callbacks import call_async, check_async
 from coord.internal.proxy_markers import is_grant_holder
 from coord.internal.usage_hints import WITH_HINT
+from coord.recipes.base.exit_status import is_deliberate_exit
 
 T = TypeVar("T")
 
@@ -400,6 +401,9 @@ class _AsyncioCallback(AwaitedCallback):
         self._context = context
         self._task: asyncio.Task[Any] | None = None
         self._repeated_cancel: RepeatedCancel | None = None
+        self._has_item = grant_of_item(args) is not None
+        self._was_cut = False  # whether the task was still running when it was cancelled
+        self._exit: SystemExit | None = None
 
     async def run(self) -> Any:
         if not self._mailbox.put(self._start):
@@ -410,7 +414,18 @@ class _AsyncioCallback(AwaitedCallback):
         assert self._task is not None
         if cancelled is not None and (self._task.cancelled() or isinstance(self._task.exception(), Stopped)):
             raise cancelled
-        return self._task.result()
+        return self._outcome_of_item(self._task, cancelled) if self._has_item else self._task.result()
+
+    def _outcome_of_item(self, task: asyncio.Task[Any], cancelled: BaseException | None) -> Any:
+        try:
+            result = task.result()
+        except asyncio.CancelledError as error:  # it would end `Queue.run` as if that had been cancelled
+            raise RuntimeError(f"{self.name} was cancelled, but not by coord") from error
+        if cancelled is not None and self._was_cut:  # it has caught its cancellation, and may be incomplete
+            raise cancelled
+        if self._exit is not None:
+            raise self._exit
+        return result
 
     def stop(self) -> None:
         if not self._mailbox.put(self._cancel):
@@ -425,10 +440,17 @@ class _AsyncioCallback(AwaitedCallback):
 
     async def _await_callback(self) -> Any:
         self.on_start(self._args, ref(_current_task()))
-        return await call_async(self._fn, *self._args)
+        try:
+            return await call_async(self._fn, *self._args)
+        except SystemExit as system_exit:
+            if not (self._has_item and is_deliberate_exit(system_exit)):
+                raise
+            self._exit = system_exit  # it is the item's outcome, but would end the event loop
+            return None
 
     def _cancel(self) -> None:
         assert self._task is not None
+        self._was_cut = not self._task.done()
         if any(getattr(argument, "lost", False) for argument in self._args):
             self._repeated_cancel = RepeatedCancel(self._task, "the function's grant was lost")
         else:

@@ -5,7 +5,8 @@ as an asyncio task (`asyncio_side`). This module decides how long trio waits for
 
 - Normally trio waits until the callback ends, because its lock must not be released while it still runs. A
   warning names a callback that takes long.
-- After a second Ctrl-C has interrupted the callback, trio waits only for `INTERRUPT_GRACE_SECONDS`.
+- After a second Ctrl-C has interrupted the callback, trio waits only for `INTERRUPT_GRACE_SECONDS`. The same
+  applies to a thread that has lost its item, once its call of `Queue.run` has to end.
 - When the process exits, trio does not wait at all.
 """
 
@@ -22,10 +23,20 @@ from coord.bridge.block import ensure_grants
 from coord.bridge.calls import INTERRUPT_GRACE_SECONDS, STOP_WARNING_SECONDS, current_call
 from coord.bridge.portal import Portal
 from coord.internal.urgent_warning import warn
+from coord.recipes.base.grant import Grant
 from coord.recipes.base.reentrancy import called_by
 from coord.recipes.base.stopping import active_gate, current_gate
 
 logger = logging.getLogger("coord.bridge")
+
+
+def grant_of_item(args: list[Any]) -> Grant | None:
+    """If these are the arguments of a function of `Queue.run`, return the grant of its item."""
+    for argument in args:
+        grant = getattr(getattr(argument, "_real", None), "_grant", None)
+        if isinstance(grant, Grant) and grant.stop_request.loop_ending is not None:
+            return grant
+    return None
 
 
 class AwaitedCallback(ABC):
@@ -55,6 +66,10 @@ class AwaitedCallback(ABC):
         """Record that the function has to stop without delay."""
 
     def interrupt(self, kind: type[BaseException]) -> None:
+        """Record that the function's caller was interrupted a second time, by the exception `kind`."""
+        self._limit_wait()
+
+    def _limit_wait(self) -> None:
         """Limit the remaining wait to `INTERRUPT_GRACE_SECONDS`, or end it if the process is exiting."""
         seconds = 0 if self._portal.is_exiting else INTERRUPT_GRACE_SECONDS
         self._stop_wait_scope.deadline = trio.current_time() + seconds
@@ -89,9 +104,7 @@ class AwaitedCallback(ABC):
             with self._stop_wait_scope:
                 await self._wait_and_warn()
             if not (self.ended.is_set() or self._portal.is_exiting):
-                warn(
-                    logger, "no longer waiting for %s, which was interrupted but has not returned", self.name
-                )
+                warn(logger, "no longer waiting for %s, which has to stop but has not returned", self.name)
             return cancelled
         finally:
             if call is not None:

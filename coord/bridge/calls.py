@@ -241,6 +241,7 @@ class TaskCall(CancellableCall[T], Generic[T]):
         """False if the caller is a user callback that has lost its own grant."""
         self.callbacks: Final[set[Interruptible]] = set()
         """The user callbacks that the call is waiting for. Only the trio thread may use this set."""
+        self.thread: Final = threading.current_thread()
         self._portal = portal
         self._fn = fn
         self._timeout = timeout

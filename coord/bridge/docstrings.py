@@ -86,6 +86,10 @@ _CALLBACKS_IN_THREADS: Final = {
     "An async worker is cancelled that long after `stop` or the move, and by default at once.": (
         _GRACE_IN_THREADS
     ),
+    "`concurrency` tasks": "`concurrency` threads",
+    "Cancelling this call cancels `fn` at once.": (
+        "It limits the calls to coord. The first Ctrl-C also lets `fn` finish, and the second interrupts it."
+    ),
     "in a task of its own": "in a thread of its own",
     "A worker is cancelled when its item moves": (
         "A worker has to return when `grant.stopping` becomes true. That happens when its item moves"

@@ -24,15 +24,17 @@ from typing import Any, NoReturn
 import trio
 
 from coord.bridge.block import EnterFuture
-from coord.bridge.callback import AwaitedCallback
+from coord.bridge.callback import AwaitedCallback, grant_of_item
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.grace_period import GracePeriod, Seen
 from coord.bridge.portal import Portal
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_deadlines import Cancelled
 from coord.bridge.thread_gate import ThreadGate
+from coord.bridge.thread_pool import ThreadPool
 from coord.internal.callbacks import not_synchronous
 from coord.internal.proxy_markers import is_job_run
+from coord.internal.tasks import move_on_when
 from coord.internal.thread_context import copy_for_thread
 from coord.recipes.base.exit_status import as_interruption, in_job
 from coord.recipes.base.grant import Grant
@@ -44,20 +46,24 @@ _Call = TaskCall[Any] | EnterFuture[Any]
 class ThreadCallback(AwaitedCallback):
     """One call of a user's function, which runs in its own thread while trio waits for it."""
 
-    def __init__(self, portal: Portal, fn: Callable[..., Any], context: Context, args: list[Any]) -> None:
+    def __init__(
+        self, portal: Portal, fn: Callable[..., Any], context: Context, pool: ThreadPool, args: list[Any]
+    ) -> None:
         super().__init__(portal, fn)
         self.stop_requested = trio.Event()
         self.cancelled_call: CallFuture[Any] | None = None
         """The call that was cancelled to notify the function."""
         self._fn = fn
         self._context = copy_for_thread(context)
+        self._pool = pool
         self._args = args
         self._interrupted = False
         self._pending_call: _Call | None = None
         self._result: Any = None
         self._error: BaseException | None = None
         self._job_run: Any = None  # set if the function is a scheduled job
-        self._grant: Grant | None = None  # set if the function has a grace period
+        self._grant = grant_of_item(args)  # set if the function has a grace period
+        self._has_item = self._grant is not None
         self._has_cut_work = False  # whether the end of the grace period has cancelled a call
         self._timer = trio.CancelScope()  # cancels the pending call at its deadline
         for argument in args:
@@ -72,25 +78,29 @@ class ThreadCallback(AwaitedCallback):
             has_grace=self._grant is not None,
             is_job=self._job_run is not None,
         )
-        self._thread_gate = ThreadGate(self._period, self._cancel_idle_call)
         if self._grant is not None:
             self._grant.stop_request.is_for_thread = True
             self.stop_requested = self._grant.stop_request.made  # so that `lost` and `ensure` always agree
+        self._thread_gate = ThreadGate(self.stop_requested, self._period, self._cancel_idle_call)
+        if self._grant is not None and not self._has_item:
             self._gate = self._thread_gate
 
     # -- in the trio thread ---------------------------------------------------------------------------
 
     async def run(self) -> Any:
-        name = f"coord {self.name}"
-        target = partial(self._context.run, self._run_in_thread)
-        self._thread = threading.Thread(target=target, name=name, daemon=True)
-        self._thread.start()
+        self._thread = self._pool.take(f"coord {self.name}")
+        self._thread_gate.thread = self._thread
+        self._thread.submit(partial(self._context.run, self._run_in_thread))
         cancelled = await self.wait_until_ended()
+        if self._has_item and cancelled is None and not self._interrupted:
+            self._pool.put_back(self._thread)
+        else:
+            self._thread.close()
         # An error that the function raised by itself takes precedence over the cancellation. So does the
-        # result of a job that ran to completion, so that the recipe can record it.
+        # result of a job or an item that ran to completion, so that the recipe can record it.
         own_error = None if self._was_stopped_by(self._error) else self._error
         cut_short = self._period.may_be_incomplete or self._interrupted or self._error is not None
-        is_completed_job = in_job.get() and self.ended.is_set() and not cut_short
+        is_completed_job = (in_job.get() or self._has_item) and self.ended.is_set() and not cut_short
         if cancelled is not None and own_error is None and not is_completed_job:
             raise cancelled
         if self._error is not None:
@@ -109,10 +119,13 @@ class ThreadCallback(AwaitedCallback):
             self._warning_seconds = max(self._warning_seconds, self._period.seconds)
             self._thread_gate.close()
             trio.lowlevel.spawn_system_task(self._notify_of_loss, self._grant)
+        if self._grant is not None and (loop_ending := self._grant.stop_request.loop_ending) is not None:
+            trio.lowlevel.spawn_system_task(self._abandon_after_loss, self._grant, loop_ending)
         self._notify()
 
     def note_interruption(self) -> None:
-        self._period.note_signal(trio.current_time(), in_item=self._thread_gate.holds_item)
+        in_item = self._has_item or self._thread_gate.holds_item
+        self._period.note_signal(trio.current_time(), in_item=in_item)
         self._notify()
 
     def end_grace_period(self) -> None:
@@ -164,6 +177,13 @@ class ThreadCallback(AwaitedCallback):
         if await grant.wait_lost():
             self._notify()
 
+    async def _abandon_after_loss(self, grant: Grant, loop_ending: trio.Event) -> None:
+        """Keep a hung thread from delaying the end of `Queue.run` once another consumer can have its item."""
+        async with move_on_when(self.ended.wait):
+            await loop_ending.wait()
+            if await grant.wait_lost():
+                self._limit_wait()
+
     async def _cancel_at(self, deadline: float, call: _Call, timer: trio.CancelScope) -> None:
         with timer:
             with trio.move_on_at(deadline):
@@ -173,7 +193,8 @@ class ThreadCallback(AwaitedCallback):
                 self._cancel(call)
 
     def _cancel(self, call: _Call) -> None:
-        if not self._period.has_grace and isinstance(call, TaskCall):
+        ends_inner_periods = self._thread_gate.runs_queue or not self._period.has_grace
+        if ends_inner_periods and isinstance(call, TaskCall):
             call.end_grace_periods()
         if not (self._period.is_notified or call.done()):
             self.cancelled_call = call
@@ -204,7 +225,8 @@ class ThreadCallback(AwaitedCallback):
 
     # -- in the function's thread ---------------------------------------------------------------------
 
-    def _run_in_thread(self) -> None:
+    def _run_in_thread(self) -> bool:
+        """Call the function, and return whether its thread may get another call."""
         thread_state.callback = self
         try:
             self.on_start(self._args, threading.current_thread())
@@ -215,6 +237,7 @@ class ThreadCallback(AwaitedCallback):
         except BaseException as error:
             self._error = error
         self.notify_ended()
+        return self._has_item and not self._portal.is_forked
 
 
 class _ThreadState(threading.local):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Awaitable, Callable
 from math import inf
 from typing import NoReturn, TypeVar
@@ -23,8 +24,10 @@ class ThreadGate(WorkGate):
     """The gate of a function's own thread. `cancel` raises the exception that unwinds that thread, and
     its argument says whether the end of the `period` is the reason."""
 
-    def __init__(self, period: GracePeriod, cancel: Callable[[bool], NoReturn]) -> None:
-        super().__init__()
+    def __init__(self, request: trio.Event, period: GracePeriod, cancel: Callable[[bool], NoReturn]) -> None:
+        super().__init__(request)
+        self.thread: threading.Thread | None = None
+        """The function's thread, once it has started."""
         self._period = period
         self._cancel = cancel
         self._has_expired_deadline = False  # whether it has made a `fail_after` or `move_on_after` expire
@@ -37,8 +40,17 @@ class ThreadGate(WorkGate):
 
     @property
     def holds_item(self) -> bool:
-        """Whether the function's own thread is inside the block of an item."""
-        return any(self._is_function_itself(holder) for holder in self._holders.value)
+        """Whether the function's own thread is inside the block of an item, or inside `Queue.run`."""
+        return self.runs_queue or any(self._is_function_itself(holder) for holder in self._holders.value)
+
+    @property
+    def runs_queue(self) -> bool:
+        """Whether the function's pending call is `Queue.run`, which holds its items in a trio task."""
+        return any(isinstance(holder, Task) for holder in self._holders.value)
+
+    def stops_current_run(self) -> bool:
+        call = current_call.get()
+        return call is not None and call.thread is self.thread
 
     async def admit(self, claim: Callable[[], Awaitable[T]], limit: WaitLimit, path: str) -> T:
         if not self._concerns(current_owner()):

@@ -67,6 +67,7 @@ from coord.bridge.proxy import (
 )
 from coord.bridge.thread_callback import ThreadCallback, thread_state
 from coord.bridge.thread_deadlines import Cancelled, Timeout, earliest_deadline, has_deadline
+from coord.bridge.thread_pool import ThreadPool
 from coord.internal.callbacks import check_synchronous
 from coord.internal.proxy_markers import is_stoppable
 from coord.internal.tasks import background_task
@@ -417,7 +418,7 @@ class ThreadSide(Side):
         self, portal: Portal, fn: Callable[..., Any]
     ) -> Callable[[list[Any]], AwaitedCallback]:
         check_synchronous(fn, self.name)
-        return partial(ThreadCallback, portal, fn, copy_context())
+        return partial(ThreadCallback, portal, fn, copy_context(), ThreadPool())
 
 
 def _with_timeout(signature: inspect.Signature) -> inspect.Signature:

@@ -16,9 +16,10 @@ def warn(
     *args: object,
     error: BaseException | None = None,
     extra: dict[str, object] | None = None,
+    level: int = logging.WARNING,
 ) -> None:
     """Log a warning, with the traceback of `error`. If `logger` is disabled, the root logger is used instead.
     The level of `logger` applies in both cases."""
-    if logger.disabled and logger.getEffectiveLevel() <= logging.WARNING:
+    if logger.disabled and logger.getEffectiveLevel() <= level:
         logger = logging.getLogger()
-    logger.warning(text, *args, exc_info=error, extra=extra)
+    logger.log(level, text, *args, exc_info=error, extra=extra)

@@ -41,6 +41,7 @@ from coord.recipes.base.acquire import Acquirable, acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
 from coord.recipes.base.contender_queue import Contender, ContenderQueue, describe_holders
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant, release_znode
+from coord.recipes.base.hold_limit import check_hold_limit
 from coord.recipes.base.overload import enforce_in_queue
 from coord.recipes.base.reentrancy import Claim, is_grant_deadline, qualified_path
 from coord.recipes.base.timeouts import LongWait, WaitLimit, checked_timeout
@@ -60,8 +61,7 @@ def check_options(data: bytes = b"", on_loss: OnLoss = "raise", hold_at_most: fl
     """Validate the options of an acquisition before it sends any request."""
     if on_loss not in ("raise", "move_on"):
         raise ValueError(f"on_loss must be 'raise' or 'move_on', got {on_loss!r}")
-    if not hold_at_most > 0:
-        raise ValueError(f"hold_at_most must be greater than 0 seconds, got {hold_at_most}")
+    check_hold_limit(hold_at_most)
     try:
         memoryview(b"" if data is None else data)
     except TypeError:

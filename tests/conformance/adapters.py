@@ -297,11 +297,12 @@ class QueuePut(Adapter):
     has_layouts = True
     invalid = (("items", [b"valid", 7]), ("items", b"bytes"), ("priority", 1000))
     sequences = (ACL, ("items", [b"job"]))
+    tries = 1
+    """With one try, an item that is taken but not delivered is never delivered."""
 
     def make(self):
-        """With one try, an item that is taken but not delivered is never delivered."""
         locks = {"lock_path": f"{self.path}-locks"} if self.options.get("layout") is CURATOR else {}
-        return self.api.Queue(self.zk, self.path, **self.pick("layout", "acl", tries=1), **locks)
+        return self.api.Queue(self.zk, self.path, **self.pick("layout", "acl", tries=self.tries), **locks)
 
     async def use(self):
         await self.body(await self.make().put_all(**self.pick("priority", items=[b"job"])))
@@ -312,11 +313,11 @@ class QueuePut(Adapter):
 
 class QueueTake(QueuePut):
     grants = waits = needs_partner = stands_by = has_timeout = True
-    invalid = (*BAD_TIMEOUTS, ("tries", 0))
+    invalid = (*BAD_TIMEOUTS, ("tries", 0), ("hold_at_most", 0))
     sequences = ()
 
     async def use(self):
-        async with self.make().take(**self.pick("timeout")) as item:
+        async with self.make().take(**self.pick("timeout", "hold_at_most")) as item:
             await self.body(item)
 
     async def occupy(self):
@@ -329,6 +330,22 @@ class QueueTake(QueuePut):
         await self.allow()
         async with self.make().take():
             pass
+
+
+class QueueRun(QueueTake):
+    has_timeout = False
+    calls_function = True
+    invalid = (
+        ("function", None),
+        ("concurrency", 0),
+        ("concurrency", 1.5),
+        ("grace", -1),
+        ("hold_at_most", 0),
+    )
+    tries = None  # `run` has to get a lost item again
+
+    async def use(self):
+        await self.make().run(self.function, **self.pick("concurrency", "grace", "hold_at_most"))
 
 
 class Partitioner(Holder):

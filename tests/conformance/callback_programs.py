@@ -41,6 +41,11 @@ class Programs:
     async def partitioner(self):
         await self.api.Partitioner(self.zk, self.path, [1, 2], settle=0.1).run(self.work)
 
+    async def queue(self):
+        queue = self.api.Queue(self.zk, self.path)
+        await queue.put_all([b"1", b"2"])
+        await queue.run(self.work)
+
     async def controller(self):
         async def control(term):
             if self.probe() == 1:

@@ -19,6 +19,7 @@ PROGRAMS = {
     "once": "Once.run",
     "timetable": "Timetable.add",
     "partitioner": "Partitioner.run",
+    "queue": "Queue.run",
     "controller": "BrokerRegistry.run_controller",
     "partition_leader": "BrokerRegistry.run_leader",
     "cleanup": "BrokerRegistry.run_cleanup",

@@ -220,7 +220,8 @@ OTHER_CALLS = {
     "It has no timeout. It waits for a former owner of its name for a limited time.": """
         BrokerRegistry.register Discovery.register EphemeralNode.keep Party.join""",
     "It runs until it is cancelled or stopped, so a timeout limits its running time.": """
-        BrokerRegistry.run_cleanup BrokerRegistry.run_leader Controller.run Partitioner.run Timetable.run""",
+        BrokerRegistry.run_cleanup BrokerRegistry.run_leader Controller.run Partitioner.run Queue.run
+        Timetable.run""",
     "It waits for an event, and not for a resource that can be free.": """
         CacheEvents.receive Grant.wait_lost Grant.wait_revoked LiveConfig.eventual_values
         LiveConfig.transitions LiveConfig.wait_transition PartyChanges.receive ServiceChanges.receive

@@ -123,6 +123,8 @@ class Service:
             self._in_thread(lambda: self.successor.run(lambda *_: self.has_moved.set()))
         elif self.kind == "Partitioner.stop":
             self.partitioner.stop()
+        elif self.kind == "Queue.stop":
+            self.queue.stop()
         else:
             self.election.stop()
         wait_until(self.grant._callback.stop_requested.is_set)

@@ -133,6 +133,8 @@ class StopRequest:
     """The grace period in seconds, or None for the default."""
     is_for_thread: bool = False
     """Whether the function runs in a thread, whose grace period the bridge enforces."""
+    loop_ending: trio.Event | None = None
+    """For an item of `Queue.run`, the event that is set when that call has to end."""
 
 
 @internal_members("unbound", "given_up", "give_up", "end", "description", "stop_request")

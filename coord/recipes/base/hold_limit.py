@@ -16,6 +16,11 @@ from coord import Client, Guard
 from coord.internal.tasks import background_task
 
 
+def check_hold_limit(hold_at_most: float) -> None:
+    if not hold_at_most > 0:
+        raise ValueError(f"hold_at_most must be greater than 0 seconds, got {hold_at_most}")
+
+
 class HoldLimit:
     """A limit of `seconds` that starts now."""
 

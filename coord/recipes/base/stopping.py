@@ -1,7 +1,8 @@
 """Requests to stop: a function has to end, but still holds its grant and may finish its piece of work.
 
 - A `GracefulScope` surrounds the call of such a function. It decides when a request cancels the function.
-- A `WorkGate` keeps `Queue.take` from giving the function new work after the request.
+- A `WorkGate` keeps `Queue.take` from giving the function new work after the request, and stops its calls of
+  `Queue.run`.
 
 A thread cannot be cancelled, so `coord.bridge` applies the grace period to its calls, and gives it a gate of
 its own. docs/design/stop_requests.md gives the reasons for the rules.
@@ -12,8 +13,8 @@ from __future__ import annotations
 import logging
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import partial
 from types import TracebackType
@@ -91,7 +92,9 @@ class WorkGate(ABC):
     """Admits new work to one call of a function until `close` is called. It is created in the trio task
     that awaits the function."""
 
-    def __init__(self) -> None:
+    def __init__(self, request: trio.Event) -> None:
+        self.request: Final = request
+        """Is set when the function has to stop."""
         self._task = trio.lowlevel.current_task()
         self._is_closed = False
         self._waits: set[trio.CancelScope] = set()
@@ -105,6 +108,10 @@ class WorkGate(ABC):
     @abstractmethod
     def _applies_to(self, owner: Task | Caller) -> bool:
         """Whether the calls of `owner` outside the block of an item have to pass this gate."""
+
+    @abstractmethod
+    def stops_current_run(self) -> bool:
+        """Whether the request also applies to the call of `Queue.run` that the current task makes."""
 
     @abstractmethod
     async def _end_idle_call(self, owner: Task | Caller, path: str, *, is_bounded: bool) -> None:
@@ -196,11 +203,23 @@ def working_on_item() -> AbstractContextManager[None]:
     return nullcontext() if gate is None else gate.hold_item()
 
 
+@contextmanager
+def running_queue() -> Iterator[trio.Event | None]:
+    """Mark a call of `Queue.run`, which counts as the block of an item, because it ends by itself when idle.
+    Yields the request to stop the calling function, if there is such a function."""
+    gate = active_gate()
+    if gate is None or not gate.stops_current_run():
+        yield None
+        return
+    with gate.hold_item():
+        yield gate.request
+
+
 class _AsyncGate(WorkGate):
     """The gate of an async function and of the tasks that it starts. `cancel` cancels the function."""
 
-    def __init__(self, scope: trio.CancelScope, cancel: Callable[[], None]) -> None:
-        super().__init__()
+    def __init__(self, request: trio.Event, scope: trio.CancelScope, cancel: Callable[[], None]) -> None:
+        super().__init__(request)
         self.function_ended: Final = trio.Event()
         self._scope = scope
         self._cancel = cancel
@@ -208,6 +227,9 @@ class _AsyncGate(WorkGate):
     def _applies_to(self, owner: Task | Caller) -> bool:
         if self._scope.cancel_called and self._is_function_itself(owner):
             return False  # its cleanup; in asyncio, the other tasks may not have been cancelled yet
+        return not self.function_ended.is_set()
+
+    def stops_current_run(self) -> bool:
         return not self.function_ended.is_set()
 
     async def _end_idle_call(self, owner: Task | Caller, path: str, *, is_bounded: bool) -> None:
@@ -220,7 +242,7 @@ class _AsyncGate(WorkGate):
 
 
 class GracefulScope:
-    """A cancel scope around the acquisition of a grant and the `call` of a function that uses it.
+    """A cancel scope around the acquisition of a grant and the function that uses it (`call` or `working`).
 
     `stop` cancels the scope at once, unless an async function is running and `grace` is positive. The scope
     is then cancelled when the function ends, or after `grace` seconds.
@@ -253,32 +275,45 @@ class GracefulScope:
             return
         request = self._grant.stop_request
         request.made.set()
-        if self._grace and self._gate is not None and not request.is_for_thread:
-            self._period.deadline = trio.current_time() + self._grace
-            self._gate.close()
-        else:
+        if not self._grace or request.is_for_thread:
             self._cancel()
+            return
+        self._period.deadline = trio.current_time() + self._grace
+        if self._gate is not None:
+            self._gate.close()
 
     async def call(self, fn: Callable[[Grant], Awaitable[T]], grant: Grant) -> T:
         """Return ``await fn(grant)``. If `fn` ends in its grace period, this is cancelled instead."""
         if self._reason:  # the request came too late to prevent the acquisition
             await trio.lowlevel.checkpoint()
-        grant.stop_request.grace = self._grace
-        self._grant = grant
-        try:
-            if not self._grace:
-                return await fn(grant)
-            return await self._call_with_gate(fn, grant, self._grace)
-        finally:
-            self._grant = None
+        if self._grace:
+            return await self._call_with_gate(fn, grant)
+        async with self.working(grant):
+            return await fn(grant)
 
-    async def _call_with_gate(self, fn: Callable[[Grant], Awaitable[T]], grant: Grant, grace: float) -> T:
-        gate = _AsyncGate(self._scope, self._cancel)
-        self._gate = gate
+    @asynccontextmanager
+    async def working(self, grant: Grant) -> AsyncIterator[None]:
+        """Give the block the grace period. After a request, the scope is cancelled when the block ends."""
+        grant.stop_request.grace = self._grace
         self._period = trio.CancelScope()
+        timer = partial(self._enforce_period, grant, self._grace or 0)
+        try:
+            async with background_task(timer) if self._grace else nullcontext():
+                self._grant = grant
+                try:
+                    yield
+                finally:
+                    self._grant = None
+        finally:
+            if self._reason:
+                self._cancel()
+
+    async def _call_with_gate(self, fn: Callable[[Grant], Awaitable[T]], grant: Grant) -> T:
+        gate = _AsyncGate(grant.stop_request.made, self._scope, self._cancel)
+        self._gate = gate
         token = current_gate.set(gate)
         try:
-            async with background_task(partial(self._enforce_period, gate, grant, grace)):
+            async with self.working(grant):
                 try:
                     result = await fn(grant)
                 finally:
@@ -288,17 +323,15 @@ class GracefulScope:
                 raise
         finally:
             current_gate.reset(token)
-            if self._reason:
-                self._cancel()
         if self._reason:
             await trio.sleep_forever()
         return result
 
-    async def _enforce_period(self, gate: _AsyncGate, grant: Grant, grace: float) -> None:
+    async def _enforce_period(self, grant: Grant, grace: float) -> None:
         """Cancel the function when its period ends. Any other cancellation also ends this task."""
         with self._period:
             await trio.sleep_forever()
-        if not gate.function_ended.is_set():
+        if self._grant is not None:
             warn_of_cut_work(grant, "the function", grace)
             self._cancel()
 

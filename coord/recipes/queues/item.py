@@ -184,6 +184,13 @@ class Item:
         state and does not yield to other tasks."""
         self._grant.ensure()
 
+    def renew(self) -> None:
+        """Restart the item's `hold_at_most` from now. Call this whenever the work has made progress.
+
+        Raises `ItemLost` if the item is lost, as it is once the limit has passed. It sends no request.
+        """
+        self._grant.renew()
+
     async def verify(self) -> None:
         """Ask the server whether the item is still ours; raise `ItemLost` if it is not."""
         await self._grant.verify()

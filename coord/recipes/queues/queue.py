@@ -1,7 +1,8 @@
 """A distributed work queue. An item is consumed if the block that processes it succeeds, and put back if not.
 
 An item is stored in an *entry* znode (`queues.layout`). `queues.item` consumes an item, and `queues.retries`
-handles items that keep failing. `queues.delays` keeps the items that were put with a delay.
+handles items that keep failing. `queues.delays` keeps the items that were put with a delay, and
+`queues.workers` is the loop of `Queue.run`.
 
 - A consumer claims an item by creating an ephemeral *lock* znode with the entry's name below the path
   `taken`, in a transaction that checks the entry. Other consumers reuse that name, so the lock's data is a
@@ -29,13 +30,15 @@ Synopsis::
 
     async with queue.take() as item:
         await handle(item.data)  # cancelled when the item can no longer be guaranteed
+
+    await queue.run(resize, concurrency=4)  # resize(item) for each item, until queue.stop()
 """
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -63,6 +66,7 @@ from coord import (
 )
 from coord.client.compound_operations import first_children, read_or_watch
 from coord.internal.backoff import count_conflict
+from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import Retry, idempotent
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import acquire_method
@@ -71,8 +75,9 @@ from coord.recipes.base.contender_queue import ContenderQueue
 from coord.recipes.base.exit_status import DelayedExit
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import RELEASE_SECONDS, OwnZnode, hold_grant, release_znode
+from coord.recipes.base.hold_limit import check_hold_limit
 from coord.recipes.base.reentrancy import Caller, current_owner
-from coord.recipes.base.stopping import admit_work, working_on_item
+from coord.recipes.base.stopping import admit_work, checked_grace, working_on_item
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import ItemLost, LayoutConflict
 from coord.recipes.queues.delays import DelayedItems
@@ -88,6 +93,7 @@ from coord.recipes.queues.layout import (
 from coord.recipes.queues.pending import PendingItem, list_pending, remove_item
 from coord.recipes.queues.putting import Producer
 from coord.recipes.queues.retries import DeadLetters, RetryBackoff, tries_of
+from coord.recipes.queues.workers import Workers
 
 logger = logging.getLogger("recipes")
 
@@ -137,6 +143,8 @@ class Queue:
         self._tries = tries
         self._longest_delay = seconds_of(longest_delay)
         self._dead_letters = DeadLetters(zk, self._layout, self._acl)
+        self._is_stopped = False
+        self._runs: set[Workers] = set()
         self._reset_times(None)
 
     def _reset_times(self, clock: trio.abc.Clock | None) -> None:
@@ -292,9 +300,55 @@ class Queue:
 
     # -- taking -------------------------------------------------------------------------------------
 
+    @async_callbacks("fn")
+    async def run(
+        self,
+        fn: Callable[[Item], Awaitable[object]],
+        *,
+        concurrency: int = 1,
+        grace: Duration | None = math.inf,
+        hold_at_most: Duration = math.inf,
+    ) -> None:
+        """Call ``fn(item)`` for each item, in up to `concurrency` tasks, until `stop` is called.
+
+        A return consumes the item, unless `fn` has consumed it or set it aside. An `Exception` counts as a
+        try, and is logged. `sys.exit` in `fn` is a return if its status is 0, and a failure otherwise. This
+        method continues after a failure, after a lost item and through outages. It raises if it cannot take
+        or consume items at all, for example `LayoutConflict`, `NoAuth` or `ClientClosed`.
+
+        `grace` is the number of seconds in which `fn` may finish its item after `stop`, by default without a
+        limit. Cancelling this call cancels `fn` at once. `hold_at_most` applies to each item, as in `take`.
+
+        Inside the function of `Election.run` or `Partitioner.run`, a request to stop that function also stops
+        this call, which then has to end within the function's grace period.
+        """
+        check_hold_limit(seconds_of(hold_at_most))
+        seconds = checked_grace(grace)
+        take = partial(self.take, hold_at_most=hold_at_most)
+        workers = Workers(self.path, take, fn, concurrency, math.inf if seconds is None else seconds)
+        if self._is_stopped:
+            await trio.lowlevel.checkpoint()
+            return
+        self._runs.add(workers)
+        try:
+            await workers.run()
+        finally:
+            self._runs.remove(workers)
+
+    def stop(self) -> None:
+        """Make `run` take no further item, and return when each current item is consumed, released or lost.
+
+        This method does not wait. It is permanent: a later `run` returns at once. `take` is not affected.
+        """
+        self._is_stopped = True
+        for workers in self._runs:
+            workers.stop("the queue was stopped")
+
     @acquire_method
     @asynccontextmanager
-    async def take(self, *, wait: bool = True, timeout: Duration | None = math.inf) -> AsyncIterator[Item]:
+    async def take(
+        self, *, wait: bool = True, timeout: Duration | None = math.inf, hold_at_most: Duration = math.inf
+    ) -> AsyncIterator[Item]:
         """Hold the next item for the block, which consumes it by ending normally or exiting with status 0.
 
         `timeout` (in seconds; 0 for one attempt; None or -1 for no limit) bounds the wait for an item, not
@@ -304,10 +358,15 @@ class Queue:
         item can no longer be guaranteed, the block is cancelled and raises `ItemLost`: another consumer then
         gets the item, unless our request to consume it was applied.
 
+        `hold_at_most` protects against a consumer that hangs while its session stays alive: after that many
+        seconds without `Item.renew`, the item is lost, and soon passes to another consumer.
+
         A function of `Election.run` or `Partitioner.run` gets no item once it is asked to stop. A call with a
         `timeout` or without `wait` then raises the usual error at once, up to ten times for each queue. Other
         calls end the function.
         """
+        hold_seconds = seconds_of(hold_at_most)
+        check_hold_limit(hold_seconds)
         limit = WaitLimit.start(timeout, wait=wait)
         if not wait:  # also with a timeout of 0
             limit = replace(limit, busy_error=trio.WouldBlock)
@@ -336,10 +395,12 @@ class Queue:
             error=ItemLost,
             what=f"item {claim.name} of {self.path}",
             policy=self._policy,
+            at_most=hold_seconds,
             backing_znodes=[claim.lock],
             release=release,
             limit=limit.with_margin(grace),
         ) as grant:
+            await trio.lowlevel.checkpoint_if_cancelled()  # until `item` is set, the claim is refunded
             item = Item(self._zk, self._layout, claim, grant, self._dead_letters)
             delayed_exit = DelayedExit()
             with working_on_item():

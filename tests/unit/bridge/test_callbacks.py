@@ -19,6 +19,7 @@ TAKE_ASYNC = {
     "Once.run": lambda c, zk, fn: c.Once(zk, "/a").run(fn, "turn"),
     "Election.run": lambda c, zk, fn: c.Election(zk, "/a").run(fn),
     "Partitioner.run": lambda c, zk, fn: c.Partitioner(zk, "/a", ["item"]).run(fn),
+    "Queue.run": lambda c, zk, fn: c.Queue(zk, "/a").run(fn),
     "Timetable.add": lambda c, zk, fn: c.Timetable(zk, "/a").add("job", fn, every=1),
     "run_controller": lambda c, zk, fn: c.BrokerRegistry(zk, "/a").run_controller(1, fn),
 }

@@ -15,7 +15,7 @@ from coord.bridge.calls import current_call
 
 
 class CallbackThread(threading.Thread):
-    """Runs jobs one after the other, until one of them returns False."""
+    """Runs one job at a time, until one of them returns False."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name=name, daemon=True)

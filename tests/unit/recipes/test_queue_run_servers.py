@@ -17,6 +17,7 @@ from coord.wire.records import Op
 from recipes import Queue
 from tests.support.faulty_relay import open_relay
 from tests.support.recording import Recorder
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -73,6 +74,9 @@ async def test_many_consumers_repeat_nothing_while_members_are_cut_off():
         await trio.sleep(0.5)
         done[item.data] += 1
 
+    async def is_empty():
+        return await queues[0].size() == 0
+
     async with embedded_ensemble() as ensemble, AsyncExitStack() as stack:
         await ensemble.wait_leader()
         connect = partial(coord.connect, ensemble.connect_string, timeout=30)
@@ -87,8 +91,7 @@ async def test_many_consumers_repeat_nothing_while_members_are_cut_off():
                 queue.stop()
                 await trio.sleep(5)
                 ensemble.heal()
-            while await queues[0].size():
-                await trio.sleep(1)
+            await until(is_empty, "an empty queue", interval=1)
             for queue in queues:
                 queue.stop()
     assert len(done) == 300

@@ -396,7 +396,7 @@ with connect(HOSTS, timeout=60) as zk:
 
 LEADERS = {
     block.caption: block.text
-    for block in blocks((ROOT / "docs" / "howto" / "lifecycle.md").read_text(encoding="utf-8"))
+    for block in blocks((ROOT / "docs" / "howto" / "shutdown.md").read_text(encoding="utf-8"))
     if block.caption.endswith(".py") and "/service/main" in block.text
 }
 """the programs of the documentation"""
@@ -410,12 +410,12 @@ def test_a_leader_resigns_cleanly(server: EmbeddedServer, zk: Client, program: s
     work = re.compile(r"^( +).*# the work.*", flags=re.MULTILINE)
     jobs = blocking.Queue(zk, "/service/jobs")
     if end == "sys.exit":
-        jobs.put("a")
-        script = Script(work.sub(r"\1sys.exit(0)", text), server.connect_string)
+        script = Script(text.replace("jobs.run(process)", "sys.exit(0)"), server.connect_string)
         assert script.ends() == (0, "leading\n", "")
     elif end == "SIGTERM at work":
         jobs.put_all(["a", "b"])
         wait = "await " if "async def" in text else ""
+        text = text.replace('print("leading"', 'globals().update(term=term, jobs=jobs); print("leading"')
         steps = rf"\1os.kill(os.getpid(), signal.SIGTERM); {wait}term.wait_stopping(); {wait}jobs.size()"
         script = Script(work.sub(steps, text), server.connect_string)
         assert script.ends() == (0, "leading\ncleaning up\n", "")

@@ -62,6 +62,9 @@ class AwaitedCallback(ABC):
     def note_interruption(self) -> None:  # noqa: B027  an async function is cancelled at once
         """Record that the function has to stop because its caller was interrupted, usually by a signal."""
 
+    def limit_grace_period(self, seconds: float) -> None:  # noqa: B027  only a thread's period is kept here
+        """Record that the function's caller has to stop, and has a grace period of `seconds`."""
+
     def end_grace_period(self) -> None:  # noqa: B027  an async function is cancelled at once
         """Record that the function has to stop without delay."""
 

@@ -47,7 +47,7 @@ class GracePeriod:
     output. Any thread may call `note_seen` and `note_cancellation`, which only set flags."""
 
     def __init__(self, seconds: float | None, *, has_grace: bool = True, is_job: bool = False) -> None:
-        self.seconds: Final = GRACE_SECONDS if seconds is None else seconds
+        self.seconds = GRACE_SECONDS if seconds is None else seconds
         self.call_seconds = self.seconds
         """The length of the period that applies to the current call."""
         self.has_grace = has_grace
@@ -83,6 +83,12 @@ class GracePeriod:
             self._is_shared = True
             self.call_seconds = self.seconds
             self._period_end = now + self.seconds
+
+    def note_limit(self, now: float, seconds: float) -> None:
+        """Record that a function with a period of `seconds`, which waits for this one, has to stop."""
+        self.seconds = min(self.seconds, seconds)
+        self.call_seconds = min(self.call_seconds, seconds)
+        self._period_end = min(self._period_end, now + seconds)
 
     def note_end_of_grace(self) -> None:
         """Record a second signal, or the loss of a grant whose function has called this one."""

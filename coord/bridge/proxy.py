@@ -52,10 +52,9 @@ from coord.bridge.rebinding import (
     refresh_bindings,
 )
 from coord.errors import NOT_PICKLABLE, ClientClosed
-from coord.internal.callbacks import check_synchronous
+from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.fork_check import detect_fork
 from coord.internal.proxy_markers import async_callbacks_of, has_thread_safe_constructor, internal_members_of
-from coord.internal.thread_context import with_thread_context
 from coord.internal.usage_hints import invalid_watch_error
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.fence import FencedTransaction
@@ -353,7 +352,7 @@ class ProxyFactory:
             finally:
                 portal.sync_callback = None
 
-        return with_thread_context(wrapper)
+        return with_own_context(wrapper)
 
     def unwrap_result(self, portal: Portal, result: Any) -> Any:
         return self._real_of(portal, result) if isinstance(result, Proxy) else result

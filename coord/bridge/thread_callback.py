@@ -36,7 +36,7 @@ from coord.internal.callbacks import not_synchronous
 from coord.internal.proxy_markers import is_job_run
 from coord.internal.tasks import move_on_when
 from coord.internal.thread_context import copy_for_thread
-from coord.recipes.base.exit_status import as_interruption, in_job
+from coord.recipes.base.exit_status import as_interruption, in_job, is_successful_exit
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.stopping import warn_of_cut_work
 
@@ -92,7 +92,8 @@ class ThreadCallback(AwaitedCallback):
         self._thread_gate.thread = self._thread
         self._thread.submit(partial(self._context.run, self._run_in_thread))
         cancelled = await self.wait_until_ended()
-        if self._has_item and cancelled is None and not self._interrupted:
+        # After an error, the thread may have a broken connection, which would fail all later items.
+        if self._has_item and cancelled is None and not self._has_failed:
             self._pool.put_back(self._thread)
         else:
             self._thread.close()
@@ -107,6 +108,10 @@ class ThreadCallback(AwaitedCallback):
             raise self._error
         return self._result
 
+    @property
+    def _has_failed(self) -> bool:
+        return self._interrupted or not (self._error is None or is_successful_exit(self._error))
+
     def _was_stopped_by(self, error: BaseException | None) -> bool:
         if self._interrupted or isinstance(error, Cancelled):
             return True
@@ -118,9 +123,20 @@ class ThreadCallback(AwaitedCallback):
         if self._grant is not None and self._period.has_grace:
             self._warning_seconds = max(self._warning_seconds, self._period.seconds)
             self._thread_gate.close()
+            self._pass_on_period()
             trio.lowlevel.spawn_system_task(self._notify_of_loss, self._grant)
         if self._grant is not None and (loop_ending := self._grant.stop_request.loop_ending) is not None:
             trio.lowlevel.spawn_system_task(self._abandon_after_loss, self._grant, loop_ending)
+        self._notify()
+
+    def _pass_on_period(self) -> None:
+        """If the function waits for `Queue.run`, apply its period to the threads that work on the items."""
+        if self._thread_gate.runs_queue and isinstance(self._pending_call, TaskCall):
+            for callback in self._pending_call.callbacks:
+                callback.limit_grace_period(self._period.seconds)
+
+    def limit_grace_period(self, seconds: float) -> None:
+        self._period.note_limit(trio.current_time(), seconds)
         self._notify()
 
     def note_interruption(self) -> None:
@@ -193,17 +209,15 @@ class ThreadCallback(AwaitedCallback):
                 self._cancel(call)
 
     def _cancel(self, call: _Call) -> None:
-        ends_inner_periods = self._thread_gate.runs_queue or not self._period.has_grace
-        if ends_inner_periods and isinstance(call, TaskCall):
+        if not self._period.has_grace and isinstance(call, TaskCall):
             call.end_grace_periods()
         if not (self._period.is_notified or call.done()):
             self.cancelled_call = call
             self._has_cut_work = self._period.has_grace
             call.cancel()  # if this comes too late, the next call is cancelled
 
-    def _cancel_idle_call(self, is_period_over: bool) -> NoReturn:
-        self._has_cut_work = is_period_over and self._period.has_grace
-        self.record_cancellation("take")
+    def _cancel_idle_call(self) -> NoReturn:
+        self._period.note_cancellation()
         raise Cancelled(self, "take")
 
     # -- in any thread --------------------------------------------------------------------------------
@@ -231,7 +245,8 @@ class ThreadCallback(AwaitedCallback):
         try:
             self.on_start(self._args, threading.current_thread())
             self._result = self._fn(*self._args)
-            if inspect.iscoroutine(self._result):  # nothing would await it, and the job would count as done
+            # Nothing would await a coroutine, and the job would count as done. `Queue.run` checks for itself.
+            if inspect.iscoroutine(self._result) and not self._has_item:
                 self._result.close()
                 raise not_synchronous(self._fn, "coord.blocking")
         except BaseException as error:

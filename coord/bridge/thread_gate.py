@@ -21,10 +21,9 @@ T = TypeVar("T")
 
 
 class ThreadGate(WorkGate):
-    """The gate of a function's own thread. `cancel` raises the exception that unwinds that thread, and
-    its argument says whether the end of the `period` is the reason."""
+    """The gate of a function's own thread. `cancel` raises the exception that unwinds that thread."""
 
-    def __init__(self, request: trio.Event, period: GracePeriod, cancel: Callable[[bool], NoReturn]) -> None:
+    def __init__(self, request: trio.Event, period: GracePeriod, cancel: Callable[[], NoReturn]) -> None:
         super().__init__(request)
         self.thread: threading.Thread | None = None
         """The function's thread, once it has started."""
@@ -35,18 +34,14 @@ class ThreadGate(WorkGate):
 
     @property
     def is_ending_call(self) -> bool:
-        """Whether the function's pending call is a `take` that this gate is about to end."""
-        return self._is_closed and self._has_call
+        """Whether the function's pending call ends by itself: a `take` that this gate is about to end, or a
+        `Queue.run`, whose threads get the period instead."""
+        return self._is_closed and (self._has_call or self.runs_queue)
 
     @property
     def holds_item(self) -> bool:
         """Whether the function's own thread is inside the block of an item, or inside `Queue.run`."""
         return self.runs_queue or any(self._is_function_itself(holder) for holder in self._holders.value)
-
-    @property
-    def runs_queue(self) -> bool:
-        """Whether the function's pending call is `Queue.run`, which holds its items in a trio task."""
-        return any(isinstance(holder, Task) for holder in self._holders.value)
 
     def stops_current_run(self) -> bool:
         call = current_call.get()
@@ -73,7 +68,7 @@ class ThreadGate(WorkGate):
     def _refuse(self, owner: Task | Caller, path: str) -> bool:
         now = trio.current_time()
         if self._refusals and self._period.cancel_time(now) <= now:
-            self._cancel(True)
+            return False
         return super()._refuse(owner, path)
 
     async def _end_idle_call(self, owner: Task | Caller, path: str, *, is_bounded: bool) -> None:
@@ -84,6 +79,6 @@ class ThreadGate(WorkGate):
             self._has_expired_deadline = True
             call.scope.cancel()
             await trio.lowlevel.checkpoint()
-        if has_deadline or is_bounded:
+        if (has_deadline or is_bounded) and self._period.has_grace:
             warn_of_endless_loop(path)
-        self._cancel(False)
+        self._cancel()

@@ -6,7 +6,7 @@ the result of each call. The argument `api` names the caller in error messages, 
 
 Each call runs in its own copy of the caller's `contextvars` context, so no other code sees the variables that
 it sets. `AsyncFunction` does this for async functions, and `with_own_context` for synchronous ones.
-`thread_context` does it for a function that runs in another thread.
+`thread_context` does it for a function that runs in a thread of its own.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Copies a `contextvars` context for a user's function that runs in another thread.
+"""Copies a `contextvars` context for a user's function that runs in a thread of its own.
 
 Some libraries keep a mutable object for each thread in a context variable, and rely on a new thread having an
 empty context. A plain copy would make threads share that object, so two cases are treated specially:

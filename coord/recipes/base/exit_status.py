@@ -9,7 +9,8 @@ from __future__ import annotations
 import dis
 import inspect
 import signal
-from collections.abc import Awaitable, Callable, Iterable
+import traceback
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextvars import ContextVar
 from functools import partial
 from types import CodeType, TracebackType
@@ -23,7 +24,7 @@ RECORD_SECONDS: Final = 5.0
 
 in_job: Final = ContextVar("in_job", default=False)
 
-_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+_STOP_SIGNALS: Final = [number for number in signal.Signals if number.name in ("SIGHUP", "SIGINT", "SIGTERM")]
 
 _handlers: Final[set[CodeType]] = set()
 """The code of the signal handlers that have been seen."""
@@ -51,7 +52,15 @@ def is_deliberate_exit(error: BaseException | None) -> TypeGuard[SystemExit]:
     """Whether `error` is a `SystemExit`, with any status, that does not come from a signal handler."""
     if not isinstance(error, SystemExit) or isinstance(error, _Interruption):
         return False
-    return not _comes_from_signal(error.__traceback__)
+    return not (_comes_from_signal(error.__traceback__) or _replaces_interruption(error))
+
+
+def _replaces_interruption(error: SystemExit) -> bool:
+    """Whether the job has caught the exit of a signal handler, and has then exited again."""
+    caught = error.__context__
+    if not isinstance(caught, SystemExit) or caught.__traceback__ is None or is_deliberate_exit(caught):
+        return False
+    return any(frame is caught.__traceback__.tb_frame for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
 class _Interruption:
@@ -120,10 +129,19 @@ def _comes_from_signal(trace: TracebackType | None) -> bool:
 
 def _may_change_parameters(code: CodeType) -> bool:
     """Whether a function, or a function inside it, may assign or delete one of its parameters."""
-    changed = set(code.co_cellvars)
-    for instruction in dis.get_instructions(code):
-        if instruction.opname.startswith(("STORE_FAST", "DELETE_FAST")):
-            names = instruction.argval  # since Python 3.13, one instruction can have two names
-            changed.update(names if isinstance(names, tuple) else [names])
     parameters = inspect.getargs(code)
-    return not changed.isdisjoint([*parameters.args, parameters.varargs])
+    return not {*parameters.args, parameters.varargs}.isdisjoint(_changed_names(code))
+
+
+def _changed_names(code: CodeType, kinds: tuple[str, ...] = ("FAST", "DEREF")) -> Iterator[str]:
+    changes = tuple(f"{action}_{kind}" for action in ("STORE", "DELETE") for kind in kinds)
+    for instruction in dis.get_instructions(code):
+        if not instruction.opname.startswith(changes):
+            continue
+        if isinstance(instruction.argval, tuple):  # since Python 3.13, a store can include the next step
+            yield from instruction.argval[: instruction.opname.count("STORE")]
+        else:
+            yield instruction.argval
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _changed_names(constant, ("DEREF",))

@@ -95,6 +95,9 @@ class WorkGate(ABC):
     def __init__(self, request: trio.Event) -> None:
         self.request: Final = request
         """Is set when the function has to stop."""
+        self.runs_queue = False
+        """Whether the function is in a call of `Queue.run` that began before the request. This is exact only
+        for a thread, which makes one call at a time."""
         self._task = trio.lowlevel.current_task()
         self._is_closed = False
         self._waits: set[trio.CancelScope] = set()
@@ -211,8 +214,12 @@ def running_queue() -> Iterator[trio.Event | None]:
     if gate is None or not gate.stops_current_run():
         yield None
         return
-    with gate.hold_item():
-        yield gate.request
+    gate.runs_queue = not gate.request.is_set()
+    try:
+        with gate.hold_item():
+            yield gate.request
+    finally:
+        gate.runs_queue = False
 
 
 class _AsyncGate(WorkGate):

@@ -147,7 +147,7 @@ class Workers:
         except Exception as error:
             item = slot.item
             cannot_consume = isinstance(error, NoAuth) and slot.item_scope.shield
-            if cannot_consume or error is self._fn.refusal:
+            if cannot_consume or error is self._fn.refusal or isinstance(error, _WorkNotRun):
                 raise
             if item is not None:
                 self._failures.note(item, error)
@@ -160,7 +160,7 @@ class Workers:
         item._grant.stop_request.loop_ending = self._ending
         async with slot.scope.working(item._grant):
             try:
-                await self._fn(item)
+                _check_result(await self._fn(item))
             except SystemExit as system_exit:
                 if not is_deliberate_exit(system_exit):
                     raise
@@ -189,6 +189,21 @@ def _check_parameters(fn: Callable[..., object]) -> None:
             f"Queue.run requires a function that takes one item, got {name} ({error}): bind other "
             "arguments with `functools.partial`"
         ) from None
+
+
+class _WorkNotRun(TypeError):
+    """The function has returned an object that would do the work later."""
+
+
+def _check_result(result: object) -> None:
+    if inspect.iscoroutine(result):
+        result.close()
+    elif not (inspect.isgenerator(result) or inspect.isasyncgen(result)):
+        return
+    raise _WorkNotRun(
+        f"Queue.run requires a function that does its work before it returns, but it returned {result!r}: "
+        "run or await that inside the function"
+    )
 
 
 @dataclass(slots=True)

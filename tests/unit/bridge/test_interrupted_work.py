@@ -103,6 +103,7 @@ def test_a_transaction_is_not_committed(zk: Client, terminated: Callable[[], Non
 
 def test_a_job_that_calls_its_handler_itself_has_succeeded(zk: Client) -> None:
     def shut_down(number: int | None = None, frame: object = None) -> None:
+        print([number for _ in range(2)], lambda: frame)  # closures that only read the parameters
         sys.exit(0)
 
     queue = Queue(zk, "/queue")
@@ -113,4 +114,34 @@ def test_a_job_that_calls_its_handler_itself_has_succeeded(zk: Client) -> None:
             shut_down()
     finally:
         signal.signal(signal.SIGTERM, before)
+    assert queue.size() == 0
+
+
+def test_an_exit_that_replaces_that_of_a_handler_is_no_success(
+    zk: Client, terminated: Callable[[], None]
+) -> None:
+    def job() -> None:
+        try:
+            terminated()
+        except SystemExit:
+            sys.exit(0)
+
+    queue = Queue(zk, "/queue")
+    queue.put(b"4711")
+    with pytest.raises(SystemExit), queue.take():
+        job()
+    assert queue.size() == 1
+
+
+def test_a_job_in_the_cleanup_after_a_signal_can_succeed(zk: Client, terminated: Callable[[], None]) -> None:
+    def drain() -> None:
+        with pytest.raises(SystemExit), queue.take():
+            sys.exit(0)
+
+    queue = Queue(zk, "/queue")
+    queue.put(b"4711")
+    try:
+        terminated()
+    except SystemExit:
+        drain()
     assert queue.size() == 0

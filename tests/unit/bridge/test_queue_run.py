@@ -111,6 +111,38 @@ def test_threads_are_reused_and_end_with_run(service):
         join(thread)
 
 
+def test_a_thread_is_replaced_after_a_failure(service):
+    local = threading.local()
+    queue = Queue(service.zk, "/queue", tries=1)
+    queue.put_all([b"breaks the connection", b"healthy"])
+
+    def work(item):
+        assert not hasattr(local, "is_broken")
+        if item.data != b"healthy":
+            local.is_broken = True
+            raise ConnectionError
+        queue.stop()
+
+    queue.run(work, timeout=60)
+    assert len(queue.aside()) == 1
+
+
+def generate(item):
+    yield item
+
+
+async def work_later(item):
+    pass
+
+
+@pytest.mark.parametrize("fn", [generate, lambda item: work_later(item)], ids=["generator", "coroutine"])
+def test_a_function_that_only_returns_its_work_ends_run(service, fn):
+    service.queue.put_all([b"1", b"2"])
+    with pytest.raises(TypeError, match="does its work before it returns"):
+        service.queue.run(fn)
+    assert [item.tries for item in service.queue.pending()] == [1, 0]
+
+
 def test_an_exit_or_an_error_is_the_outcome_of_its_item(service, caplog):
     queue = Queue(service.zk, "/queue", tries=1)
     queue.put_all([b"0", b"3", b"error", b"stop"])
@@ -207,20 +239,49 @@ def test_the_current_item_gets_the_whole_outer_period(service, kind):
     assert service.warnings == []
 
 
-@pytest.mark.parametrize("end", ["period", "loss"])
+@for_each_request
+def test_the_outer_period_starts_with_the_first_call_of_an_item(service, kind):
+    service.queue.put(b"1")
+
+    def work(item):
+        service.request()
+        service.pass_time(2 * GRACE)
+        service.record()
+
+    assert service.run(lambda _: service.queue.run(work), kind=kind) == "returned"
+    assert service.queue.size() == 0
+    assert service.warnings == []
+
+
+@pytest.mark.parametrize("end", ["period", "period after Queue.stop", "loss"])
 def test_the_end_of_the_outer_period_cancels_the_calls_of_the_items(service, end):
     service.queue.put(b"1")
 
     def operate():
-        service.request_when_blocked()
+        service.wait_until_watching("/barrier")
+        if end == "period after Queue.stop":
+            service.queue.stop()
+            service.pass_time(2 * GRACE)
+        service.request()
         if end == "loss":
             service.zk.delete(service.grant.path)
         else:
             service.expect_cancellation_after(GRACE)
 
-    assert service.run(lambda _: service.queue.run(service.block), operate) == "cancelled"
+    outcome = service.run(lambda _: service.queue.run(service.block), operate)
+    assert outcome == ("cancelled" if end == "loss" else "returned")
     assert service.tries_of_next_item() == 2
-    assert len(service.warnings) == (end == "period")
+    assert len(service.warnings) == (end != "loss")
+
+
+def test_a_function_that_keeps_calling_run_is_cancelled_after_its_period(service):
+    def serve(term):
+        while True:
+            service.queue.run(print)
+            service.pass_time(1)
+
+    assert service.run(serve, service.request_when_idle) == "cancelled"
+    service.assert_one_warning(GRACE)
 
 
 def test_run_takes_no_item_in_a_function_that_has_seen_its_loss(service):

@@ -125,7 +125,8 @@ def test_a_bounded_take_is_cancelled_when_the_shared_period_is_over(service):
 
     assert service.run(work, service.request_when_idle) == "cancelled"
     assert len(refusals) == 2  # the pending call, and the one that starts the shared period
-    service.assert_one_warning(GRACE)
+    (warning,) = service.warnings
+    assert "return when `stopping` is true" in warning
 
 
 @for_each_request

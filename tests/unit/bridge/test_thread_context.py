@@ -25,11 +25,7 @@ def call_as_listener(zk, fn):
     wait_until(lambda: results)
 
 
-def call_in_background_thread(zk, fn):
-    Counter(zk, "/counter").update(fn)
-
-
-@pytest.mark.parametrize("call", [call_as_leader, call_as_listener, call_in_background_thread])
+@pytest.mark.parametrize("call", [call_as_leader, call_as_listener])
 def test_a_callback_has_its_own_decimal_context_and_local_storage(world, call):
     shared = []
     seen = []
@@ -50,6 +46,19 @@ def test_a_callback_has_its_own_decimal_context_and_local_storage(world, call):
 
     copy_context().run(caller)
     assert seen == [(50, None, True)]
+
+
+def test_a_short_callback_keeps_the_local_storage_of_its_caller(world):
+    """It has no thread of its own, and may need Django's time zone."""
+
+    def caller():
+        local_storage.set({"number": 7})
+        with connect(world.hosts) as zk:
+            counter = Counter(zk, "/counter")
+            counter.update(lambda _: local_storage.get()["number"])
+            return counter.value()
+
+    assert copy_context().run(caller) == 7
 
 
 def test_asgiref_still_uses_the_name_of_the_variable():

@@ -51,8 +51,12 @@ def test_a_waiting_task_lives_as_long_as_its_loop(
         loop.close()
     else:
         del loop
-    gc.collect()
-    assert task() is None
+
+    def is_collected() -> bool:
+        gc.collect()  # the trio thread refers to the loop for a moment while it delivers a result
+        return task() is None
+
+    wait_until(is_collected)
     with blocking.connect(world.hosts) as other:
         wait_until(lambda: not other.children("/lock"), "the release of the lock")
 

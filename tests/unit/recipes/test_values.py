@@ -141,13 +141,28 @@ async def lagging_follower(zk, duration):
             await registry.run_leader(me, lead)
 
 
-async def stopped(recipe, grace):
+async def filled_queue(zk):
+    queue = recipes.Queue(zk, "/p")
+    await queue.put(b"")
+    return queue
+
+
+async def hung_consumer(zk, duration):
+    queue = await filled_queue(zk)
+    await times_out(hang(queue.take(hold_at_most=duration)), recipes.ItemLost)
+
+
+async def stopped_queue(zk, **limit):
+    await stopped(await filled_queue(zk), **limit)
+
+
+async def stopped(recipe, **limit):
     async def ignore_request(*_):
         recipe.stop()
         await trio.sleep_forever()
 
     started = trio.current_time()
-    await recipe.run(ignore_request, grace=grace)
+    await recipe.run(ignore_request, **limit)
     assert 1 <= trio.current_time() - started < 2
 
 
@@ -190,8 +205,8 @@ DURATIONS = {
     ),
     "Election.run(hold_at_most)": lambda zk, d: recipes.Election(zk, "/p").run(idle, hold_at_most=d),
     "Election.run(pause)": lambda zk, d: recipes.Election(zk, "/p").run(idle, pause=d),
-    "Election.run(grace)": lambda zk, d: stopped(recipes.Election(zk, "/p"), d),
-    "Partitioner.run(grace)": lambda zk, d: stopped(recipes.Partitioner(zk, "/p", [1], settle=0), d),
+    "Election.run(grace)": lambda zk, d: stopped(recipes.Election(zk, "/p"), grace=d),
+    "Partitioner.run(grace)": lambda zk, d: stopped(recipes.Partitioner(zk, "/p", [1], settle=0), grace=d),
     "DoubleBarrier.enter(timeout)": lambda zk, d: times_out(
         recipes.DoubleBarrier(zk, "/p", 2).enter(timeout=d)
     ),
@@ -208,6 +223,9 @@ DURATIONS = {
     "Queue.put(delay)": lambda zk, d: recipes.Queue(zk, "/p").put(b"", delay=d),
     "Queue.put_all(delay)": lambda zk, d: recipes.Queue(zk, "/p").put_all([b""], delay=d),
     "Queue.put_in(delay)": lambda zk, d: recipes.Queue(zk, "/p").put_in(zk.transaction(), b"", delay=d),
+    "Queue.run(grace)": lambda zk, d: stopped_queue(zk, grace=d),
+    "Queue.run(hold_at_most)": lambda zk, d: stopped_queue(zk, hold_at_most=d),
+    "Queue.take(hold_at_most)": hung_consumer,
     "Queue.take(timeout)": lambda zk, d: times_out(recipes.Queue(zk, "/p").take(timeout=d)),
     "Lease(seconds)": lambda zk, d: recipes.Lease(zk, "/p", d).take(),
     "MultiLease(seconds)": lambda zk, d: recipes.MultiLease(zk, 2, "/p", d).take(),

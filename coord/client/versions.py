@@ -30,7 +30,13 @@ def version_without_data(stat: Stat, session: LiveSession) -> Hashable:
 
     In place of the data, the result includes how often the client has noticed that the servers lost theirs.
     """
-    return _last_write(stat), session._core.data_losses
+    return _last_write(stat), data_losses(session)
+
+
+def data_losses(session: LiveSession) -> int:
+    """Return how often the client has noticed that the servers lost their data. Two zxids cannot be compared
+    if this number has changed between them."""
+    return session._core.data_losses
 
 
 def _last_write(stat: Stat) -> Hashable:

@@ -43,7 +43,7 @@ import trio
 from coord import ACL, BadVersion, Client, CoordError, GetChildren, Loss, NodeExists, NoNode, Watch
 from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
-from coord.client.versions import version_without_data
+from coord.client.versions import data_losses, version_without_data
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import returns_grant, thread_safe_constructor
 from coord.internal.retry import Retry
@@ -64,7 +64,7 @@ from coord.recipes.base.reentrancy import Claim
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import LayoutConflict, PermitLost, SemaphoreMismatch
 from coord.recipes.lock import DEFAULT_TIMEOUT, OnLoss, QueuedRecipe, check_options
-from coord.recipes.semaphore.declared_limit import DeclaredLimit
+from coord.recipes.semaphore.declared_limit import DeclaredLimit, LimitVersion
 from coord.recipes.semaphore.demand import DemandQueue
 from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths, whole_number
 from coord.recipes.semaphore.queue_wait import QueueWait
@@ -276,22 +276,25 @@ class Semaphore(QueuedRecipe):
         if self._paths.limit is None:
             assert self._limit is not None
             return _Limit(self._limit)
-        known_zxid = self._zk.session.last_zxid
+        session = self._zk.session
+        known = LimitVersion(self._paths.limit, session.last_zxid, data_losses(session))
         stored = await self._stored_limit(self._paths.limit, self._limit, watch)
         if not self._is_limit_verified:
-            self._verify_limit(stored, max(known_zxid, stored.mzxid))
+            self._verify_limit(stored, known)
         self._limit = stored.value
         self._is_limit_verified = True
         self._last_read = stored
         return stored
 
-    def _verify_limit(self, stored: _Limit, zxid: int) -> None:
-        """Raise `SemaphoreMismatch` unless the given limit allows the one that was `stored` at `zxid`."""
+    def _verify_limit(self, stored: _Limit, known: LimitVersion) -> None:
+        """Raise `SemaphoreMismatch` unless the given limit allows the `stored` one. `known` is how far the
+        client had seen the servers' history before it read that limit."""
         declared = self._declared_limit
+        written = LimitVersion(known.path, stored.mzxid, data_losses(self._zk.session))
         if self._limit in (None, stored.value):
             if declared is not None:
-                declared.record_match(zxid)
-        elif declared is None or not declared.is_superseded_at(stored.mzxid):
+                declared.record_match(known._replace(zxid=max(known.zxid, stored.mzxid)))
+        elif declared is None or not declared.is_superseded_by(written):
             raise SemaphoreMismatch(
                 f"the stored limit is {stored.value}, but {self._limit} was given: omit the limit, or "
                 "change it with `set_limit`",

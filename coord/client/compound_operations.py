@@ -85,6 +85,15 @@ async def get_many(zk: Operations, paths: Sequence[str], watch: Watch | None = N
     return nodes
 
 
+async def stat_many(zk: Operations, paths: Sequence[str]) -> list[Stat | NoAuth | None]:
+    """Return the result of `Client.exists` for each path, or its `NoAuth`. Other errors are raised."""
+    results: list[Stat | NoAuth | None] = []
+    for start in range(0, len(paths), READS_IN_FLIGHT):
+        requests = [zk._exists(path) for path in paths[start : start + READS_IN_FLIGHT]]
+        await _pipeline(requests, results.append, keep=(NoAuth,))
+    return results
+
+
 async def filter_persistent(zk: Operations, parent: str, names: Sequence[str]) -> set[str]:
     """Return the `names` of the children of `parent` that exist and are not ephemeral. Reads no data."""
     stats: list[Any] = []

@@ -44,7 +44,15 @@ from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import BadArguments, SessionExpired, Unimplemented
 from coord.internal.proxy_markers import internal_members
 from coord.internal.usage_hints import AsyncWithOnly
-from coord.wire.records import REPLY_HEADER_BYTES, AddWatchMode, AddWatchRequest, Op, Stat, WatcherEvent
+from coord.wire.records import (
+    REPLY_HEADER_BYTES,
+    AddWatchMode,
+    AddWatchRequest,
+    EventType,
+    Op,
+    Stat,
+    WatcherEvent,
+)
 
 E = TypeVar("E")
 T = TypeVar("T")
@@ -461,6 +469,11 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
 
     def resynced(self) -> None:
         self._events.put_once(Resynced())
+
+
+def wake_watch(watch: Watch) -> None:
+    """Make `watch` return an event that names no znode. Its watches on the server stay as they are."""
+    watch._receiver.events.put_once(WatchEvent(EventType.NONE, ""))
 
 
 def is_on_coord_server(events: Events) -> bool:

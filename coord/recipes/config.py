@@ -6,9 +6,7 @@
   until the znode is created, and a later deletion keeps the last value.
 - If there is no default and the first data cannot be parsed, entering raises the parser's exception.
 - The value is kept up to date across reconnects and new sessions. Intermediate values may be missed.
-- An event that the server withholds because of an ACL uses up the watch without a trace. The znode's Stat is
-  therefore checked every `CHECK_SECONDS`. A persistent watch would survive, but it could conflict with the
-  program's own on the same path, and it would not reveal the write that was withheld.
+- The value catches up after an ACL has withheld an event (`base.watch_check`).
 
 Synopsis::
 
@@ -25,7 +23,7 @@ import inspect
 import json
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Generic, NoReturn, TypeVar
@@ -33,9 +31,8 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 import trio
 from trio_util import AsyncValue
 
-from coord import Client, ConnectionLost, NoAuth, Node, NoNode, SessionExpired, Stat, Watch
+from coord import Client, NoAuth, Node, NoNode, SessionExpired, Stat, Watch
 from coord.client.compound_operations import read_or_watch
-from coord.client.versions import version_of
 from coord.errors import NOT_PICKLABLE
 from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.proxy_markers import internal_members
@@ -46,6 +43,7 @@ from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.background_errors import ReadRefusal
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
+from coord.recipes.base.watch_check import WatchCheck, is_from_check
 
 T = TypeVar("T")
 
@@ -55,9 +53,6 @@ _MISSING: Final[Any] = object()
 
 FIRST_VALUE_SECONDS: Final = 5.0
 """After this time without a value, a warning names the path, which is probably misspelled."""
-
-CHECK_SECONDS: Final = 5.0
-"""After this time without an event, a request checks whether the server has withheld one."""
 
 
 def _always(*values: object) -> bool:
@@ -227,60 +222,42 @@ class _ConfigUpdater(Generic[T]):
         self.ready = trio.Event()
 
     async def run(self) -> None:
-        previous: Node | None = _MISSING
         with self._zk.watch() as watch:
-            while True:
-                try:
-                    node = await self._read(watch)
-                except NoAuth as error:
-                    if not self.ready.is_set():
-                        raise
-                    self._config.error = error
+            check = WatchCheck(self._zk, watch, self._path)
+            async with background_task(check.run):
+                await self._follow(watch, check)
+
+    async def _follow(self, watch: Watch, check: WatchCheck) -> None:
+        previous: Node | None = _MISSING
+        is_prompted_by_check = False
+        while True:
+            try:
+                node = await self._read(watch)
+            except NoAuth as error:
+                if not self.ready.is_set():
+                    raise
+                self._config.error = error
+                check.record(self._path, error)
+                if not is_prompted_by_check:
                     await self._refusal.pause_or_raise(error)
                     continue
+                self._refusal.report(error)
+            else:
+                check.record(self._path, None if node is None else node.stat)
                 if node != previous or self._refusal.error is not None:
                     self._refusal.clear()
                     self._take(node)
                 previous = node
-                with suppress(SessionExpired):
-                    await self._wait_for_change(watch, node)
+            try:
+                is_prompted_by_check = is_from_check(await watch.wait())
+            except SessionExpired:
+                is_prompted_by_check = False
 
     @idempotent()
     async def _read(self, watch: Watch) -> Node | None:
         watch.clear()
         result = await read_or_watch(self._zk, self._zk.get, self._path, watch)
         return result and Node(*result)
-
-    async def _wait_for_change(self, watch: Watch, node: Node | None) -> None:
-        """Return when `watch` fires, or when a check shows that `node` has to be read again. A check that is
-        refused does not end an entered block, which thus survives a temporary mistake in the ACL."""
-        while True:
-            with trio.move_on_after(CHECK_SECONDS):
-                await watch.wait()
-                return
-            try:
-                if await self._needs_read(node):
-                    return
-            except ConnectionLost:
-                pass  # the next check follows
-            except NoAuth as error:
-                if not self.ready.is_set():
-                    raise
-                self._config.error = error
-                self._refusal.report(error)
-
-    async def _needs_read(self, node: Node | None) -> bool:
-        """Whether `node` is outdated, or a refusal has ended. This sets no watch, because Apache ZooKeeper
-        before 3.9 would drop the client's persistent watch on the same path."""
-        stat = await self._zk.exists(self._path)
-        if stat is None:
-            return node is not None or self._refusal.error is not None
-        is_same = node is not None and version_of(node) == version_of(Node(node.data, stat))
-        if is_same and self._refusal.error is None:
-            return False
-        with suppress(NoNode):
-            await self._zk.get(self._path)  # older servers do not check the ACL for `exists`
-        return True
 
     def _take(self, node: Node | None) -> None:
         if node is None and self._default is _MISSING:

@@ -44,6 +44,10 @@ def log_delayed_error(error: Exception) -> None:
         warn(logger, text, type(error).__name__, error)
 
 
+def log_refusal(logger: logging.Logger, path: str, error: NoAuth) -> None:
+    logger.warning("%s cannot be read; keeping the last data and retrying: %r", path, error)
+
+
 class ReadRefusal:
     """Whether the server refuses to let one block read `path`. Create it in the task that enters the
     block."""
@@ -59,9 +63,7 @@ class ReadRefusal:
     def report(self, error: NoAuth) -> None:
         """Record the refusal, and log it unless it continues an earlier one."""
         if self.error is None:
-            self._logger.warning(
-                "%s cannot be read; keeping the last data and retrying: %r", self._path, error
-            )
+            log_refusal(self._logger, self._path, error)
         self.error = error
 
     async def pause_or_raise(self, error: NoAuth) -> None:

@@ -260,16 +260,21 @@ class Party:
         return members
 
     async def _read(self, names: list[str], layout: Layout, watch: Watch | None = None) -> _Children:
-        children: _Children = {}
-        paths = [self._below + name for name in names]
-        results = await read_many(self._zk, [GetData(path) for path in paths], watch=watch)
-        for name, path, result in zip(names, paths, results, strict=True):
-            if isinstance(result, tuple):
-                children[name] = member_of(layout, name, *result)
-            elif isinstance(result, NoAuth):
-                logger.warning("skipping the party member %s: its ACL does not allow reading", path)
-                children[name] = None
-        return children
+        return {
+            name: self._member_of(layout, name, result)
+            for name, result in (await self._get(names, watch)).items()
+            if isinstance(result, tuple | NoAuth)
+        }
+
+    async def _get(self, names: list[str], watch: Watch | None) -> dict[str, object]:
+        results = await read_many(self._zk, [GetData(self._below + name) for name in names], watch=watch)
+        return dict(zip(names, results, strict=True))
+
+    def _member_of(self, layout: Layout, name: str, result: tuple[bytes, Stat] | NoAuth) -> Member | None:
+        if isinstance(result, NoAuth):
+            logger.warning("skipping the party member %s: its ACL does not allow reading", self._below + name)
+            return None
+        return member_of(layout, name, *result)
 
     async def _check_layout(self, names: list[str]) -> None:
         """Raise `LayoutConflict` if the path only has members of another layout. An application's znode, such

@@ -3,6 +3,7 @@
 - `pick` sends no request. During an outage, it uses the last view. The instances of that view then get one
   session timeout to register again.
 - A disabled instance is never picked. A failing instance is picked only if all enabled ones are failing.
+- The view catches up after an ACL has withheld an event (`party.checked_changes`).
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from coord import Client, LiveSession, SessionState
 from coord.internal.tasks import background_task
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import SharedContextManager
+from coord.recipes.party.checked_changes import CheckedChanges
 from coord.recipes.party.discovery import Discovery, ServiceChanges, ServiceInstance
 
 AVOID_SECONDS: Final = 30.0
@@ -91,14 +93,12 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
     ) -> None:
         super().__init__()
         self._zk = zk
-        self._discovery = Discovery(zk, path)
-        self._path = self._discovery._party(name).path
+        self._path = Discovery(zk, path)._party(name).path
         where = f"(service {self._path})"
         if strategy not in ("round_robin", "random"):
             raise ValueError(f"strategy must be 'round_robin' or 'random', got {strategy!r} {where}")
         if not (avoid_for := seconds_of(avoid_for)) >= 0:
             raise ValueError(f"avoid_for must be at least 0 seconds, got {avoid_for} {where}")
-        self._name = name
         self._strategy = strategy
         self._avoid_for = avoid_for
         self._views: list[_View] = []
@@ -143,13 +143,15 @@ class ServiceProvider(SharedContextManager["ServiceProvider"]):
     async def _new_block(self) -> AsyncIterator[ServiceProvider]:
         if self._clock is not (clock := trio.lowlevel.current_clock()):  # a `LazyClient` outlives a trio run
             self._clock, self._avoided_until = clock, {}
-        async with self._discovery.watch(self._name) as changes:
+        members = CheckedChanges(self._zk, self._path)
+        async with ServiceChanges(self._path, members) as changes:
             view = _View(await changes.receive())
             self._views.append(view)
             try:
                 async with (
                     background_task(partial(view.follow_instances, changes)),
                     background_task(partial(view.follow_connection, self._zk.session)),
+                    background_task(members.check.run),
                 ):
                     yield self
             finally:

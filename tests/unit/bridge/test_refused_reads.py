@@ -85,6 +85,16 @@ def test_a_service_provider_still_raises_at_the_end_of_its_block(world, zk):
             stack.close()
 
 
+def test_a_service_provider_catches_up_after_a_withheld_event(world, zk, caplog):
+    zk.create("/c/web")
+    with blocking.ServiceProvider(zk, "/c", "web") as provider:
+        zk.set_acl("/c/web", UNREADABLE)
+        zk.create("/c/web/a", b'{"name": "web", "id": "a"}')
+        world.pass_time_until(lambda: "/c/web cannot be read" in caplog.text)
+        zk.set_acl("/c/web", OPEN_ACL)
+        world.pass_time_until(lambda: provider.pick() is not None)
+
+
 def test_an_explicit_json_parser_is_treated_like_the_default(zk):
     with blocking.watch_config(zk, "/c", json.loads) as config:
         values = config.eventual_values()

@@ -83,8 +83,11 @@ async def _print_changes(
     async def read(next_watch: Watch) -> LockStatus:
         return await read_lock_status(zk, path, next_watch, with_participants=with_participants)
 
-    # `States` calls `read` after each watch event, and yields only if the listed clients have changed.
-    async with States(zk.watch(), read, lambda status: (status.contenders, status.participants)) as states:
+    def shown(status: LockStatus) -> object:
+        return status.contenders, status.participants, status.queue_command
+
+    # `States` calls `read` after each watch event, and yields only if what is shown has changed.
+    async with States(zk.watch(), read, shown) as states:
         async for status in states:
             out(replace(relabel(status), live=True))
             await out.drain()

@@ -2,7 +2,8 @@
 
 The holders are read once, after a sync, and every later request names one of their znodes. A contender holds
 the lock until its znode is gone, so neither a waiter nor a successor can be affected. Persistent znodes, and
-znodes that only look like holders, are never changed.
+znodes that only look like holders, are never changed. Neither are the locks of a queue's items, because a
+write to one would cost a healthy consumer its item.
 
 A request is the marker `REVOKE` in the holder's data. It is appended, because an election's observers need
 the leader's data, and an election looks like a lock. Curator reacts only if the marker is the whole data. In
@@ -126,6 +127,12 @@ async def find_holders(zk: Client, path: str, session_id: int | None = None) -> 
     if their znodes must not be changed."""
     await zk.sync(path)  # a server that lags could show a former holder
     status = await read_lock_status(zk, path)
+    if status.has_item_locks or (status.queue_command and not status.holders):
+        command = status.queue_command or "coord queue"
+        raise CannotUnlock(
+            f"expected a lock, but {path} belongs to a queue; use `{command}` to find a held item, and its "
+            "option --release to release it"
+        )
     if not status.holders:
         raise CannotUnlock(f"nobody holds {path}; `coord locks /` lists the locks that are held")
     await _check_is_lock(zk, status)

@@ -2,8 +2,8 @@
 
 Locks are not registered anywhere, so they are recognized by the znode names of their contenders, which
 `lock_status` interprets. This covers the locks, read/write locks, semaphores and elections of coord, kazoo
-and Curator. As in the recipes, an application's own persistent znodes are not contenders, even if their names
-end in a number.
+and Curator, and the locks of a queue's items. As in the recipes, an application's own persistent znodes are
+not contenders, even if their names end in a number.
 """
 
 from __future__ import annotations
@@ -22,12 +22,15 @@ from coord.recipes.base.contender_names import ambiguous_names, parse_contenders
 from coord.recipes.base.participants import is_coord_member
 from coord.recipes.semaphore.layout import semaphore_paths
 from coord.tools.lock_status import (
+    ITEM,
     ContenderStatus,
     LockPaths,
     LockStatus,
+    entry_names,
     is_curator_permit,
     lock_paths,
     ordered_queue,
+    queue_command,
 )
 from coord.tools.subtrees.search_walk import SearchWalk
 from coord.tools.subtrees.walk import for_each
@@ -37,6 +40,9 @@ SAMPLE_SIZE: Final = 200
 GUID_LENGTH: Final = 32
 """A queue may have 100,000 children. Beyond the first `SAMPLE_SIZE` names, the search therefore checks only
 those that are long enough to contain a GUID."""
+
+ENTRY_SAMPLE_SIZE: Final = 16
+"""This many children are checked to tell the entries of a queue from the locks of its items."""
 
 _IDLE_QUEUE: Final = re.compile(r"(?P<queue>.*[^/.]|/)-waiting-[0-9]")
 """The path at which the idle consumers of a `Queue` wait (`QueueLayout.idle_queues`)."""
@@ -74,7 +80,8 @@ class LockSearch:
 
     async def next_batch(self) -> list[LockStatus]:
         """Search the next batch of znodes, and return the locks among them."""
-        candidates = [path for path, names in await self._walk.next_batch() if _may_be_lock(path, names)]
+        listed = await self._walk.next_batch()
+        candidates = [path for path, names in listed if await self._is_candidate(path, names)]
         locks: list[LockStatus] = []
         statuses = await for_each(candidates, lambda path: read_lock_status(self._zk, path))
         for path, status in zip(candidates, statuses, strict=True):
@@ -86,6 +93,22 @@ class LockSearch:
             if _has_ephemeral_contender(status) and not await why_not_a_lock(self._zk, status):
                 locks.append(status)
         return locks
+
+    async def _is_candidate(self, path: str, names: list[str]) -> bool:
+        if _may_be_lock(path, names):
+            return True
+        entries = entry_names(names[:SAMPLE_SIZE])
+        try:
+            return bool(entries) and not await _stores_entries(self._zk, path, entries)
+        except NoAuth:
+            self._unreadable_locks.append(path)
+            return False
+
+
+async def _stores_entries(zk: Client, path: str, entries: list[str]) -> bool:
+    """Whether the children `entries` are a queue's entries, which are persistent, and not their locks. The
+    last ones are checked, because consumers delete the first ones."""
+    return bool(await filter_persistent(zk, path, entries[-ENTRY_SAMPLE_SIZE:]))
 
 
 def _may_be_lock(path: str, names: list[str]) -> bool:
@@ -155,15 +178,29 @@ async def read_lock_status(
     if paths.permits is not None:
         permit_names = names if paths.permits == path else await _children(zk, paths.permits, watch)
         permit_holders = await _read_permits(zk, paths.permits, list(filter(paths.is_permit, permit_names)))
-    persistent = await filter_persistent(zk, paths.queue, ambiguous_names(parse_contenders(queue_names)))
-    queue = ordered_queue(name for name in queue_names if name not in persistent)
+    queued = await _read_wait_queue(zk, paths, queue_names)
+    participants = await _read_participants(zk, path, names) if with_participants else ()
+    now_ms = round(time.time() * 1000)
+    status = LockStatus(path, (*permit_holders, *queued), now_ms, participants=participants)
+    return replace(status, queue_command=queue_command(path, names, has_item_locks=status.has_item_locks))
+
+
+async def _read_wait_queue(zk: Client, paths: LockPaths, names: list[str]) -> list[ContenderStatus]:
+    """Return the contenders among the children `names` of `paths.queue`, in order."""
+    item_names = entry_names(names)
+    items = set(item_names)
+    if await _stores_entries(zk, paths.queue, item_names):
+        names = [name for name in names if name not in items]
+    persistent = await filter_persistent(zk, paths.queue, ambiguous_names(parse_contenders(names)))
+    queue = ordered_queue(name for name in names if name not in persistent)
     # In a semaphore, even the contender at the front of the queue is still waiting for a permit.
     entries = [
         (contender.name, contender.kind, is_first and paths.permits is None) for contender, is_first in queue
     ]
-    queued = await _read_contenders(zk, paths.queue, entries)
-    participants = await _read_participants(zk, path, names) if with_participants else ()
-    return LockStatus(path, (*permit_holders, *queued), round(time.time() * 1000), participants=participants)
+    return [
+        replace(contender, holds=True, kind=ITEM) if contender.name in items else contender
+        for contender in await _read_contenders(zk, paths.queue, entries)
+    ]
 
 
 def _is_participant_name(name: str) -> bool:

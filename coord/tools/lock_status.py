@@ -7,11 +7,15 @@ directly below its path (kazoo) or below ``leases`` (Curator). `recipes.base.con
 
 A znode without a sequence number is not in the queue and is ignored. A znode with a sequence number but an
 unrecognized name is shown as ``unknown``, because other contenders do wait for it.
+
+The lock of a `Queue`'s item is an ephemeral znode with the name of the item's entry. Each of these znodes is
+a separate lock, so its owner always holds and never waits.
 """
 
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Any, Final
@@ -27,6 +31,7 @@ from coord.recipes.base.contender_names import (
 )
 from coord.recipes.base.grant import REVOKE
 from coord.recipes.base.participants import member_name
+from coord.recipes.queues.layout import unclaimed_entries
 from coord.recipes.semaphore.layout import semaphore_paths
 from coord.tools.formats import format_age, format_time, printable
 from coord.tools.results import data_json, long_json
@@ -36,9 +41,34 @@ _PERMIT: Final = re.compile(r"[0-9a-f]{32}\Z")
 """kazoo's name for a permit: a GUID without a sequence number."""
 _CURATOR_PERMIT: Final = re.compile(r"lease--?[0-9]+\Z")
 
+ITEM: Final = "item"
+"""The kind of a contender that holds an item of a `Queue`."""
+
 
 def is_curator_permit(name: str) -> bool:
     return _CURATOR_PERMIT.search(name) is not None
+
+
+def entry_names(names: Iterable[str]) -> list[str]:
+    """Return the `names` that an entry of a `Queue` or its lock can have, sorted."""
+    return unclaimed_entries(names, ())
+
+
+def queue_command(path: str, names: Collection[str], *, has_item_locks: bool) -> str:
+    """Return the command that shows the `Queue` to which `path` belongs, or "" if the `names` of its children
+    indicate no queue. Curator's layout does not link a queue to its lock path, so that command has a
+    placeholder."""
+    if "entries" in names and "taken" in names:
+        return f"coord queue {shlex.quote(path)}"
+    entries = entry_names(names)
+    if not entries:
+        return ""
+    if entries[0].startswith("entry-"):
+        parent, _, name = path.rpartition("/")
+        return f"coord queue {shlex.quote(parent or '/')}" if name in ("entries", "taken") else ""
+    if has_item_locks:
+        return f"coord queue QUEUE_PATH --layout curator --lock-path {shlex.quote(path)}"
+    return f"coord queue {shlex.quote(path)} --layout curator --lock-path LOCK_PATH"
 
 
 @dataclass(frozen=True)
@@ -94,7 +124,9 @@ class ContenderStatus:
 
     @property
     def data_text(self) -> str:
-        """The contender's own data as one printable line."""
+        """The contender's own data as one printable line. An item's lock contains only a random id."""
+        if self.kind == ITEM:
+            return ""
         return printable(self.own_data.decode("utf-8", "backslashreplace"))
 
     @property
@@ -160,23 +192,38 @@ class LockStatus:
     """The paths below `path` that the search was not allowed to read."""
     participants: tuple[ContenderStatus, ...] = ()
     """The participants in order of arrival, if `path` is a double barrier."""
+    queue_command: str = ""
+    """The command that shows the `Queue` to which `path` belongs, or ""."""
 
     @property
     def holders(self) -> list[ContenderStatus]:
         return [contender for contender in self.contenders if contender.holds]
+
+    @property
+    def has_item_locks(self) -> bool:
+        return any(contender.kind == ITEM for contender in self.contenders)
+
+    @property
+    def queue_hint(self) -> str:
+        """The sentence for a path that has a `queue_command`."""
+        return printable(
+            f"{self.path} belongs to a queue; `{self.queue_command}` shows its items and holders"
+        )
 
     def text(self) -> str:
         head = [f"-- {format_time(self.now_ms)}"] if self.live else []
         if self.participants:
             head.append(f"double barrier {self.path}: {len(self.participants)} arrived")
             head += [_participant_line(participant, self.now_ms) for participant in self.participants]
-        elif not self.holders:
+        elif self.queue_command:
+            head.append(self.queue_hint)
+        elif not self.holders and not any(lock.has_item_locks for lock in self.below or ()):
             head.append(f"{self.no_holder_text} {self.path}")
         lines = [*head, *self._contender_lines()]
         if self.below:
             lines.append(f"locks below {self.path}:")
             for lock in self.below:
-                lines.append(f"  {printable(lock.path)}")
+                lines.append(f"  {lock.queue_hint if lock.queue_command else printable(lock.path)}")
                 lines += [f"    {line}" for line in lock._contender_lines()]
         return "\n".join(lines)
 
@@ -194,12 +241,14 @@ class LockStatus:
         hidden = {"hidden": list(self.hidden)} if self.hidden else {}
         participants = [_participant_json(participant) for participant in self.participants]
         barrier = {"participants": participants} if participants else {}
+        queue = {"queue_command": self.queue_command} if self.queue_command else {}
         return {
             "path": self.path,
             "time_ms": self.now_ms,
             "holders": [contender.json() for contender in self.contenders if contender.holds],
             "waiting": [contender.json() for contender in self.contenders if not contender.holds],
             **barrier,
+            **queue,
             **below,
             **hidden,
         }

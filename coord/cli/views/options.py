@@ -29,7 +29,8 @@ watch_option = click.option("--watch", is_flag=True, help="Print again after eac
 def locks(path: str, watch: bool) -> Job:
     """List the holders and waiters of the locks in a subtree.
 
-    If PATH is a double barrier, the command shows its participants, which do not count as holders.
+    If PATH is a double barrier, the command shows its participants, which do not count as holders. The
+    consumers of a queue are listed as holders of the kind "item"; `coord queue` shows more about them.
 
     Examples: coord locks /jobs/nightly, or coord locks /
 
@@ -67,7 +68,8 @@ def unlock(path: str, force: bool, session_id: int | None) -> Job:
     """Ask the holder of a lock to release it, or force a release.
 
     Works with locks, read/write locks, semaphores and elections. The command waits up to 3 seconds for the
-    release. Only holders that call wait_revoked() or run with --revocable see the request.
+    release. Only holders that call wait_revoked() or run with --revocable see the request. For an item of a
+    queue, use `coord queue --release` instead.
 
     With --force, the next waiter gets the lock immediately. If the old holder is still running, the work of
     both can overlap, so stop its process first if you can.

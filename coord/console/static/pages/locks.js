@@ -126,6 +126,8 @@ export class LocksPage {
 function lockCard({ path, holders, waiting }, writable) {
     const rows = waiting.map((waiter, index) => contenderRow(waiter, String(index + 1), "waiting"));
     const rest = rows.splice(WAITERS_SHOWN);
+    const hasItems = holders.some((holder) => holder.kind === "item");
+    const canRelease = writable && !hasItems;
     return element(
         "section",
         { class: "card lock" },
@@ -139,7 +141,8 @@ function lockCard({ path, holders, waiting }, writable) {
         element(
             "ul",
             { class: "contenders" },
-            holders.map((holder) => contenderRow(holder, null, "holding", writable && (() => openRelease(path, holder)))),
+            holders.map((holder) => contenderRow(holder, null, "holding", canRelease && (() => openRelease(path, holder)))),
+            hasItems && element("li", { class: "soft" }, "These clients hold items of a queue. Use coord queue to inspect it."),
             holders.length === 0 && element("li", { class: "soft" }, "This lock is not held."),
             rows,
         ),

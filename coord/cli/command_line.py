@@ -35,7 +35,7 @@ from coord.wire.records import ACL
 
 MODULES: Final = (
     *("znodes.options", "locks.options", "timetables.options", "znodes.multi"),
-    *("subtree_commands", "views.options", "topics.options"),
+    *("subtree_commands", "views.options", "queues.options", "topics.options"),
     *("servers.options", "bench.options", "shell.options", "console_command"),
 )
 """The modules that define commands, in import order. The commands that scripts run most often come first."""

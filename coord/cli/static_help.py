@@ -97,6 +97,7 @@ Locks, jobs and monitoring:
   brokers               List Kafka brokers and the partitions they lead.
   watch                 Print changes to a subtree as they happen.
   top                   Show live server statistics.
+  queue                 Inspect and repair a queue.
   topics                Inspect, change and repair Kafka topics.
 
 Servers:

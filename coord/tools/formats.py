@@ -54,6 +54,10 @@ def _natural_key(name: str) -> list[tuple[int, int, str]]:
     return [(0, int(part), "") if part.isdecimal() else (1, 0, part) for part in _NUMBERS.split(name) if part]
 
 
+def counted(number: int, noun: str) -> str:
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+
+
 def printable(text: str) -> str:
     """Replace each unprintable character, including line breaks, with a dot."""
     return "".join(char if char.isprintable() else "\N{MIDDLE DOT}" for char in text)

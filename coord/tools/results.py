@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Any, Final, Protocol, runtime_checkable
 
 from coord import WatchEvent
-from coord.tools.formats import format_acl, format_list, format_stat
+from coord.tools.formats import format_acl, format_list, format_stat, printable
 from coord.wire.records import ACL, EventType, Id, QuickDataclass, Stat, format_perms
 
 EVENT_NAMES: Final = {
@@ -103,6 +103,19 @@ class Note(Message):
     """A remark for the user, which goes to standard error."""
 
     json_key: str = "note"
+
+
+class Outcome(QuickDataclass):
+    """What a command has done: a sentence, and the fields that say the same in JSON."""
+
+    sentence: str
+    fields: dict[str, Any]
+
+    def text(self) -> str:
+        return printable(self.sentence)
+
+    def json(self) -> dict[str, Any]:
+        return self.fields
 
 
 class PathResult(QuickDataclass):

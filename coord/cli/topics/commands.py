@@ -12,12 +12,10 @@ from coord.cli.job import ExitWith
 from coord.cli.topics.plan_notes import PlanNotes
 from coord.cli.topics.results import (
     MoveLine,
-    Outcome,
     PartitionLine,
     ProblemLine,
     Summary,
     TopicLine,
-    counted,
     id_list,
 )
 from coord.recipes import BrokerRegistry, ClusterReport, Move, TopicPartition, Topics, WrongCluster
@@ -29,7 +27,8 @@ from coord.recipes.kafka.records import CLUSTER_ID, Replicas, check_topic, delet
 from coord.recipes.kafka.unclean_election import UncleanElection
 from coord.recipes.kafka.views import BrokerView
 from coord.tools.command_io import Output
-from coord.tools.results import Note
+from coord.tools.formats import counted
+from coord.tools.results import Note, Outcome
 
 FAILED: Final = 1
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from coord.cli.topics.results import counted, id_list
+from coord.cli.topics.results import id_list
 from coord.recipes import Move, TopicPartition
 from coord.recipes.kafka.records import Replicas
 from coord.recipes.kafka.reports import name_brokers
+from coord.tools.formats import counted
 
 
 @dataclass(frozen=True)

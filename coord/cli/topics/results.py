@@ -8,11 +8,7 @@ from typing import Any
 
 from coord.recipes import ClusterReport, Move, PartitionReport, TopicPartition, TopicRecord
 from coord.recipes.kafka.records import NO_LEADER
-from coord.tools.formats import printable
-
-
-def counted(number: int, noun: str) -> str:
-    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+from coord.tools.formats import counted, printable
 
 
 def id_list(brokers: Iterable[int]) -> str:
@@ -166,17 +162,3 @@ class MoveLine:
     def json(self) -> dict[str, Any]:
         key, current, target = self.move
         return {**key._asdict(), "current": list(current), "target": list(target), "skipped": self.is_skipped}
-
-
-@dataclass(frozen=True)
-class Outcome:
-    """What a command has done: a sentence, and the fields that say the same in JSON."""
-
-    sentence: str
-    fields: dict[str, Any]
-
-    def text(self) -> str:
-        return printable(self.sentence)
-
-    def json(self) -> dict[str, Any]:
-        return self.fields

@@ -41,6 +41,7 @@ LINES = {
     "tree": ["tree /json"],
     "export": ["export /json"],
     "import": ["import -n --on-conflict skip {file}"],
+    "queue": ["queue /json --layout curator --limit 1"],
     "members": ["members"],
     "yield": [],
     "config": [],

@@ -21,7 +21,7 @@ from coord.recipes import (
     # Scheduled and run-once jobs
     Timetable, Once, Run, RunRecord, JobStatus,
     # Queues and partitioning
-    Queue, Partitioner, Item, PendingItem, BadEntry, ItemLost,
+    Queue, Partitioner, Item, PendingItem, QueueStatus, BadEntry, ItemLost,
     # Service discovery and group membership
     Discovery, ServiceInstance, ServiceMember, ServiceChanges, Party, Member, Membership, PartyView,
     PartyChanges, MemberNameTaken, ServiceProvider,
@@ -57,7 +57,7 @@ __all__ = [
     # Scheduled and run-once jobs
     "Timetable", "Once", "Run", "RunRecord", "JobStatus",
     # Queues and partitioning
-    "Queue", "Partitioner", "Item", "PendingItem", "BadEntry", "ItemLost",
+    "Queue", "Partitioner", "Item", "PendingItem", "QueueStatus", "BadEntry", "ItemLost",
     # Service discovery and group membership
     "Discovery", "ServiceInstance", "ServiceMember", "ServiceChanges", "Party", "Member", "Membership",
     "PartyView", "PartyChanges", "MemberNameTaken", "ServiceProvider",

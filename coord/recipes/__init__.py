@@ -130,6 +130,7 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.queues.item import Item
     from coord.recipes.queues.pending import PendingItem
     from coord.recipes.queues.queue import Queue
+    from coord.recipes.queues.status import QueueStatus
     from coord.recipes.rate_limiter import RateLimiter
     from coord.recipes.read_write_lock import ReadWriteLock
     from coord.recipes.semaphore.semaphore import Semaphore
@@ -226,6 +227,7 @@ __all__ = [
     "PendingItem",
     "PermitLost",
     "Queue",
+    "QueueStatus",
     "RateLimiter",
     "ReadWriteLock",
     "RecoveryPlan",

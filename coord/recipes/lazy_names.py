@@ -48,6 +48,7 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.queues.item": "Item",
     "coord.recipes.queues.pending": "PendingItem",
     "coord.recipes.queues.queue": "Queue",
+    "coord.recipes.queues.status": "QueueStatus",
     "coord.recipes.rate_limiter": "RateLimiter",
     "coord.recipes.read_write_lock": "ReadWriteLock",
     "coord.recipes.semaphore.semaphore": "Semaphore",

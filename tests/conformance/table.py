@@ -19,7 +19,7 @@ NOT_RECIPES = {
         LiveConfig Membership PartitionGrant PartyChanges Registration Run ServiceChanges ServiceMember
         FollowerTracker Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
-        Member Participant PendingItem
+        Member Participant PendingItem QueueStatus
         PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
         ClusterReport Move PartitionReport Retry TopicsView Updated ReplicaRemoval RecoveryPlan
         assign znode_name""",

@@ -205,7 +205,8 @@ OTHER_CALLS = {
         Election.request_release EphemeralNode.update FencedTransaction.commit Grant.verify Item.set_aside
         Item.verify Lease.current Lock.contenders Lock.locked Lock.request_release Membership.update
         MultiLease.holders Party.members Queue.aside Queue.put Queue.put_all Queue.put_back Queue.size
-        Queue.pending Queue.remove
+        Queue.pending Queue.remove Queue.held Queue.status Queue.force_release Queue.put_back_all
+        Queue.remove_aside
         Queue.put_in ReadLock.contenders ReadLock.locked ReadLock.request_release ReadWriteLock.contenders
         ReadWriteLock.downgrade Run.verify RunTransaction.commit Semaphore.contenders Semaphore.holders
         Semaphore.set_limit ServiceMember.update Term.verify Timetable.history Timetable.jobs Timetable.pause

@@ -8,10 +8,10 @@ transaction after a lost reply.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from types import TracebackType
-from typing import Any, Protocol, Self
+from typing import Any, Final, Protocol, Self
 
 from coord import BadVersion, Client, NoNode, Stat, Transaction
 from coord.internal.tasks import background_task
@@ -20,6 +20,8 @@ from coord.recipes.base.exit_status import is_successful_exit, remember_handlers
 from coord.recipes.errors import GrantLost
 
 Write = Callable[["Transaction | CollectedWrites"], None]
+
+_COMMITTED: Final = "the transaction was already committed: create a new one"
 
 
 class Losable(Protocol):
@@ -39,6 +41,7 @@ class CollectedWrites(AsyncWithOnly, ABC):
         self.done = False
         self.results: list[str | Stat | None] = []
         self._writes: list[Write] = []
+        self._is_committing = False
 
     def check(self, path: str, version: int = -1) -> None:
         """As `Transaction.check`."""
@@ -57,7 +60,21 @@ class CollectedWrites(AsyncWithOnly, ABC):
         self._add(lambda transaction: transaction.delete(path, version=version))
 
     def _add(self, write: Write) -> None:
+        self._check_open()
         self._writes.append(write)
+
+    def _check_open(self) -> None:
+        if self.done or self._is_committing:
+            raise RuntimeError(_COMMITTED)
+
+    @contextmanager
+    def _committing(self) -> Iterator[None]:
+        """Refuse further writes during a commit that may fail and leave the transaction open."""
+        self._is_committing = True
+        try:
+            yield
+        finally:
+            self._is_committing = False
 
     @abstractmethod
     async def commit(self) -> list[str | Stat | None]:
@@ -86,9 +103,10 @@ def check_can_add(transaction: Transaction | CollectedWrites, zk: Client, path: 
             f"expected a transaction of the client that {path} uses, got one of another client: "
             "use the same client for both"
         )
-    is_committed = transaction._committed if isinstance(transaction, Transaction) else transaction.done
-    if is_committed:
-        raise RuntimeError("the transaction was already committed: create a new one")
+    if isinstance(transaction, CollectedWrites):
+        transaction._check_open()
+    elif transaction._committed:
+        raise RuntimeError(_COMMITTED)
 
 
 @asynccontextmanager
@@ -130,6 +148,7 @@ class FencedTransaction(CollectedWrites):
         transaction.check(path, version)
 
     def _add(self, write: Write) -> None:
+        self._check_open()
         write(self._transaction)
 
     async def commit(self) -> list[str | Stat | None]:

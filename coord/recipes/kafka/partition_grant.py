@@ -260,8 +260,7 @@ class _LeaderTransaction(CollectedWrites):
     async def commit(self) -> list[str | Stat | None]:
         """Apply all operations or none. Raises `LeadershipLost` if the leader epoch has ended, and otherwise
         the error of the operation that failed."""
-        if self.done:
-            raise RuntimeError("the transaction was already committed: create a new one")
+        self._check_open()
         self.done = True
         while True:
             fences = await self._grant._read_fences()

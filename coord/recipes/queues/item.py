@@ -5,6 +5,8 @@ data is an attempt id that only this consumer knows.
 
 - Only the session that took an item can consume it. The transaction checks the lock znode, and is never
   retried in a new session.
+- Every consumer's lock has the same name, so a transaction also checks the entry's version, which the next
+  claim raises (`_Fence`).
 - After a lost reply, a read in the same session shows the outcome. If the lock znode is unchanged, nothing
   was applied, and the transaction is retried.
 - Without other writes, the entry and the lock are deleted together, so a missing entry means success. With
@@ -17,10 +19,11 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from coord import BadVersion, Client, NoNode, SessionExpired, Stat, Transaction
+from coord import BadVersion, Client, NoNode, RequestFailed, SessionExpired, Stat, Transaction
+from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import can_be_lost
-from coord.internal.retry import Retry
-from coord.recipes.base.fence import CollectedWrites
+from coord.internal.retry import Retry, idempotent
+from coord.recipes.base.fence import CollectedWrites, Write
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.errors import BadEntry, OutcomeUnknown
 from coord.recipes.queues.layout import QueueLayout, child_path
@@ -35,16 +38,101 @@ LOCK_VERSION: Final = 1
 _OWN_OPERATIONS: Final = 2  # those on the lock and the entry, which precede the caller's writes
 
 
+class ItemClaim(NamedTuple):
+    """An entry that this consumer has locked."""
+
+    name: str
+    raw: bytes
+    lock: OwnZnode
+    tries: int
+    version: int
+    """The entry's version before this consumer took the item."""
+    identity: object
+    """Tells the entry from another one of the same name."""
+    is_counted: bool
+    """Whether the claim has stored its try, and so raised the entry's version."""
+
+
+class _Fence:
+    """The versions that an item's `entry` and its `lock` znode have for as long as nobody writes to them."""
+
+    def __init__(self, zk: Client, entry: str, claim: ItemClaim) -> None:
+        self.entry: Final = entry
+        self.lock: Final = claim.lock
+        self.entry_version: int | None = claim.version + claim.is_counted
+        """None if the entry is gone, so that nobody else can claim it."""
+        self.lock_version = LOCK_VERSION
+        self._zk = zk
+
+    @idempotent(new_session=False)
+    async def refresh(self) -> bool:
+        """After a failed check, read the versions again, and return whether the lock is still ours. The entry
+        is read first, so its version precedes any later claim."""
+        count_conflict(self.entry)
+        entry = await self._zk.exists(self.entry, linearizable=True)
+        lock = await self._zk.exists(self.lock.path)
+        if lock is None or (lock.czxid, lock.ephemeral_owner) != (self.lock.czxid, self.lock.session_id):
+            return False
+        self.entry_version = None if entry is None else entry.version
+        self.lock_version = lock.version
+        return True
+
+
+def _has_failed(error: RequestFailed, operations: slice) -> bool:
+    """Whether one of these operations has failed the transaction. The others are marked as rolled back."""
+    return any(isinstance(result, (NoNode, BadVersion)) for result in error.results[operations])
+
+
+class _ItemTransaction(CollectedWrites):
+    """A transaction that the server applies only while the item is ours."""
+
+    def __init__(self, zk: Client, fence: _Fence, grant: Grant) -> None:
+        super().__init__(zk, grant)
+        self._zk = zk
+        self._fence = fence
+        self._grant = grant
+
+    def _add(self, write: Write) -> None:
+        write(self._zk.transaction())  # raises for invalid arguments
+        super()._add(write)
+
+    async def commit(self) -> list[str | Stat | None]:
+        """Apply all operations or none. Raises `ItemLost` if the item is no longer ours, and otherwise the
+        error of the operation that failed."""
+        self._check_open()
+        self.done = True
+        while True:
+            self._grant.ensure()
+            transaction = self._zk.transaction()
+            transaction.check(self._fence.lock.path, self._fence.lock_version)
+            if self._fence.entry_version is not None:
+                transaction.check(self._fence.entry, self._fence.entry_version)
+            checks = len(transaction)
+            for write in self._writes:
+                write(transaction)
+            try:
+                self.results = (await transaction.commit())[checks:]
+                return self.results
+            except RequestFailed as error:
+                if not _has_failed(error, slice(checks)):
+                    error.results = error.results[checks - 1 :]  # like that of a grant, it shows one check
+                    raise
+                if not await self._fence.refresh():
+                    reason = "the server rejected a fenced write because the grant is gone"
+                    raise self._grant._mark_lost(reason) from error
+
+
 class Consumption(CollectedWrites):
     """A transaction that also removes its item from the queue. `results` has one item for each added write,
     or is empty if the reply was lost."""
 
-    def __init__(self, zk: Client, entry: str, lock: OwnZnode, grant: Grant) -> None:
-        """`entry` is the path of the item's znode, and `grant` is the handle of its held `lock` znode."""
+    def __init__(self, zk: Client, fence: _Fence, grant: Grant) -> None:
+        """`grant` is the handle of the item's held lock znode."""
         super().__init__(zk, grant)
         self._zk = zk
-        self._entry = entry
-        self._lock = lock
+        self._fence = fence
+        self._entry = fence.entry
+        self._lock = fence.lock
         self._grant = grant
         self._loss = grant.loss
 
@@ -61,8 +149,9 @@ class Consumption(CollectedWrites):
         """
         self._grant.watch_over(())  # stop watching the lock znode; the replies show what happened to it
         try:
-            while not self.done:
-                await self._attempt()
+            with self._committing():
+                while not self.done:
+                    await self._attempt()
         except SessionExpired as error:
             raise self._loss(
                 "its session has expired; the item will be redelivered unless it was consumed"
@@ -82,9 +171,12 @@ class Consumption(CollectedWrites):
                 self.results = (await transaction.commit())[_OWN_OPERATIONS:]
                 self.done = True
         except (NoNode, BadVersion) as error:
-            if any(isinstance(result, (NoNode, BadVersion)) for result in error.results[:_OWN_OPERATIONS]):
+            if not _has_failed(error, slice(_OWN_OPERATIONS)):
+                raise
+            has_entry_changed = isinstance(error.results[1], BadVersion)
+            if not (has_entry_changed and await self._fence.refresh()):
                 raise self._loss("another consumer has consumed or taken it") from error
-            raise
+            return
         self.done = self.done or await self._was_applied()
 
     def _transaction(self) -> Transaction:
@@ -94,7 +186,8 @@ class Consumption(CollectedWrites):
             transaction.set(self._lock.path, self._lock.attempt_id + CONSUMED, version=LOCK_VERSION)
         else:
             transaction.delete(self._lock.path, version=LOCK_VERSION)
-        transaction.delete(self._entry)
+        version = self._fence.entry_version
+        transaction.delete(self._entry, version=-1 if version is None else version)
         for write in self._writes:
             write(transaction)
         return transaction
@@ -116,17 +209,6 @@ class Consumption(CollectedWrites):
         raise self._loss("another client has deleted its lock znode")
 
 
-class ItemClaim(NamedTuple):
-    """An entry that this consumer has locked."""
-
-    name: str
-    raw: bytes
-    lock: OwnZnode
-    tries: int
-    version: int
-    """The entry's version before this consumer took the item."""
-
-
 @can_be_lost
 class Item:
     """An item that is ours until its block ends. `token` increases each time the item is taken."""
@@ -142,6 +224,7 @@ class Item:
         self._layout = entries
         self._grant = grant
         self._claim = claim
+        self._fence = _Fence(zk, child_path(entries.entries, claim.name), claim)
         self._dead_letters = aside
         self._consumptions: list[Consumption] = []
 
@@ -197,7 +280,7 @@ class Item:
 
     def transaction(self) -> CollectedWrites:
         """Return a transaction that fails once the item is no longer ours. It does not consume the item."""
-        return self._grant.transaction()
+        return _ItemTransaction(self._zk, self._fence, self._grant)
 
     def consume(self) -> Consumption:
         """Return a transaction that also consumes the item. Make it the last action of the block.
@@ -212,8 +295,7 @@ class Item:
         """
         if self.consumed:
             raise RuntimeError(f"{self.name} is already consumed")
-        path = child_path(self._layout.entries, self.name)
-        consumption = Consumption(self._zk, path, self._claim.lock, self._grant)
+        consumption = Consumption(self._zk, self._fence, self._grant)
         self._consumptions.append(consumption)
         return consumption
 
@@ -229,6 +311,7 @@ class Item:
                 await consumption.commit()
             except NoNode:
                 await self._dead_letters.create_parent()
+        self._dead_letters.log_move(self.name, self.tries)
 
     @property
     def _has_lock(self) -> bool:

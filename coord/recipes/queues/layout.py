@@ -143,6 +143,11 @@ def rank_of(name: str) -> str:
     return name[: entry.start("number")]
 
 
+def number_of(name: str) -> int:
+    """An entry's sequence number, which gives the order of arrival across all priorities."""
+    return int(name[len(rank_of(name)) :])
+
+
 def is_delayed(name: str) -> bool:
     """Whether this is the name of an item that was put with a delay and has not been moved yet."""
     return _DELAYED.match(name) is not None

@@ -7,19 +7,18 @@ entry.
 
 from __future__ import annotations
 
-import copy
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from coord import ACL, Client, GetData, NoAuth, NodeExists, NoNode, Stat
-from coord.client.compound_operations import first_children, read_many
+from coord.client.compound_operations import read_many
 from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
 from coord.recipes.errors import BadEntry, OutcomeUnknown
 from coord.recipes.queues.layout import (
-    INT32_MAX,
     QueueLayout,
     child_path,
     is_delayed,
@@ -27,7 +26,8 @@ from coord.recipes.queues.layout import (
     priority_of,
     unclaimed_entries,
 )
-from coord.recipes.queues.retries import RetryBackoff, tries_of
+from coord.recipes.queues.retries import tries_of
+from coord.recipes.queues.status import children_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,15 +46,31 @@ class PendingItem:
     state: Literal["ready", "held", "backoff", "delayed"]
     """Whether the item can be taken, is held by a consumer, waits for a retry, or waits for the `delay` of
     `Queue.put`."""
+    session_id: int | None = field(default=None, compare=False, kw_only=True)
+    """The session that holds the item. None if it is not held, or if this client may not read its lock."""
+    held_for: float | None = field(default=None, compare=False, kw_only=True)
+    """The seconds for which that session has held the item, by this client's clock."""
+
+
+BackoffTest = Callable[[str, Stat], bool]
+"""Returns whether the entry with this name and Stat is in backoff."""
+
+
+async def list_held(zk: Client, layout: QueueLayout, limit: int) -> list[PendingItem]:
+    """Return the first `limit` items that consumers hold."""
+    if layout.taken is None:
+        raise ValueError(f"lock_path is required to list the held items of the queue {layout.entries}")
+    await zk.sync(layout.entries)
+    locks = _entry_names((await children_of(zk, layout.taken))[0])
+    return await _ItemReader(zk, layout, lambda *_: False).read(layout.entries, locks, set(locks), limit)
 
 
 async def list_pending(
-    zk: Client, layout: QueueLayout, backoff: RetryBackoff, limit: int
+    zk: Client, layout: QueueLayout, is_in_backoff: BackoffTest, limit: int
 ) -> list[PendingItem]:
     """Return the first `limit` items: the entries, and then the delayed items."""
     await zk.sync(layout.entries)  # the server may lag behind the one on which an item was put
-    # The copy records the listed items. Only `take` prunes the original, and an observer never calls it.
-    reader = _ItemReader(zk, layout, copy.deepcopy(backoff))
+    reader = _ItemReader(zk, layout, is_in_backoff)
     entries = await reader.first(layout.entries, _entry_names, limit, layout.taken)
     return entries + await reader.first(layout.delayed, _delayed_names, limit - len(entries), None)
 
@@ -71,7 +87,7 @@ def _delayed_names(children: list[str]) -> list[str]:
 class _ItemReader:
     zk: Client
     layout: QueueLayout
-    backoff: RetryBackoff
+    is_in_backoff: BackoffTest
 
     async def first(
         self, parent: str, select: Callable[[list[str]], list[str]], limit: int, taken: str | None
@@ -80,31 +96,39 @@ class _ItemReader:
         children that are items, in order."""
         count = limit
         while count:
-            children, is_complete = await self._children(parent, count)
+            children, total = await children_of(self.zk, parent, count)
             names = select(children)
             locks = set[str]()
             if names and taken is not None:
-                locks.update((await self._children(taken, INT32_MAX))[0])
-            items: list[PendingItem] = []
-            position = 0
-            while batch := names[position : position + limit - len(items)]:
-                position += len(batch)
-                items += await self._read(parent, batch, locks)
-            if is_complete or len(items) == limit:
+                locks.update((await children_of(self.zk, taken))[0])
+            items = await self.read(parent, names, locks, limit)
+            if len(children) >= total or len(items) == limit:
                 return items
             count *= 2  # some children were not items, or have been consumed since the listing
         return []
 
-    async def _children(self, parent: str, count: int) -> tuple[list[str], bool]:
-        """Return at least the first `count` children, and whether there are no others."""
-        try:
-            ((names, stat),) = await first_children(self.zk, [(parent, min(count, INT32_MAX))])
-        except NoNode:
-            return [], True
-        return names, len(names) >= stat.num_children
+    async def read(self, parent: str, names: list[str], locks: set[str], limit: int) -> list[PendingItem]:
+        """Return the first `limit` of these items that still exist."""
+        items: list[PendingItem] = []
+        position = 0
+        while batch := names[position : position + limit - len(items)]:
+            position += len(batch)
+            items += await self._read_batch(parent, batch, locks)
+        return await self._with_holders(items)
 
-    async def _read(self, parent: str, names: list[str], locks: set[str]) -> list[PendingItem]:
-        """Return those of the items that still exist."""
+    async def _with_holders(self, items: list[PendingItem]) -> list[PendingItem]:
+        held = {item.name: item for item in items if item.state == "held"}
+        if not held or self.layout.taken is None:
+            return items
+        results = await read_many(self.zk, [GetData(child_path(self.layout.taken, name)) for name in held])
+        for name, result in zip(held, results, strict=True):
+            if isinstance(result, tuple):
+                lock = result[1]
+                held_for = max(0.0, time.time() - lock.ctime / 1000)
+                held[name] = replace(held[name], session_id=lock.ephemeral_owner, held_for=held_for)
+        return [held.get(item.name, item) for item in items]
+
+    async def _read_batch(self, parent: str, names: list[str], locks: set[str]) -> list[PendingItem]:
         results = await read_many(self.zk, [GetData(child_path(parent, name)) for name in names])
         items = []
         for name, result in zip(names, results, strict=True):
@@ -131,7 +155,7 @@ class _ItemReader:
             return PendingItem(name, data, priority, tries, "delayed")
         if is_held:
             return PendingItem(name, data, priority, tries, "held")
-        if stat is not None and self.backoff.note(name, stat):
+        if stat is not None and self.is_in_backoff(name, stat):
             return PendingItem(name, data, priority, tries, "backoff")
         return PendingItem(name, data, priority, tries, "ready")
 

@@ -1,7 +1,7 @@
 """A distributed work queue. An item is consumed if the block that processes it succeeds, and put back if not.
 
 An item is stored in an *entry* znode (`queues.layout`). `queues.item` consumes an item, and `queues.retries`
-handles items that keep failing. `queues.delays` keeps the items that were put with a delay, and
+has the dead letters. `queues.delays` keeps the items that were put with a delay, and
 `queues.workers` is the loop of `Queue.run`.
 
 - A consumer claims an item by creating an ephemeral *lock* znode with the entry's name below the path
@@ -13,12 +13,12 @@ handles items that keep failing. `queues.delays` keeps the items that were put w
 - Each claim counts as a *try*, whether it ends in an error, a cancellation, a lost session or a crash. The
   claim writes the entry's data back unchanged, so the count is the entry's version. No crash can lose a try,
   nothing needs cleaning up, and kazoo and Curator see no difference. A claim whose block never begins is
-  *refunded*: its try is subtracted. Tries are not counted if we may not write to the entry, or if it is too
-  large to write back.
+  *refunded*: its try is subtracted. If we may not write to the entry, or if it is too large to write back,
+  only this object counts its tries.
 - An item that has failed several times is delayed, and later items are taken first. Other libraries ignore
   the delay. An item that reaches the queue's limit of tries is moved to the dead letters (`aside` in the
   API), by its last consumer or the next.
-- Every attempt lists the first entries again (`queues.front`), so an item with a higher priority is never
+- Every attempt lists the first entries again (`queues.choice`), so an item with a higher priority is never
   overtaken. Competing consumers choose at random among the first items of the same priority.
 - A waiting consumer watches the entries and the locks, and lists both again after any change or a new
   session. If many consumers are idle, only a few of them watch (`_IdleConsumer`).
@@ -80,8 +80,9 @@ from coord.recipes.base.reentrancy import Caller, current_owner
 from coord.recipes.base.stopping import admit_work, checked_grace, working_on_item
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import ItemLost, LayoutConflict
+from coord.recipes.queues.choice import Take, Wait
 from coord.recipes.queues.delays import DelayedItems
-from coord.recipes.queues.front import Listing, QueueFront
+from coord.recipes.queues.front import QueueFront
 from coord.recipes.queues.item import LOCK_VERSION, Item, ItemClaim
 from coord.recipes.queues.layout import (
     INT32_MAX,
@@ -90,9 +91,10 @@ from coord.recipes.queues.layout import (
     queue_layout,
     unclaimed_entries,
 )
-from coord.recipes.queues.pending import PendingItem, list_pending, remove_item
+from coord.recipes.queues.pending import PendingItem, list_held, list_pending, remove_item
 from coord.recipes.queues.putting import Producer
-from coord.recipes.queues.retries import DeadLetters, RetryBackoff, tries_of
+from coord.recipes.queues.retries import DeadLetters, identity_of, tries_of
+from coord.recipes.queues.status import QueueStatus, read_status, release_item
 from coord.recipes.queues.workers import Workers
 
 logger = logging.getLogger("recipes")
@@ -142,7 +144,7 @@ class Queue:
         self._acl = acl and tuple(acl)  # it may be an iterator
         self._tries = tries
         self._longest_delay = seconds_of(longest_delay)
-        self._dead_letters = DeadLetters(zk, self._layout, self._acl)
+        self._dead_letters = DeadLetters(zk, path, self._layout, self._acl)
         self._is_stopped = False
         self._runs: set[Workers] = set()
         self._reset_times(None)
@@ -150,8 +152,7 @@ class Queue:
     def _reset_times(self, clock: trio.abc.Clock | None) -> None:
         """Create the state that depends on trio's clock. With a `LazyClient`, a queue outlives a trio run."""
         self._clock = clock
-        self._backoff = RetryBackoff(self._longest_delay)
-        self._front = QueueFront(self._zk, self._layout.entries, self._backoff, self._tries)
+        self._front = QueueFront(self._zk, self._layout.entries, self._tries, self._longest_delay)
         self._delayed = DelayedItems(self._zk, self._layout, self._acl)
         self._layout_checked = -math.inf
 
@@ -265,10 +266,38 @@ class Queue:
         """Return the first `limit` items without taking them: by priority and arrival, and then the delayed
         items by due time. The result is not an atomic snapshot. In Curator's layout, held items are
         recognized only with `lock_path`. Raises ValueError unless `limit` is an integer of at least 0."""
+        self._check_limit(limit)
+        await self._check_layout()
+        return await list_pending(self._zk, self._layout, self._front.is_in_backoff, limit)
+
+    @idempotent()
+    async def held(self, limit: int = 100) -> list[PendingItem]:
+        """Return the first `limit` items that consumers hold, wherever they are in the queue. Raises
+        ValueError as `pending` does, and in Curator's layout without `lock_path`."""
+        self._check_limit(limit)
+        await self._check_layout()
+        return await list_held(self._zk, self._layout, limit)
+
+    def _check_limit(self, limit: int) -> None:
         if not isinstance(limit, int) or limit < 0:
             raise ValueError(f"limit must be an integer of at least 0, got {limit!r} (queue {self.path})")
+
+    @idempotent()
+    async def status(self) -> QueueStatus:
+        """Count the waiting, held and delayed items and the dead letters. This lists the names of all items,
+        but reads no data and creates nothing. The result is not an atomic snapshot."""
         await self._check_layout()
-        return await list_pending(self._zk, self._layout, self._backoff, limit)
+        return await read_status(self._zk, self._layout)
+
+    async def force_release(self, name: str, *, session_id: int | None = None) -> bool:
+        """Take a held item away from its consumer, which loses it; returns whether the item was held.
+
+        The attempt counts as a try. With `session_id`, the item is released only if that session holds it. A
+        hung thread may still continue its work, but cannot consume the item. Raises ValueError for an invalid
+        name, and in Curator's layout without `lock_path`.
+        """
+        await idempotent()(self._check_layout)()
+        return await release_item(self._zk, self._layout, name, session_id)
 
     async def remove(self, name: str) -> bool:
         """Remove the item with this name from `put` or `pending`; returns whether this call removed it.
@@ -282,14 +311,17 @@ class Queue:
 
     # -- dead letters -------------------------------------------------------------------------------
 
-    async def aside(self) -> dict[str, Node]:
+    async def aside(self, limit: int | None = None) -> dict[str, Node]:
         """Return the dead letters, the items that were set aside, by name. In Curator's layout, their data is
         framed as in `Item.raw`.
 
         They stay until they are put back or deleted. Each name starts with the item's name. The znodes are in
-        ``PATH/aside`` or, for a Curator queue, in ``LOCK_PATH-aside``.
+        ``PATH/aside`` or, for a Curator queue, in ``LOCK_PATH-aside``. With a `limit`, only the first ones
+        are read.
         """
-        return await self._dead_letters.items()
+        if limit is not None:
+            self._check_limit(limit)
+        return await self._dead_letters.items(INT32_MAX if limit is None else limit)
 
     async def put_back(self, name: str) -> None:
         """Move an item that was set aside back into the queue, as a new item behind those of its priority.
@@ -297,6 +329,15 @@ class Queue:
         Raises `NoNode` if there is none with this name, and ValueError if it cannot be such a name.
         """
         await self._dead_letters.put_back(name)
+
+    async def put_back_all(self) -> int:
+        """Like `put_back`, for each item that is set aside now. Returns their number."""
+        return await self._dead_letters.put_back_all()
+
+    async def remove_aside(self, name: str) -> bool:
+        """Delete an item that was set aside; returns whether it existed. Raises ValueError if this cannot be
+        the name of such an item."""
+        return await self._dead_letters.remove(name)
 
     # -- taking -------------------------------------------------------------------------------------
 
@@ -384,8 +425,10 @@ class Queue:
             if item is None or (isinstance(owner, Caller) and not owner.has_entered):  # the block never began
                 await self._refund(claim.name, claim.version, claim.lock.path, claim.lock.attempt_id)
                 return
-            if not item.consumed:
-                self._front.note_failure(item.name, item.tries)
+            if item.consumed:
+                self._front.note_consumed(claim)
+            else:
+                self._front.note_failure(claim)
             if item._has_lock:
                 await release_znode(self._zk, claim.lock)
 
@@ -427,6 +470,7 @@ class Queue:
                 try:
                     await item.set_aside()
                 except CoordError as error:
+                    self._front.note_refused_move(item.name)
                     logger.warning("could not dead-letter item %s of %s: %s", item.name, self.path, error)
 
     async def _claim_next(
@@ -443,7 +487,7 @@ class Queue:
                     await self._check_layout()
                     ready, ignore_delay = list[str](), False
                     if consumer.unbeaten:  # otherwise a faster consumer has probably emptied the queue
-                        ready = (await self._list_unclaimed(taken)).ready
+                        ready = _names_of(await self._find_next(taken))
                     if not ready and wait:
                         ready = await self._wait_for_items(taken, consumer, long_wait, deadline)
                     elif not ready:
@@ -453,7 +497,7 @@ class Queue:
                     with self._front.choose(ready) as name:
                         claim = await self._read_and_claim(name, taken, deadline, ignore_delay=ignore_delay)
                         if claim is not None:
-                            self._front.note_claim(name, claim.tries)
+                            self._front.note_claim(name)
                             return claim
 
     async def _read_and_claim(
@@ -464,6 +508,7 @@ class Queue:
             raise self._conflict(name)  # such as an item of kazoo's Queue, which has no locks
         node = await read_or_watch(self._zk, self._zk.get, child_path(self._layout.entries, name), None)
         if node is None:
+            self._front.note_gone(name)
             count_conflict(child_path(self._layout.entries, name))
         elif await self._should_skip(name, *node, ignore_delay=ignore_delay):
             return None
@@ -473,10 +518,14 @@ class Queue:
 
     async def _should_skip(self, name: str, raw: bytes, stat: Stat, *, ignore_delay: bool) -> bool:
         """Whether to skip this item because it is not its turn, or it has no tries left and is set aside."""
-        exhausted = self._tries is not None and tries_of(stat) >= self._tries
-        if exhausted and await self._dead_letters.add(name, raw, stat):
-            return True
-        return not self._front.note_entry(name, stat) and not ignore_delay
+        is_its_turn = self._front.note_entry(name, stat)
+        tries = tries_of(stat) + self._front.uncounted_tries(name)
+        if self._front.must_move(name):
+            if await self._dead_letters.add(name, raw, stat, tries):
+                return True
+            self._front.note_refused_move(name)
+            is_its_turn = False
+        return not (is_its_turn or ignore_delay)
 
     async def _wait_for_items(
         self, taken: str, consumer: _IdleConsumer, long_wait: LongWait, deadline: float
@@ -485,12 +534,11 @@ class Queue:
         while True:
             with self._zk.watch() as watch:
                 should_watch = consumer.should_watch
-                unclaimed, ready = await self._list_unclaimed(taken, watch if should_watch else None)
-                if ready:
-                    return ready
+                found = await self._find_next(taken, watch if should_watch else None)
+                if isinstance(found, Take):
+                    return found.names
                 if should_watch:
-                    due = self._backoff.earliest(unclaimed)[1] if unclaimed else math.inf
-                    due = min(due, await self._delayed.move_due(force=True))  # after the watch is set
+                    due = min(found.due, await self._delayed.move_due(force=True))  # after the watch is set
                     if due == -math.inf:  # items were moved
                         continue
                     with trio.fail_at(deadline), trio.move_on_at(due):
@@ -513,15 +561,16 @@ class Queue:
         await self._zk.sync(self._layout.entries)
         while True:
             more_are_due = await self._delayed.move_due(force=True) <= trio.current_time()
-            unclaimed, ready = await self._list_unclaimed(taken)
-            if ready or (unclaimed and may_ignore_backoff):
-                break
+            found = await self._find_next(taken)
+            if isinstance(found, Take):
+                return found.names, False
+            if found.name is not None and may_ignore_backoff:
+                return [found.name], True
             if not more_are_due:
                 raise trio.WouldBlock(f"{self.path} has no item")
-        return (ready, False) if ready else ([self._backoff.earliest(unclaimed)[0]], True)
 
-    async def _list_unclaimed(self, taken: str, watch: Watch | None = None) -> Listing:
-        """Return the first unclaimed entries. `watch` fires when there may be others."""
+    async def _find_next(self, taken: str, watch: Watch | None = None) -> Take | Wait:
+        """Find the first unclaimed entries. `watch` fires when there may be others."""
         while True:
             await self._delayed.move_due()
             try:
@@ -566,7 +615,10 @@ class Queue:
                 tries = tries_of(written)
         if attempt.maybe_applied:
             lock = await self._find_lock(path, attempt_id)
-        return None if lock is None else ItemClaim(name, node.data, lock, tries, version)
+        if lock is None:
+            return None
+        tries += self._front.uncounted_tries(name)
+        return ItemClaim(name, node.data, lock, tries, version, identity_of(node.stat), counted)
 
     async def _find_lock(self, path: str, attempt_id: bytes | None) -> OwnZnode | None:
         """Return our lock znode at `path`, if a transaction without a reply has created it."""
@@ -599,6 +651,10 @@ class Queue:
         if self._zk.session.is_responsive():  # the program may close its client next
             with trio.move_on_at(min(wait_until, trio.current_time() + RELEASE_SECONDS), shield=True):
                 await self._zk.janitor.flush()
+
+
+def _names_of(found: Take | Wait) -> list[str]:
+    return found.names if isinstance(found, Take) else []
 
 
 IDLE_QUEUES: Final = 2

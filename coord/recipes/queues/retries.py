@@ -1,43 +1,36 @@
-"""Keeps failing queue items from blocking the others: exponential backoff, and dead letters.
+"""Counts the tries of queue items, and keeps the items that have failed too often as dead letters.
 
 An item is stored in an *entry* znode. A consumer that claims it writes its data back unchanged, so the
 entry's version counts the tries, and its mtime shows when the last try began.
-
-- The first tries are not delayed, because most failures are temporary. Then the delay doubles each time.
-- The consumer that failed measures the delay from the end of the try. Others measure it from the start,
-  because nobody records the end of a crashed try. The doubling delay eventually exceeds the length of a try.
-- The server's clock may differ from ours, so a delay never lasts longer than if it had started when we first
-  saw the item. If our clock is ahead, the doubling delay eventually exceeds the difference.
-- An item is *failing* once it has used up its immediate retries. Failing items that are due take turns with
-  the *fresh* items of their priority, which are all the others (`Turns`).
 """
 
 from __future__ import annotations
 
 import logging
-import math
-import random
-import time
-from collections.abc import Collection, Iterable, Sequence
-from enum import Enum, auto
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
-import trio
-
-from coord import ACL, BadVersion, Client, NoAuth, Node, NodeExists, NoNode, RequestTooLarge, Stat
+from coord import (
+    ACL,
+    BadVersion,
+    Client,
+    NoAuth,
+    Node,
+    NodeExists,
+    NoNode,
+    QuotaExceeded,
+    RequestTooLarge,
+    Stat,
+    Transaction,
+)
 from coord.client.compound_operations import get_many
 from coord.internal.retry import Retry, idempotent
-from coord.recipes.queues.layout import QueueLayout, child_path, rank_of
+from coord.internal.urgent_warning import warn
+from coord.recipes.queues.layout import INT32_MAX, QueueLayout, child_path, rank_of
+from coord.recipes.queues.status import children_of
 
 logger = logging.getLogger("recipes")
-
-TRIES_WITHOUT_DELAY: Final = 3
-"""An item with fewer tries is not delayed."""
-
-FIRST_DELAY: Final = 1.0
-"""The first delay, in seconds."""
-
-_DOUBLINGS_MAX: Final = 64
 
 
 def tries_of(entry: Stat) -> int:
@@ -46,112 +39,9 @@ def tries_of(entry: Stat) -> int:
     return entry.version - entry.cversion // 2
 
 
-def retry_delay(tries: int, longest: float) -> float:
-    """Seconds until the next try, after this many failed ones."""
-    if tries < TRIES_WITHOUT_DELAY:
-        return 0
-    return min(longest, FIRST_DELAY * 2.0 ** min(tries - TRIES_WITHOUT_DELAY, _DOUBLINGS_MAX))
-
-
-class RetryBackoff:
-    """The delayed items that one consumer knows of. A delay is at most `longest` seconds."""
-
-    def __init__(self, longest: float) -> None:
-        self._longest = longest
-        self._known: dict[str, tuple[int, float]] = {}
-        """By name: the number of tries, and the end of the delay on trio's clock."""
-        self._clock_offset: float | None = None
-
-    def note(self, name: str, stat: Stat) -> bool:
-        """Record the state of an entry's znode; returns whether the item is delayed."""
-        now = trio.current_time()
-        if self._clock_offset is None:  # measured once, so that delays follow trio's clock in tests
-            self._clock_offset = time.time() - now
-        tries, _ = self._known.setdefault(name, (0, now))
-        if tries != tries_of(stat):
-            seconds = retry_delay(tries_of(stat), self._longest)
-            until = now + min(seconds, stat.mtime / 1000 + seconds - (now + self._clock_offset))
-            self._known[name] = tries_of(stat), until
-        return self.is_in_backoff(name)
-
-    def note_fresh(self, name: str) -> None:
-        """Record an entry as if it had never been tried."""
-        self._known[name] = 0, -math.inf
-
-    def tries(self, name: str) -> int | None:
-        """Return the item's number of tries when it was last seen, or None if the item is unknown."""
-        return self._known[name][0] if name in self._known else None
-
-    def is_failing(self, tries: int | None) -> bool:
-        """Whether an item is delayed after this many tries."""
-        return retry_delay(tries or 0, self._longest) > 0
-
-    def is_in_backoff(self, name: str) -> bool:
-        return self.delay_end(name) > trio.current_time()
-
-    def delay_end(self, name: str) -> float:
-        """Return when the item is due, on trio's clock. An unknown item has always been due."""
-        return self._known[name][1] if name in self._known else -math.inf
-
-    def note_failure(self, name: str, tries: int) -> None:
-        self._known[name] = tries, trio.current_time() + retry_delay(tries, self._longest)
-
-    def due(self, names: Collection[str], last: str | None = None) -> list[str]:
-        """Return the `names` that are not known to be delayed, in order. Forgets items not in `names`, except
-        those after `last`, at which an incomplete listing has ended."""
-        if not self._known:
-            return list(names)
-        listed, now = set(names), trio.current_time()
-        self._known = {
-            name: known for name, known in self._known.items() if name in listed or (last and name > last)
-        }
-        return [name for name in names if name not in self._known or self._known[name][1] <= now]
-
-    def earliest(self, names: Iterable[str]) -> tuple[str, float]:
-        """Return the item among `names` whose delay ends first, and that time on trio's clock."""
-        return min(((name, self.delay_end(name)) for name in names), key=lambda pair: pair[1])
-
-
-class Turn(Enum):
-    """Which item of one priority a consumer takes next."""
-
-    FRESH = auto()
-    """The first fresh item."""
-    OVERDUE = auto()
-    """The failing item that has been due for the longest time."""
-    FIRST = auto()
-    """The first item that is due, which can be found without listing all failing items."""
-
-
-class Turns:
-    """Shares one consumer's time between the failing and the fresh items of one priority.
-
-    After a failing item has failed again, fresh items get as much time as that try took, and at least one
-    try. Then the most overdue item follows. From there on, items are taken in order until a retry fails.
-    The first turn is random, so that consumers that live for only one item also serve both kinds.
-    """
-
-    def __init__(self) -> None:
-        self.current = random.choice([Turn.FRESH, Turn.OVERDUE])
-        self._retry_began = trio.current_time()
-        self._fresh_until = -math.inf
-
-    def note_claim(self, *, is_failing: bool) -> None:
-        if is_failing:
-            self._retry_began = trio.current_time()
-            if self.current is Turn.OVERDUE:
-                self.current = Turn.FIRST
-        elif self.current is Turn.FRESH and trio.current_time() >= self._fresh_until:
-            self.current = Turn.OVERDUE
-
-    def note_failed_retry(self) -> None:
-        now = trio.current_time()
-        self.current = Turn.FRESH
-        self._fresh_until = now + (now - self._retry_began)
-
-    def note_no_fresh_item(self) -> None:
-        if self.current is Turn.FRESH:
-            self.current = Turn.OVERDUE
+def identity_of(znode: Stat) -> tuple[int, int]:
+    """Return what tells two znodes of one path apart. A server that has lost its data repeats its zxids."""
+    return znode.czxid, znode.ctime
 
 
 _SEPARATOR: Final = "."
@@ -165,8 +55,9 @@ class DeadLetters:
     - An item that is put back is a new item: it is the last of its priority, and has no tries.
     """
 
-    def __init__(self, zk: Client, layout: QueueLayout, acl: Sequence[ACL] | None) -> None:
+    def __init__(self, zk: Client, queue_path: str, layout: QueueLayout, acl: Sequence[ACL] | None) -> None:
         self._zk = zk
+        self._queue_path = queue_path
         self._layout = layout
         self.acl: Final = acl
 
@@ -188,19 +79,22 @@ class DeadLetters:
         await self._zk.ensure_path(self.path, acl=self.acl)
 
     @idempotent()
-    async def items(self) -> dict[str, Node]:
-        """The items by name, in the order of the queue."""
-        try:
-            names = sorted(await self._zk.children(self.path, linearizable=True))
-        except NoNode:
-            return {}
+    async def _names(self, limit: int = INT32_MAX) -> list[str]:
+        await self._zk.sync(self.path)
+        names, _ = await children_of(self._zk, self.path, max(1, limit))
+        return sorted(names)[:limit]
+
+    @idempotent()
+    async def items(self, limit: int) -> dict[str, Node]:
+        """The first `limit` items by name, in the order of the queue."""
+        names = await self._names(limit)
         nodes = await get_many(self._zk, [child_path(self.path, name) for name in names])
         return {name: node for name, node in zip(names, nodes, strict=True) if node is not None}
 
-    async def add(self, name: str, raw: bytes, stat: Stat) -> bool:
+    async def add(self, name: str, raw: bytes, stat: Stat, tries: int) -> bool:
         """Dead-letter an entry, unless it has changed since `stat` or a consumer holds it. To check the
-        latter, the transaction creates and deletes the entry's lock znode. Returns False only if an ACL or
-        the size limit prevents the move."""
+        latter, the transaction creates and deletes the entry's lock znode. Returns False only if an ACL, a
+        quota or the size limit prevents the move."""
         assert self._layout.taken is not None
         lock, entry = child_path(self._layout.taken, name), child_path(self._layout.entries, name)
         if await self._zk.exists(lock) or await self._zk.exists(entry) != stat:
@@ -211,15 +105,53 @@ class DeadLetters:
         transaction.create(self.prefix(name), raw, acl=self.acl, sequential=True)
         transaction.delete(lock)
         try:
-            with Retry(NodeExists, BadVersion):  # the caller reads the queue again
-                await transaction.commit()
-        except NoNode as error:
-            if isinstance(error.results[2], NoNode):
-                await self.create_parent()
-        except (NoAuth, RequestTooLarge) as error:
+            await self._commit_move(transaction, name, tries)
+        except (NoAuth, QuotaExceeded, RequestTooLarge) as error:
             logger.warning("could not dead-letter %s: %s", entry, error)
             return False
         return True
+
+    async def _commit_move(self, transaction: Transaction, name: str, tries: int) -> None:
+        """Unless the move is refused, the caller reads the queue again, whatever has happened."""
+        try:
+            with Retry(NodeExists, BadVersion) as attempt:
+                await transaction.commit()
+                self.log_move(name, tries)
+        except NoNode as error:
+            if isinstance(error.results[2], NoNode):
+                await self.create_parent()
+        if attempt.maybe_applied and await self._is_gone(name):
+            self.log_move(name, tries)
+
+    @idempotent()
+    async def _is_gone(self, name: str) -> bool:
+        return await self._zk.exists(child_path(self._layout.entries, name), linearizable=True) is None
+
+    def log_move(self, name: str, tries: int) -> None:
+        text = "moved item %s of %s to the dead letters after %d %s"
+        warn(logger, text, name, self._queue_path, tries, "try" if tries == 1 else "tries")
+
+    async def remove(self, name: str) -> bool:
+        """Delete an item, and return whether it existed."""
+        rank_of(name.partition(_SEPARATOR)[0])  # raises ValueError for any other znode
+        if "/" in name:
+            raise ValueError(f"expected the name of a dead letter, as returned by `aside`, got {name!r}")
+        retry = Retry()
+        with suppress(NoNode):
+            while True:
+                with retry:
+                    await self._zk.delete(child_path(self.path, name))
+                    return True
+        return retry.maybe_applied
+
+    async def put_back_all(self) -> int:
+        """Move the present items back into the queue, and return their number."""
+        count = 0
+        for name in await self._names():
+            with suppress(NoNode):  # another client was faster
+                await self.put_back(name)
+                count += 1
+        return count
 
     async def put_back(self, name: str) -> None:
         """Move an item back into the queue. Raises `NoNode` if it is not here."""

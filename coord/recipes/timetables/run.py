@@ -217,7 +217,7 @@ class RunTransaction(CollectedWrites):
             self.done = state.run.written  # true if an earlier commit succeeded but its reply was lost
             if not self.done:
                 run.ensure()
-                with suppress(StateChanged):
+                with suppress(StateChanged), self._committing():
                     self.results = await znode.write(run.grant, mark_written(state), writes=self._writes)
                     self.done = True
         return self.results

@@ -122,7 +122,8 @@ def test_the_function_can_consume_an_item_or_set_it_aside(consumer, scene):
     consumer.assert_returns()
     assert [node.data for node in scene.portal.call(consumer.peer_queue.aside).values()] == [b"bad"]
     assert "result" in consumer.children(scene.root)
-    assert consumer.warnings == []
+    (warning,) = consumer.warnings
+    assert "to the dead letters" in warning
 
 
 def fail(error):

@@ -13,7 +13,8 @@ from trio.testing import MockClock
 
 import coord
 from coord import Client
-from coord.recipes.queues.retries import RetryBackoff, retry_delay
+from coord.recipes.queues.backoff import retry_delay
+from coord.recipes.queues.choice import EntryState, ItemChooser
 from coord.wire.records import Op
 from recipes import CURATOR, KAZOO, Layout, Queue
 from tests.support.proxy import open_proxy
@@ -172,7 +173,7 @@ async def test_an_item_that_is_held_is_not_set_aside(zk: Client) -> None:
     name = await queue.put(b"one")
     async with a_queue(zk).take() as item:
         entry = coord.Node(*await zk.get(f"{PATH}/entries/{name}"))
-        assert await queue._dead_letters.add(name, *entry)
+        assert await queue._dead_letters.add(name, *entry, tries=1)
         await item.verify()
     assert await queue.aside() == {}
 
@@ -237,17 +238,11 @@ def test_the_delay_doubles_up_to_the_longest() -> None:
     assert retry_delay(2**31, 0) == 0
 
 
-async def test_clock_skew_never_lengthens_the_retry_delay(zk: Client) -> None:
+def test_clock_skew_never_lengthens_the_retry_delay() -> None:
     """If the server's clock is behind, an item is retried too early. If it is ahead, the delay is at most as
     long as usual."""
-    await zk.create("/entry")
-    stat = (await zk.get("/entry"))[1]._replace(version=12)  # 512 s
-    hour = 3600_000
-    for apart, left in ((0, 512), (-hour, 0), (hour, 512)):
-        waiting = RetryBackoff(hour)
-        assert waiting.note("one", stat._replace(mtime=stat.mtime + apart)) == (left > 0)
-        if left:
-            assert waiting.earliest(["one"])[1] - trio.current_time() == pytest.approx(left, abs=5)
+    for age, due in ((0, 512), (3600, 512 - 3600), (-3600, 512)):
+        assert ItemChooser(None, 3600, 0).due_time("one", EntryState("id", 12, age), now=0) == due
 
 
 @each_layout

@@ -62,6 +62,7 @@ def public_parameters(modules, classes=()):
 
 NOT_DURATIONS = re.compile(
     r"Counter\(default\)|Guard.*\((deadline|time)\)"  # a number, and points in time
+    r"|PendingItem\(held_for\)|QueueStatus\(oldest_age\)"  # results
     r"|(Observer\.\w+|Client|SessionHandle|QueuedRecipe)\(.*"  # only coord calls these
 )
 

@@ -1,0 +1,461 @@
+"""Chooses the next item of a queue for one consumer. Sans-I/O.
+
+`ItemChooser` remembers the entries that the consumer has listed, and the tries of those that it has read.
+`next_step` says what to do next, and `queues.front` makes the requests. The rules are:
+
+- A higher priority comes first, and entries of one priority are taken in order.
+- An item is *failing* once it has used up its immediate retries. It then has a backoff. When that has ended,
+  it takes turns with the *fresh* items of its priority, which are all the others (`RetryScheduler`).
+- Failing items stay at the front of the queue. If there are many, the consumer does not list them again for
+  each item, but continues with the entries that it remembers.
+- While a retry is due, the search for a fresh item is limited by a budget, to which each retry adds.
+
+docs/design/recipes.md gives the reasons.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import chain, islice, takewhile
+from math import inf
+from typing import Any, Final, NamedTuple
+
+from coord.recipes.queues.backoff import NextItem, RetryScheduler, retry_delay
+from coord.recipes.queues.layout import rank_of, unclaimed_entries
+
+SPARE_ENTRIES: Final = 8
+"""How many more entries a consumer lists than it expects to need."""
+GROWTH: Final = 4
+"""Multiplies the size of a listing that was too short."""
+RELISTED_MAX: Final = 64
+"""Up to this many failing items are listed again for each attempt."""
+BATCH_ENTRIES: Final = 32
+"""The largest number of entries that are read in one request."""
+RANKS_MAX: Final = 1000
+"""For how many priorities a consumer remembers whose turn it is."""
+
+READ_COST: Final = 4
+"""What reading one entry takes from the budget for searches. Listing one name takes 1."""
+FIRST_BUDGET: Final = 3000
+"""The least budget of a new consumer. It is enough to list and read about 500 entries."""
+BUDGET_PER_RETRY: Final = 16
+BUDGET_PER_SECOND: Final = 2000
+"""What each second of a failed retry adds. Searching then takes a few percent of the consumer's time."""
+
+_BULK_KEYS: Final = 64  # more changes than these are applied to a sorted list in one pass
+
+
+class EntryState(NamedTuple):
+    """What a read of an entry has shown."""
+
+    identity: object
+    """Distinguishes the entry from another one of the same name."""
+    tries: int
+    age: float
+    """The seconds since the last try began, by the consumer's clock."""
+
+
+@dataclass(slots=True)
+class Attempt:
+    """What one attempt to take an item has learned from its latest listing."""
+
+    count: int
+    """How many children were requested."""
+    last: str
+    """The last child that was listed."""
+    locks: Collection[str]
+    has_competitors: bool
+    confirmed: set[str] = field(default_factory=set)
+    """The entries after `last` whose existence was checked."""
+
+
+class ListMore(NamedTuple):
+    children: int
+
+
+class Read(NamedTuple):
+    """Read at least the first of these entries, and call `note_read` or `note_gone` for each."""
+
+    names: list[str]
+
+
+class Confirm(NamedTuple):
+    """Check whether these entries exist, call `note_gone` for the others, and add them all to the attempt."""
+
+    names: list[str]
+
+
+class Take(NamedTuple):
+    """These entries are ready, starting with the one whose turn it is."""
+
+    names: list[str]
+
+
+class Wait(NamedTuple):
+    """No entry is ready. The backoff of the entry `name`, if there is one, ends first, at the time `due`."""
+
+    name: str | None
+    due: float
+
+
+Step = ListMore | Read | Confirm | Take | Wait
+
+
+@dataclass(slots=True)
+class _Entry:
+    name: str
+    rank: str
+    identity: object = None  # None until the entry is read
+    stored_tries: int = 0
+    uncounted_tries: int = 0  # this consumer's failures that it could not store
+    due: float = -inf
+    is_unmovable: bool = False  # whether the move to the dead letters was refused since its last try began
+    read_in: int = -1  # the chooser's `_round` at the last read
+
+    @property
+    def tries(self) -> int:
+        return self.stored_tries + self.uncounted_tries
+
+
+class ItemChooser:
+    """What one consumer knows about a queue. `tries` and `longest_delay` are those of `Queue`, and each `now`
+    is a time on one monotonic clock.
+
+    `luck` is a random number from 0 up to 1. It selects the first turn and multiplies the first budget, so
+    that consumers that live for only one item serve all items between them, but rarely search for long.
+    """
+
+    def __init__(self, tries: int | None, longest_delay: float, luck: float) -> None:
+        self._tries_max = tries or inf
+        self._longest_delay = longest_delay
+        self._first_turn = NextItem.FRESH if luck < 0.5 else NextItem.OVERDUE
+        self._budget = FIRST_BUDGET / (1 - 2 * luck % 1)
+        self._inherited: dict[tuple[str, object], int] = {}  # uncounted tries, by name and identity
+        self._start_over()
+
+    def _start_over(self) -> None:
+        self._entries: dict[str, _Entry] = {}
+        # Sorted lists. Each entry is in `_names`, and in one of the following three.
+        self._names: list[str] = []
+        self._fresh: list[str] = []
+        self._in_backoff: list[tuple[float, str]] = []
+        self._retries: list[tuple[str, float, str]] = []  # the failing items that are due, by rank and time
+        self._ready: list[str] = []  # those of `_fresh` and `_retries` together
+        self._changes = -inf  # the number of creates and deletes at the latest listing
+        self._creates = -1
+        self._horizon = ""  # every entry up to this one is known
+        self._is_complete = False  # whether every entry is known
+        self._children = 0
+        self._others = 0  # the number of locks and of children that are not entries
+        self._schedulers: dict[str, RetryScheduler] = {}  # by rank
+        self._is_surprised = False  # whether an item has turned out to be failing since the last claim
+        self._round = 0  # increases when another consumer has retried an item that this one has read
+
+    # -- the output -------------------------------------------------------------------------------------
+
+    def first_count(self, wanted: int) -> int:
+        """Return how many children an attempt lists first, if it wants `wanted` candidates."""
+        failing = len(self._names) - len(self._fresh) if self._relists else 0
+        return self._others + failing + wanted + SPARE_ENTRIES
+
+    def next_step(self, attempt: Attempt, wanted: int, now: float) -> Step:
+        """Return the next step of an attempt. Each step other than `Take` and `Wait` leads to another one."""
+        self._end_backoffs(now)
+        first = next(_unlocked(self._ready, attempt), None)
+        if first is None and self._is_complete:
+            waiting = (Wait(name, due) for due, name in self._in_backoff if name not in attempt.locks)
+            return next(waiting, Wait(None, inf))
+        if first is None:
+            return _list_more(attempt, len(self._names))
+        if not self._cannot_be_overtaken(first):
+            return _list_more(attempt, bisect_left(self._names, first))
+        rank = self._entries[first].rank
+        if not self._is_failing(self._entries[first]) or self._scheduler(rank).current is NextItem.FIRST:
+            return self._step_for(_unlocked(self._ready, attempt), attempt, wanted)
+        return self._search(rank, attempt) or self._step_for(self._in_turn(rank, attempt), attempt, wanted)
+
+    def must_move(self, name: str) -> bool:
+        """Whether the item has no tries left, and is to be moved to the dead letters now."""
+        return name in self._entries and self._is_exhausted(self._entries[name])
+
+    def uncounted_tries(self, name: str) -> int:
+        return self._entries[name].uncounted_tries if name in self._entries else 0
+
+    def due_time(self, name: str, state: EntryState, now: float) -> float:
+        """Return when the backoff of an entry in this state ends.
+
+        The consumer that failed measures the delay from the end of the try. Others measure it from the start,
+        because nobody records the end of a crashed try. The server's clock may differ from ours, so a delay
+        never lasts longer than if it started now.
+        """
+        entry = self._entries.get(name)
+        is_known = entry is not None and entry.identity == state.identity
+        if entry is not None and is_known and entry.stored_tries == state.tries:
+            return entry.due
+        tries = state.tries + (self.uncounted_tries(name) if is_known else 0)
+        return now + retry_delay(tries, self._longest_delay) - max(0.0, state.age)
+
+    @property
+    def _relists(self) -> bool:
+        """Whether so few items are failing that each attempt lists the entries that it may take."""
+        return len(self._names) - len(self._fresh) <= RELISTED_MAX
+
+    def _cannot_be_overtaken(self, name: str) -> bool:
+        """Whether no unknown entry precedes `name`. A new entry follows all known ones of its rank."""
+        return self._is_complete or name <= self._horizon or self._ends_in(self._entries[name].rank)
+
+    def _ends_in(self, rank: str) -> bool:
+        """Whether the first unknown entry may have this rank."""
+        return not self._is_complete and bool(self._horizon) and rank_of(self._horizon) == rank
+
+    def _fresh_of(self, rank: str, attempt: Attempt) -> Iterator[str]:
+        return takewhile(lambda name: self._entries[name].rank == rank, _unlocked(self._fresh, attempt))
+
+    def _search(self, rank: str, attempt: Attempt) -> Step | None:
+        """Return the next step toward the first fresh item of `rank`, if there is one within the budget."""
+        fresh = list(islice(self._fresh_of(rank, attempt), BATCH_ENTRIES))
+        if fresh and self._needs_read(fresh[0]):
+            batch = list(filter(self._needs_read, fresh))
+            return Read(batch) if self._spend(READ_COST * len(batch)) else None
+        if not fresh and self._ends_in(rank):
+            step = _list_more(attempt, len(self._names))
+            return step if self._spend(min(step.children, self._children)) else None
+        return None
+
+    def _spend(self, cost: int) -> bool:
+        if self._relists:
+            return True
+        if cost > self._budget:
+            return False
+        self._budget -= cost
+        return True
+
+    def _in_turn(self, rank: str, attempt: Attempt) -> Iterator[str]:
+        """Return the ready entries, starting with the fresh or the overdue ones of `rank`."""
+        scheduler = self._scheduler(rank)
+        following = next(self._fresh_of(rank, attempt), None)
+        start = bisect_left(self._retries, (rank,))
+        retries = takewhile(lambda key: key[0] == rank, islice(self._retries, start, None))
+        preferred = _unlocked((name for _, _, name in retries), attempt)
+        if following is None or self._needs_read(following):
+            scheduler.note_no_fresh_item()
+        elif scheduler.current is NextItem.FRESH:
+            preferred = self._fresh_of(rank, attempt)
+        elif self._entries[following].tries:  # an immediate retry does not wait for its turn
+            preferred = chain([following], preferred)
+        return _distinct(chain(preferred, _unlocked(self._ready, attempt)))
+
+    def _step_for(self, order: Iterator[str], attempt: Attempt, wanted: int) -> Step:
+        """Return the step that takes one of the first `wanted` entries in `order`, or that prepares it."""
+        names = list(islice(order, wanted))
+        if self._relists and names[0] > attempt.last:
+            return _list_more(attempt, 0)
+        if self._needs_read(names[0]):
+            following = islice(chain(names, order), BATCH_ENTRIES)
+            return Read(list(filter(self._needs_read, following)))
+        if self._relists:
+            return Take([name for name in names if name <= attempt.last])
+        is_doubtful = any(name > attempt.last and name not in attempt.confirmed for name in names)
+        if attempt.has_competitors and is_doubtful:
+            return Confirm([*names, *islice(order, max(BATCH_ENTRIES, len(attempt.confirmed)))])
+        return Take(names)
+
+    def _needs_read(self, name: str) -> bool:
+        """A consumer normally reads only the entry that it claims. If that is failing, so may the next be."""
+        return self._is_surprised and self._entries[name].read_in < self._round
+
+    # -- the inputs -------------------------------------------------------------------------------------
+
+    def note_new_origin(self) -> None:
+        """Record that the session or the parent has changed, so that the names may belong to other items."""
+        self._inherited = {
+            (name, entry.identity): entry.uncounted_tries
+            for name, entry in self._entries.items()
+            if entry.uncounted_tries
+        }
+        self._start_over()
+
+    def note_listing(self, names: Sequence[str], *, children: int, changes: int, locks: int) -> None:
+        """Record the first `names` of the parent's `children`. `changes` counts their creates and deletes."""
+        if changes < self._changes:
+            return  # another task has already passed on a later listing
+        entries = unclaimed_entries(names, ())
+        is_complete = len(names) >= children
+        known = self._names if is_complete else self._names[: bisect_right(self._names, max(names))]
+        self._forget(set(known).difference(entries))
+        new = [name for name in entries if name not in self._entries]
+        self._entries.update((name, _Entry(name, rank_of(name))) for name in new)
+        for keys in (self._names, self._fresh, self._ready):
+            _insert(keys, new)
+        creates = (changes + children) // 2
+        if creates != self._creates:
+            self._horizon = ""
+            self._is_complete = False
+        self._horizon = max([self._horizon, *entries[-1:]])
+        self._is_complete |= is_complete
+        self._changes = changes
+        self._creates = creates
+        self._children = children
+        self._others = locks + len(names) - len(entries)
+
+    def note_gone(self, names: Iterable[str]) -> None:
+        self._forget(self._entries.keys() & names)
+
+    def note_read(self, name: str, state: EntryState | None, now: float) -> None:
+        """Record the state of an entry, or None if it is unreadable. Its claim then raises that error."""
+        if (entry := self._entries.get(name)) is None:
+            return
+        entry.read_in = self._round
+        if state is None:
+            return
+        due = self.due_time(name, state, now)
+        self._unfile(entry)
+        if entry.identity != state.identity:
+            entry.identity = state.identity
+            entry.uncounted_tries = self._inherited.pop((name, state.identity), 0)
+            entry.is_unmovable = False
+        entry.stored_tries = state.tries
+        entry.due = due
+        self._file(entry, now)
+
+    def note_choice(self, name: str, state: EntryState, now: float) -> bool:
+        """Like `note_read`, for the chosen entry. Returns whether the choice stands. It does not if the item
+        is in backoff, or has failed more often than the choice assumed."""
+        if (entry := self._entries.get(name)) is None:
+            return False
+        expected = entry.tries
+        was_read = entry.identity is not None
+        self.note_read(name, state, now)
+        if not self._is_failing(entry):
+            return True
+        if entry.tries <= expected:
+            return entry.due <= now
+        self._is_surprised = True
+        if was_read:
+            self._round += 1
+            entry.read_in = self._round
+        return False
+
+    def note_claim(self, name: str, now: float) -> None:
+        """Record that a try of the item begins."""
+        self._is_surprised = False
+        if (entry := self._entries.get(name)) is None:
+            return
+        is_retry = self._is_failing(entry)
+        if is_retry:
+            self._budget += BUDGET_PER_RETRY
+        if is_retry or entry.rank in self._schedulers:
+            self._scheduler(entry.rank).note_claim(now, is_retry=is_retry)
+        self._unfile(entry)
+        entry.is_unmovable = False
+        self._file(entry, now)
+
+    def note_consumed(self, name: str, identity: object) -> None:
+        if name in self._entries and self._entries[name].identity == identity:
+            self._forget([name])
+
+    def note_failure(self, name: str, identity: object, tries: int, now: float, *, is_counted: bool) -> None:
+        """Record that try number `tries` of an item has failed, and whether its claim has stored the try."""
+        entry = self._entries.get(name)
+        if entry is None or entry.identity != identity or entry.tries > tries:
+            return
+        self._unfile(entry)
+        if is_counted:
+            entry.stored_tries = tries - entry.uncounted_tries
+        else:
+            entry.uncounted_tries = tries - entry.stored_tries
+        entry.due = now + retry_delay(tries, self._longest_delay)
+        self._file(entry, now)
+        if retry_delay(tries - 1, self._longest_delay):
+            self._budget += BUDGET_PER_SECOND * self._scheduler(entry.rank).note_failed_retry(now)
+
+    def note_refused_move(self, name: str, now: float) -> None:
+        """Record that an item cannot be moved to the dead letters. It backs off, and is then tried again."""
+        if (entry := self._entries.get(name)) is not None:
+            self._unfile(entry)
+            entry.is_unmovable = True
+            entry.due = now + retry_delay(entry.tries, self._longest_delay)
+            self._file(entry, now)
+
+    # -- the state --------------------------------------------------------------------------------------
+
+    def _is_exhausted(self, entry: _Entry) -> bool:
+        return entry.tries >= self._tries_max and not entry.is_unmovable
+
+    def _is_failing(self, entry: _Entry) -> bool:
+        """An exhausted item counts as fresh, so that it is moved without a delay."""
+        return retry_delay(entry.tries, self._longest_delay) > 0 and not self._is_exhausted(entry)
+
+    def _scheduler(self, rank: str) -> RetryScheduler:
+        if rank not in self._schedulers:
+            if len(self._schedulers) >= RANKS_MAX:
+                self._schedulers.clear()
+            self._schedulers[rank] = RetryScheduler(self._first_turn)
+        return self._schedulers[rank]
+
+    def _file(self, entry: _Entry, now: float) -> None:
+        if not self._is_failing(entry):
+            insort(self._fresh, entry.name)
+            insort(self._ready, entry.name)
+        elif entry.due > now:
+            insort(self._in_backoff, (entry.due, entry.name))
+        else:
+            insort(self._retries, (entry.rank, entry.due, entry.name))
+            insort(self._ready, entry.name)
+
+    def _unfile(self, *entries: _Entry) -> None:
+        names = [entry.name for entry in entries]
+        _remove(self._fresh, names)
+        _remove(self._ready, names)
+        _remove(self._in_backoff, [(entry.due, entry.name) for entry in entries])
+        _remove(self._retries, [(entry.rank, entry.due, entry.name) for entry in entries])
+
+    def _forget(self, names: Collection[str]) -> None:
+        self._unfile(*map(self._entries.pop, names))
+        _remove(self._names, names)
+
+    def _end_backoffs(self, now: float) -> None:
+        ended = list(takewhile(lambda key: key[0] <= now, self._in_backoff))
+        del self._in_backoff[: len(ended)]
+        _insert(self._retries, [(self._entries[name].rank, due, name) for due, name in ended])
+        _insert(self._ready, [name for _, name in ended])
+
+
+def _list_more(attempt: Attempt, known: int) -> ListMore:
+    """Doubling the number of `known` entries keeps the total length of all listings linear."""
+    return ListMore(max(GROWTH * attempt.count, 2 * known))
+
+
+def _unlocked(names: Iterable[str], attempt: Attempt) -> Iterator[str]:
+    return (name for name in names if name not in attempt.locks)
+
+
+def _distinct(names: Iterable[str]) -> Iterator[str]:
+    seen: set[str] = set()
+    for name in names:
+        if name not in seen:
+            seen.add(name)
+            yield name
+
+
+def _insert(keys: list[Any], new: Collection[Any]) -> None:
+    if len(new) > _BULK_KEYS:
+        keys.extend(new)
+        keys.sort()
+        return
+    for key in new:
+        insort(keys, key)
+
+
+def _remove(keys: list[Any], old: Collection[Any]) -> None:
+    """Remove those of `old` that are in the sorted list `keys`."""
+    if len(old) > _BULK_KEYS:
+        removed = set(old)
+        keys[:] = [key for key in keys if key not in removed]
+        return
+    for key in old:
+        index = bisect_left(keys, key)
+        if keys[index : index + 1] == [key]:
+            del keys[index]

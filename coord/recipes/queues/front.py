@@ -21,10 +21,11 @@ import trio
 
 from coord import Client, GetChildren, GetData, NoNode, Stat, Watch
 from coord.client.compound_operations import first_children, read_many
+from coord.client.versions import identity_of
 from coord.recipes.queues.choice import Attempt, Confirm, EntryState, ItemChooser, ListMore, Read, Take, Wait
 from coord.recipes.queues.item import ItemClaim
 from coord.recipes.queues.layout import INT32_MAX, child_path, front_entries, unclaimed_entries
-from coord.recipes.queues.retries import identity_of, tries_of
+from coord.recipes.queues.retries import tries_of
 
 logger = logging.getLogger("recipes")
 

@@ -65,6 +65,7 @@ from coord import (
     Watch,
 )
 from coord.client.compound_operations import first_children, read_or_watch
+from coord.client.versions import identity_of
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import Retry, idempotent
@@ -93,7 +94,7 @@ from coord.recipes.queues.layout import (
 )
 from coord.recipes.queues.pending import PendingItem, list_held, list_pending, remove_item
 from coord.recipes.queues.putting import Producer
-from coord.recipes.queues.retries import DeadLetters, identity_of, tries_of
+from coord.recipes.queues.retries import DeadLetters, tries_of
 from coord.recipes.queues.status import QueueStatus, read_status, release_item
 from coord.recipes.queues.workers import Workers
 

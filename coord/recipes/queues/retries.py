@@ -39,11 +39,6 @@ def tries_of(entry: Stat) -> int:
     return entry.version - entry.cversion // 2
 
 
-def identity_of(znode: Stat) -> tuple[int, int]:
-    """Return what tells two znodes of one path apart. A server that has lost its data repeats its zxids."""
-    return znode.czxid, znode.ctime
-
-
 _SEPARATOR: Final = "."
 
 

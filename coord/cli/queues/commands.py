@@ -147,6 +147,8 @@ async def _check_curator_queue(zk: Client, out: Output, address: QueueAddress) -
             f"expected a lock path at {paths.taken}, but it does not exist; check --lock-path, or omit it if "
             "no consumer has ever run",
         )
+    if paths.taken == paths.entries:
+        raise ExitWith(FAILED, f"expected a lock path other than the queue's path {path}; check --lock-path")
     # Any znode without children is an empty queue in this layout, and a queue may have other children.
     ((names, _),) = await first_children(zk, [(paths.entries, SAMPLE_SIZE)])
     has_lock_path = paths.taken is not None and paths.taken.startswith(child_path(paths.entries, ""))

@@ -49,11 +49,15 @@ class CollectedWrites(AsyncWithOnly, ABC):
 
     def create(self, path: str, data: bytes | str | None = b"", **options: Any) -> None:
         """As `Transaction.create`."""
-        self._add(lambda transaction: transaction.create(path, data, **options))
+        content = _copy_of(data)
+        if options.get("acl") is not None:
+            options["acl"] = tuple(options["acl"])
+        self._add(lambda transaction: transaction.create(path, content, **options))
 
     def set(self, path: str, data: bytes | str | None, *, version: int = -1) -> None:
         """As `Transaction.set`."""
-        self._add(lambda transaction: transaction.set(path, data, version=version))
+        content = _copy_of(data)
+        self._add(lambda transaction: transaction.set(path, content, version=version))
 
     def delete(self, path: str, *, version: int = -1) -> None:
         """As `Transaction.delete`."""
@@ -89,6 +93,16 @@ class CollectedWrites(AsyncWithOnly, ABC):
     ) -> None:
         if (kind is None or is_successful_exit(error)) and not self.done:
             await self.commit()
+
+
+def _copy_of(data: Any) -> Any:
+    """The caller may reuse a buffer before the commit. `Transaction` rejects data of any other type."""
+    if isinstance(data, bytes | str | None):
+        return data
+    try:
+        return memoryview(data).tobytes()
+    except TypeError:
+        return data
 
 
 def check_can_add(transaction: Transaction | CollectedWrites, zk: Client, path: str) -> None:

@@ -29,8 +29,8 @@ SPARE_ENTRIES: Final = 8
 """How many more entries a consumer lists than it expects to need."""
 GROWTH: Final = 4
 """Multiplies the size of a listing that was too short."""
-RELISTED_MAX: Final = 64
-"""Up to this many failing items are listed again for each attempt."""
+RELISTED_MAX: Final = 250
+"""Up to this many failing items are listed again for each attempt, which costs less than further requests."""
 BATCH_ENTRIES: Final = 32
 """The largest number of entries that are read in one request."""
 RANKS_MAX: Final = 1000
@@ -66,7 +66,8 @@ class Attempt:
     last: str
     """The last child that was listed."""
     locks: Collection[str]
-    has_competitors: bool
+    expects_deletions: bool
+    """Whether other clients have probably deleted entries since they were listed."""
     confirmed: set[str] = field(default_factory=set)
     """The entries after `last` whose existence was checked."""
 
@@ -258,7 +259,7 @@ class ItemChooser:
         if self._relists:
             return Take([name for name in names if name <= attempt.last])
         is_doubtful = any(name > attempt.last and name not in attempt.confirmed for name in names)
-        if attempt.has_competitors and is_doubtful:
+        if attempt.expects_deletions and is_doubtful:
             return Confirm([*names, *islice(order, max(BATCH_ENTRIES, len(attempt.confirmed)))])
         return Take(names)
 

@@ -58,6 +58,7 @@ class QueueFront:
         self._race_lost_at = -math.inf
         self._lock_changes = 0  # the last cversion of the parent of the locks
         self._has_competitors = False
+        self._has_missed = False  # whether an entry has turned out to be gone since the last claim
 
     async def read(self, taken: str, watch: Watch | None = None) -> Take | Wait:
         """Find the next entries that have no lock in `taken`. `watch` fires when there may be others. Raises
@@ -99,7 +100,8 @@ class QueueFront:
             self._chooser.note_new_origin()
         self._origin = origin
         self._chooser.note_listing(names, children=stat.num_children, changes=stat.cversion, locks=len(locks))
-        return Attempt(count, max(names, default=""), frozenset(locks), self._has_competitors)
+        expects_deletions = self._has_competitors or self._has_missed
+        return Attempt(count, max(names, default=""), frozenset(locks), expects_deletions)
 
     async def _read_batch(self, names: list[str]) -> None:
         batch = names[: max(1, BATCH_BYTES // max(1, self._entry_bytes))]
@@ -147,9 +149,11 @@ class QueueFront:
         self._chooser.note_refused_move(name, trio.current_time())
 
     def note_gone(self, name: str) -> None:
+        self._has_missed = True
         self._chooser.note_gone([name])
 
     def note_claim(self, name: str) -> None:
+        self._has_missed = False
         self._chooser.note_claim(name, trio.current_time())
 
     def note_consumed(self, claim: ItemClaim) -> None:

@@ -19,7 +19,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from coord import BadVersion, Client, NoNode, RequestFailed, SessionExpired, Stat, Transaction
+from coord import BadVersion, Client, NoAuth, NoNode, RequestFailed, SessionExpired, Stat, Transaction
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import can_be_lost
 from coord.internal.retry import Retry, idempotent
@@ -60,7 +60,7 @@ class _Fence:
         self.entry: Final = entry
         self.lock: Final = claim.lock
         self.entry_version: int | None = claim.version + claim.is_counted
-        """None if the entry is gone, so that nobody else can claim it."""
+        """None if the entry cannot be checked, because it is gone or has become unreadable."""
         self.lock_version = LOCK_VERSION
         self._zk = zk
 
@@ -114,6 +114,9 @@ class _ItemTransaction(CollectedWrites):
                 self.results = (await transaction.commit())[checks:]
                 return self.results
             except RequestFailed as error:
+                if any(isinstance(result, NoAuth) for result in error.results[1:checks]):
+                    self._fence.entry_version = None
+                    continue
                 if not _has_failed(error, slice(checks)):
                     error.results = error.results[checks - 1 :]  # like that of a grant, it shows one check
                     raise

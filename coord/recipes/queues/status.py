@@ -93,6 +93,8 @@ async def release_item(zk: Client, layout: QueueLayout, name: str, session_id: i
     entry, lock = await read()
     if entry is None or lock is None or session_id not in (None, lock.ephemeral_owner):
         return False
+    if not lock.ephemeral_owner:
+        raise ValueError(f"expected an ephemeral lock, but {lock_path} is persistent: check the lock path")
     czxid = lock.czxid
     retry = Retry(BadVersion, NoNode)
     while entry is not None and lock is not None and lock.czxid == czxid:

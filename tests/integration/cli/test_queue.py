@@ -210,6 +210,9 @@ def test_curators_layout_needs_the_right_lock_path(
         assert [report["held_items"], report["dead_letters"], report["items"][0]["state"]] == [None] * 3
         assert "1 waiting or held, 0 delayed;" in ok(line)
         assert refused(f"{line} --remove {name}")[0] == 2
+        assert refused(f"{line} --lock-path {subject.queue.path} --release {name} --force")[0] == 1
+        swapped = f"queue {subject.lock_path} --layout curator --lock-path {subject.queue.path}"
+        assert refused(f"{swapped} --release {name} --force")[0] == 2
         assert "check --lock-path" in refused(f"{line} --lock-path {subject.root}/typo --remove {name}")[1]
     assert "check the path" in run(f"queue {subject.root} --layout curator").err
 

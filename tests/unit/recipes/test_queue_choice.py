@@ -12,6 +12,7 @@ from itertools import pairwise
 
 import pytest
 
+from coord.recipes.queues import choice
 from coord.recipes.queues.backoff import TRIES_WITHOUT_DELAY, retry_delay
 from coord.recipes.queues.choice import Attempt, Confirm, EntryState, ItemChooser, ListMore, Read, Take, Wait
 from coord.recipes.queues.layout import rank_of
@@ -19,6 +20,12 @@ from tests.support.extent import extent
 
 STEPS_MAX = 10_000
 """An attempt that needs more steps spins."""
+
+
+@pytest.fixture(autouse=True)
+def few_relisted(monkeypatch):
+    """Let short queues cover both the entries that are listed again and those that are only remembered."""
+    monkeypatch.setattr(choice, "RELISTED_MAX", 16)
 
 
 @dataclass
@@ -68,7 +75,7 @@ class Model:
         self.cost += len(names)
         changes = 2 * self.creates - len(self.names)
         chooser.note_listing(names, children=len(self.names), changes=changes, locks=len(self.locks))
-        return Attempt(count, max(names, default=""), set(self.locks), has_competitors=True)
+        return Attempt(count, max(names, default=""), set(self.locks), expects_deletions=True)
 
     def find(self, chooser):
         attempt = self.list(chooser, chooser.first_count(1))

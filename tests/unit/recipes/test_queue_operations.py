@@ -174,6 +174,59 @@ async def test_a_write_to_the_entry_does_not_cost_the_holder_its_item(zk, option
     assert await queue.size() == 0
 
 
+@pytest.mark.parametrize("method", ["transaction", "consume"])
+async def test_a_write_has_the_data_of_the_moment_at_which_it_is_added(zk, method):
+    queue = Queue(zk, PATH)
+    await queue.put(b"1")
+    buffer = bytearray(b"one")
+    async with queue.take() as item, getattr(item, method)() as transaction:
+        transaction.create("/created", buffer, acl=iter(coord.OPEN_ACL))
+        transaction.create("/set")
+        transaction.set("/set", buffer)
+        buffer[:] = b"two"
+    assert [(await zk.get(path))[0] for path in ("/created", "/set")] == [b"one", b"one"]
+
+
+async def test_a_holder_that_may_not_read_its_entry_can_still_write(zk):
+    queue = Queue(zk, PATH)
+    name = await queue.put(b"1")
+    async with queue.take() as item:
+        await zk.set_acl(
+            f"{PATH}/entries/{name}", [coord.ACL(coord.Perms.WRITE, coord.Id("world", "anyone"))]
+        )
+        async with item.transaction() as transaction:
+            transaction.create("/result")
+    assert await queue.size() == 0
+
+
+async def test_force_release_never_deletes_an_entry(zk):
+    queue = Queue(zk, PATH, layout=CURATOR, lock_path="/locks")
+    name = await queue.put(b"1")
+    async with queue.take() as item:
+        with pytest.raises(ValueError, match="is persistent"):
+            await Queue(zk, "/locks", layout=CURATOR, lock_path=PATH).force_release(name)
+        await item.verify()
+        assert await queue.size() == 1
+
+
+@pytest.mark.slow
+async def test_remembered_entries_that_were_deleted_are_skipped_in_batches(hosts, zk):
+    names = await Queue(zk, PATH).put_all([b"bad"] * 300 + [b"good"] * 300)
+    async with zk.transaction() as transaction:
+        for name in names[:300] * 14:
+            transaction.set(f"{PATH}/entries/{name}", b"bad")
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
+        queue = Queue(client, PATH)
+        await attempt(queue)
+        async with zk.transaction() as transaction:
+            for name in names[301:]:
+                transaction.delete(f"{PATH}/entries/{name}")
+        name = await queue.put(b"good")
+        before = len(proxy.requests)
+        assert (await attempt(queue)).name == name
+        assert len(proxy.requests) - before < 40
+
+
 async def test_a_failed_write_raises_its_own_error_and_keeps_the_item(zk):
     queue = Queue(zk, PATH)
     await queue.put(b"1")

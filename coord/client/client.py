@@ -31,9 +31,9 @@ import trio
 
 from coord.client.compound_operations import read_or_watch
 from coord.client.connection.connector import Connector
+from coord.client.connection.host_provider import HostProvider
 from coord.client.connection.hosts import (
     Host,
-    HostProvider,
     Hosts,
     OpenStream,
     connect_string,

@@ -15,7 +15,8 @@ import trio
 
 from coord.client.cleanup.record import SessionRecord
 from coord.client.client import resume_and_close
-from coord.client.connection.hosts import LOCAL_PORT, HostProvider, OpenStream, open_stream
+from coord.client.connection.host_provider import HostProvider
+from coord.client.connection.hosts import LOCAL_PORT, OpenStream, open_stream
 from coord.client.local import local_server
 from coord.client.protocol.calls import SessionHandle
 

@@ -27,7 +27,8 @@ from typing import TYPE_CHECKING, Final, NoReturn
 import trio
 
 from coord.client.connection.direct_read import DirectReader, ReadOwnership
-from coord.client.connection.hosts import LOCAL_PORT, Address, Host, HostProvider, OpenStream
+from coord.client.connection.host_provider import HostProvider
+from coord.client.connection.hosts import LOCAL_PORT, Address, Host, OpenStream
 from coord.client.connection.mover import Mover
 from coord.client.connection.outage import Outage, failure_reason
 from coord.client.connection.probes import CONNECTION_ERRORS, find_read_write_server, query_last_zxids

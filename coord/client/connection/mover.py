@@ -19,7 +19,8 @@ from typing import Final, Protocol
 
 import trio
 
-from coord.client.connection.hosts import Address, Host, HostProvider, OpenStream
+from coord.client.connection.host_provider import HostProvider
+from coord.client.connection.hosts import Address, Host, OpenStream
 from coord.client.connection.probes import CONNECTION_ERRORS, query_serving_zxid, try_resuming
 from coord.client.connection.session_guard import LiveSession
 from coord.client.connection.transport import Transport

@@ -14,7 +14,8 @@ from typing import Final
 
 import trio
 
-from coord.client.connection.hosts import Address, Host, HostProvider, OpenStream
+from coord.client.connection.host_provider import HostProvider
+from coord.client.connection.hosts import Address, Host, OpenStream
 from coord.errors import ConnectionLost
 from coord.wire.frames import FrameBuffer, pack_frame
 from coord.wire.records import ConnectRequest, decode_connect_reply

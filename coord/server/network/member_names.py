@@ -10,14 +10,13 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from contextvars import copy_context
-from dataclasses import dataclass, field
 from typing import Final
 
 import trio
 
 from coord.internal.listening import is_ip_address
 from coord.internal.logs import fields
+from coord.internal.lookups import Lookups
 from coord.limits import MEMBER_CONNECT_SECONDS
 from coord.replica.log_throttle import LogThrottle
 from coord.server.backoff import Backoff
@@ -34,48 +33,35 @@ SLOW_LOOKUP_SECONDS: Final = 0.5
 """How long a lookup may take before the last known addresses are used."""
 
 
-@dataclass
-class _Lookup:
-    started_at: float
-    done: trio.Event = field(default_factory=trio.Event)
-    error: Exception | None = None
-
-
 class Resolver:
-    """Runs at most one lookup per name at a time, and remembers the latest result.
-
-    A lookup occupies one of trio's worker threads until the system's resolver returns. If every attempt
-    started another one, a name service that hangs would leave no thread for the disk. A lookup continues
-    after its caller has stopped waiting, so that a late result serves the next attempt.
-    """
+    """Resolves the names of members, with at most one lookup per name at a time."""
 
     def __init__(self) -> None:
-        self._lookups: dict[str, _Lookup] = {}
-        self._results: dict[str, list[str]] = {}
+        self._lookups = Lookups(addresses_of, CONNECT_ERRORS)
         self.backoff = Backoff(RESOLVE_SECONDS, RESOLVE_SECONDS)
         """The pause between two rounds of `look_up_in_advance`."""
 
     def last_result(self, host: str) -> list[str]:
         """Return the addresses from the latest successful lookup, or an empty list."""
-        return self._results.get(host, [])
+        return self._lookups.last_result(host)
 
     async def look_up(self, host: str, *, has_fallback: bool = False) -> list[str]:
         """Return the host's current addresses. Raises one of `CONNECT_ERRORS`. A caller that `has_fallback`
         waits only until the lookup counts as slow."""
-        lookup = self._lookups.get(host) or self._start(host)
+        lookup = self._lookups.start(host, SLOW_LOOKUP_SECONDS)
         deadline = trio.current_time() + MEMBER_CONNECT_SECONDS
         if has_fallback:
-            deadline = lookup.started_at + SLOW_LOOKUP_SECONDS
+            deadline = lookup.slow_at
         with trio.fail_at(deadline):
             await lookup.done.wait()
         if lookup.error is not None:
             raise lookup.error
-        return self._results[host]
+        return self.last_result(host)
 
     async def current_or_last(self, host: str) -> list[str]:
         """Return the host's current addresses or, if the lookup fails or is slow, the last result."""
         with suppress(*CONNECT_ERRORS):
-            await self.look_up(host, has_fallback=host in self._results)
+            await self.look_up(host, has_fallback=bool(self.last_result(host)))
         return self.last_result(host)
 
     async def look_up_in_advance(self, hosts: Callable[[], Iterable[str]]) -> None:
@@ -86,23 +72,9 @@ class Resolver:
         """
         while True:
             for host in hosts():
-                if not (is_ip_address(host) or host in self._results or host in self._lookups):
-                    self._start(host)
+                if not (is_ip_address(host) or self.last_result(host)):
+                    self._lookups.start(host, SLOW_LOOKUP_SECONDS)
             await self.backoff.pause()
-
-    def _start(self, host: str) -> _Lookup:
-        lookup = _Lookup(trio.current_time())
-        self._lookups[host] = lookup
-        trio.lowlevel.spawn_system_task(self._run, host, lookup, context=copy_context())
-        return lookup
-
-    async def _run(self, host: str, lookup: _Lookup) -> None:
-        try:
-            self._results[host] = await addresses_of(host)
-        except CONNECT_ERRORS as error:
-            lookup.error = error
-        del self._lookups[host]
-        lookup.done.set()
 
 
 class MemberNames:

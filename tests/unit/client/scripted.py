@@ -25,7 +25,8 @@ import trio.testing
 
 from coord.client.client import Client
 from coord.client.connection.connector import Connector
-from coord.client.connection.hosts import Address, Host, HostProvider
+from coord.client.connection.host_provider import HostProvider
+from coord.client.connection.hosts import Address, Host
 from coord.client.protocol.calls import SessionHandle
 from coord.client.protocol.requests import Chroot
 from coord.client.protocol.session import Session

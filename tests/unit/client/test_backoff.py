@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from coord import BadVersion, ConnectionLost, NodeExists
-from coord.client.connection.hosts import PAUSE_SECONDS_FIRST, SHORT_CONNECTIONS_WITHOUT_BACKOFF
+from coord.client.connection.host_provider import PAUSE_SECONDS_FIRST, SHORT_CONNECTIONS_WITHOUT_BACKOFF
 from coord.errors import ErrorCode
 from coord.internal.backoff import CONFLICTS_WITHOUT_PAUSE, STREAK_GAP_SECONDS
 from coord.internal.retry import Retry, idempotent

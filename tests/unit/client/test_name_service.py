@@ -14,7 +14,8 @@ import trio
 
 from coord.client.client import Client
 from coord.client.connection.connector import Connector
-from coord.client.connection.hosts import HostProvider, parse_connect_string
+from coord.client.connection.host_provider import HostProvider
+from coord.client.connection.hosts import parse_connect_string
 from coord.client.protocol.requests import Chroot
 from coord.client.protocol.session import Session
 from tests.unit.client.scripted import ScriptedServer

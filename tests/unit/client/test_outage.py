@@ -14,7 +14,8 @@ import trio
 from trio.testing import MockClock
 
 import coord
-from coord.client.connection.hosts import LOOKUP_TIMEOUT_SECONDS, Address, Host, HostProvider
+from coord.client.connection.host_provider import LOOKUP_TIMEOUT_SECONDS, HostProvider
+from coord.client.connection.hosts import Address, Host
 from coord.client.connection.outage import (
     LOGGED_FAILURES_MAX,
     ROUNDS_BEHIND_MIN,

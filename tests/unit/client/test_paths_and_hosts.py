@@ -10,7 +10,8 @@ import trio
 import trio.testing
 
 from coord import connect
-from coord.client.connection.hosts import PAUSE_SECONDS_MAX, Address, Host, HostProvider, parse_connect_string
+from coord.client.connection.host_provider import PAUSE_SECONDS_MAX, HostProvider
+from coord.client.connection.hosts import Address, Host, parse_connect_string
 from coord.client.protocol.requests import Chroot, check_path
 from coord.errors import BadArguments
 

@@ -20,7 +20,8 @@ from trio_util import AsyncValue
 
 from coord import Client, SessionHandle
 from coord.client.connection.connector import Connector
-from coord.client.connection.hosts import Address, Host, HostProvider
+from coord.client.connection.host_provider import HostProvider
+from coord.client.connection.hosts import Address, Host
 from coord.client.connection.session_guard import LiveSession
 from coord.client.protocol.requests import Chroot
 from coord.client.protocol.session import Session

@@ -4,19 +4,23 @@
 per client, so that clients spread over the servers. A failed round is followed by exponential backoff.
 
 - Preferred hosts come first in each round, and share a short time limit. One that has exceeded it, or that
-  may be read-only, is tried again at the end of the round.
+  may be read-only, is tried again at the end of the round. Once a connection to a preferred host has failed,
+  that host takes its turn like any other, and only a probe (see `mover`) brings the client back early.
 - A series of short connections is followed by backoff, too. This slows down every loop that retries after a
   lost connection or an expired session.
 - All names are resolved again for each round, concurrently, so that a slow lookup does not delay the others.
 - Each name has at most one lookup in flight, so that threads do not pile up if the resolver hangs.
 - If a lookup fails or is slow, a client that has a session tries the name's last known addresses. These are
   *unconfirmed*: they may belong to another ensemble by now, so they serve only to resume the session.
+- An unconfirmed address never delays a confirmed one. It comes after them, its attempt ends when a lookup
+  finds another address to try, and it uses the backoff before the next round if any name has resolved.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
+from dataclasses import dataclass, field
 from math import inf
 from random import Random
 from typing import Final
@@ -40,6 +44,8 @@ SLOW_LOOKUP_SECONDS: Final = 0.1
 """If a host's name takes longer to resolve, the hosts after it are tried first."""
 LOOKUP_TIMEOUT_SECONDS: Final = 5.0
 """If no lookup has finished, a round ends after this time."""
+FALLBACK_SHARE: Final = 3 / 4
+"""The fraction of a backoff that unconfirmed addresses may use. The connector queries zxids in the rest."""
 PREFERRED_SECONDS: Final = 1.0
 """How long the preferred hosts together may delay the others."""
 PREFERRED_SHARE_MAX: Final = 1 / 6
@@ -76,6 +82,24 @@ class _Priority:
             self.to_retry.append(host)
 
 
+@dataclass
+class _Fallbacks:
+    """The last known addresses that are still to be tried in a round."""
+
+    hosts: list[Host] = field(default_factory=list)
+    addresses: list[Address] = field(default_factory=list)  # further addresses of the current host
+    deadline: float = inf  # finite once they are using the backoff
+    backoff_ends_at: float = inf
+
+    def begin_backoff(self, now: float, seconds: float) -> None:
+        self.deadline = now + seconds * FALLBACK_SHARE
+        self.backoff_ends_at = now + seconds
+
+    def cancel_backoff(self) -> None:
+        self.deadline = inf
+        self.backoff_ends_at = inf
+
+
 class HostProvider:
     """Yields the addresses to try, in rounds, like `StaticHostProvider` in ZooKeeper's Java client."""
 
@@ -86,11 +110,12 @@ class HostProvider:
         self.preferred = list(preferred)
         self.accepts_read_only = False
         self._priority = _Priority()
+        self._demoted: set[Host] = set()  # the preferred hosts to which a connection has failed
         self.resumes_at = -inf  # when the next round starts; inf during a round
         self._random = random
-        self._resolver = HostResolver(distinct, random, self._end_outdated_attempt)
+        self._resolver = HostResolver(distinct, random, self._end_superseded_attempt)
         self._lookups = self._resolver.lookups
-        self._untried_fallbacks: list[Host] = []  # their known addresses are tried if their lookups are slow
+        self._fallbacks = _Fallbacks()
         self._attempt: tuple[Address, trio.CancelScope] | None = None  # the latest connection attempt
         self._untried: list[Host] = []  # still to be tried in this round
         self._round_deadline = inf  # when this round ends if no name is resolved
@@ -109,6 +134,7 @@ class HostProvider:
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
+            self._demote_last_host()
             await trio.sleep(self._pause_after_connection(duration))
         while (address := self._pop_address(has_session)) is None:
             now = trio.current_time()
@@ -119,23 +145,27 @@ class HostProvider:
                 await self._select_host(host)
             elif self.resumes_at < inf:  # in the backoff between two rounds
                 await self._resolver.wait_for_change(self.resumes_at)
-            elif self._untried_fallbacks:
-                self._fall_back(self._untried_fallbacks.pop(0))
+            elif self._priority.to_retry and self._has_confirmed_address:
+                self._retry_preferred()
+            elif has_session and (address := self._pop_unconfirmed(now)):
+                return address
             elif self._priority.to_retry:
-                self._untried += [host for host in self._priority.to_retry if host not in self._untried]
-                self._priority.end()
+                self._retry_preferred()
             elif now < self._round_deadline:
                 await self._wait_for_slow_lookups(now, has_session)
             else:
-                self.resumes_at = now + self._backoff()
+                self.resumes_at = self._end_of_backoff(now)
                 return None
         return address
 
     def begin_attempt(self, address: Address, timeout: trio.CancelScope) -> None:
-        """Record a connection attempt. Its `timeout` expires early if a lookup finds that the host has moved,
-        because an abandoned address often does not answer at all."""
+        """Record a connection attempt. Its `timeout` may expire early if the host has priority or the address
+        is unconfirmed, because an abandoned address often does not answer at all."""
         self._attempt = address, timeout
         waiting = [*self._untried, *(other.host for other in self._next_addresses)]
+        if not address.is_confirmed:
+            timeout.deadline = min(timeout.deadline, self._fallbacks.deadline)
+            waiting = [*self._fallbacks.hosts, *(other.host for other in self._fallbacks.addresses)]
         timeout.deadline = min(timeout.deadline, self._priority.deadline(address.host, waiting))
 
     def replace(self, hosts: list[Host]) -> None:
@@ -160,6 +190,7 @@ class HostProvider:
         self._priority.end()
         self._untried.clear()
         self._next_addresses.clear()
+        self._fallbacks = _Fallbacks()
         self._connected_at = trio.current_time()
         self._session_timeout = session_timeout
 
@@ -202,23 +233,27 @@ class HostProvider:
         self._round_deadline = now + LOOKUP_TIMEOUT_SECONDS
         # A slow lookup may have succeeded just after the last round. Its result must still be tried.
         unused = {host for host in self._untried if self._lookups.latest[host].addresses}
-        first = self._choose_first()
+        first = [host for host in self.preferred if host not in self._demoted]
+        self._random.shuffle(first)
         self._priority.begin(first, self.preferred_seconds)
         self._untried = first + [host for host in self.hosts if host not in first]
-        self._untried_fallbacks = self._untried.copy()
+        self._fallbacks = _Fallbacks(self._untried.copy())
         for host in self.hosts:
             if host not in unused:
                 seconds = self.preferred_seconds / 2 if host in first else SLOW_LOOKUP_SECONDS
                 self._lookups.start(host, seconds, nursery)
 
-    def _choose_first(self) -> list[Host]:
-        """Return the hosts that come first in this round. A server that has just ended a short connection
-        does not, because it might do that again and again."""
-        is_flapping = self._short_connections and not self._failed_rounds
-        flapping = self._attempt[0].host if is_flapping and self._attempt else None
-        first = [host for host in self.preferred if host != flapping]
-        self._random.shuffle(first)
-        return first
+    def _demote_last_host(self) -> None:
+        """Try the server of the failed connection last. A stalled server may still resume sessions."""
+        host = self._attempt[0].host if self._attempt else None
+        if host is not None and host in self.preferred:
+            self._demoted.add(host)
+            self._move_to_end(host)
+
+    def _retry_preferred(self) -> None:
+        self._untried += [host for host in self._priority.to_retry if host not in self._untried]
+        self._fallbacks.hosts += self._priority.to_retry
+        self._priority.end()
 
     def _plan_retry(self, address: Address, timeout: trio.CancelScope) -> None:
         if timeout.cancelled_caught or self.accepts_read_only:  # the host may succeed later
@@ -235,11 +270,11 @@ class HostProvider:
             await self._resolver.wait_for_change(lookup.slow_at)
             return
         self._untried.remove(host)
-        self._move_to_end(host)
         self._round_deadline = -inf  # one lookup has finished, so do not wait for slow ones
-        resolved = {address.host for address in lookup.addresses}
-        unconfirmed = [address for address in self._resolver.last_known(host) if address.host not in resolved]
-        self._next_addresses = unconfirmed + lookup.addresses
+        if lookup.addresses:
+            self._move_to_end(host)
+            self._next_addresses = lookup.addresses.copy()
+            self._fallbacks.cancel_backoff()
 
     def _move_to_end(self, host: Host) -> None:
         self.hosts.remove(host)
@@ -258,6 +293,11 @@ class HostProvider:
         self._failed_rounds += 1
         return longest * self.jitter()
 
+    def _end_of_backoff(self, now: float) -> float:
+        """Return when the next round starts. Unconfirmed addresses may have used a part of the backoff."""
+        ends_at = now + self._backoff()
+        return ends_at if self._fallbacks.backoff_ends_at == inf else self._fallbacks.backoff_ends_at
+
     def _pause_after_connection(self, duration: float) -> float:
         """Return the seconds to wait after a connection that has lasted for `duration` seconds."""
         self._short_connections = self._short_connections + 1 if duration < SHORT_CONNECTION_SECONDS else 0
@@ -275,23 +315,50 @@ class HostProvider:
 
     # -- last known addresses -------------------------------------------------------------------------
 
-    def _end_outdated_attempt(self) -> None:
-        if self._attempt is not None and self._resolver.is_outdated(self._attempt[0]):
-            self._attempt[1].deadline = -inf
+    @property
+    def _has_confirmed_address(self) -> bool:
+        return any(lookup.addresses for lookup in self._lookups.latest.values())
 
-    def _fall_back(self, host: Host) -> None:
-        """Queue the last known addresses if the host's lookup is slow. The host keeps its turn in the round,
-        so that the result of the lookup is tried, too."""
-        if host in self._untried and (known := self._resolver.last_known(host)):
+    def _end_superseded_attempt(self) -> None:
+        """End an attempt at an unconfirmed address if its host has moved, or a confirmed one is waiting."""
+        if self._attempt is None or self._attempt[0].is_confirmed:
+            return
+        address, timeout = self._attempt
+        waiting = [other for host in self._untried for other in self._lookups.latest[host].addresses]
+        is_in_the_way = bool(waiting) and address._replace(is_confirmed=True) not in waiting
+        if is_in_the_way or self._resolver.is_outdated(address):
+            timeout.deadline = -inf
+
+    def _pop_unconfirmed(self, now: float) -> Address | None:
+        """Return the next last known address, or None if no address or no time is left in this round."""
+        fallbacks = self._fallbacks
+        while now < fallbacks.deadline and (fallbacks.addresses or fallbacks.hosts):
+            if not fallbacks.addresses:
+                self._queue_last_known()
+            elif not self._resolver.is_outdated(address := fallbacks.addresses.pop()):
+                if self._has_confirmed_address and fallbacks.deadline == inf:
+                    fallbacks.begin_backoff(now, _longest_pause(self._failed_rounds) * self.jitter())
+                return address
+        return None
+
+    def _queue_last_known(self) -> None:
+        """Queue the next host's unconfirmed addresses. If its lookup is slow, the host keeps its turn in the
+        round, so that the result of the lookup is tried, too."""
+        hosts = self._fallbacks.hosts
+        # The backoff may suffice for only one attempt, so a preferred host must not always come first.
+        host = min(hosts, key=self.hosts.index) if self._has_confirmed_address else hosts[0]
+        hosts.remove(host)
+        resolved = {address.host for address in self._lookups.latest[host].addresses}
+        if known := [address for address in self._resolver.last_known(host) if address.host not in resolved]:
             self._random.shuffle(known)
-            self._next_addresses = known
+            self._fallbacks.addresses = known
             self._move_to_end(host)
 
     async def _wait_for_slow_lookups(self, now: float, has_session: bool) -> None:
         """Wait until a lookup finishes, the round ends, or the last known addresses are due again."""
         if has_session and any(map(self._resolver.last_known, self._untried)):
             await self._resolver.wait_for_change(min(self._round_deadline, now + self._backoff()))
-            self._untried_fallbacks = self._untried.copy()
+            self._fallbacks.hosts = self._untried.copy()
         else:
             await self._resolver.wait_for_change(self._round_deadline)
 

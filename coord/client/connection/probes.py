@@ -77,7 +77,7 @@ async def _is_read_write(address: Address, open_stream: OpenStream) -> bool:
 
 
 async def query_serving_zxid(address: Address, open_stream: OpenStream) -> int | None:
-    """Return the server's last zxid, or None unless it serves with a quorum."""
+    """Return the server's last zxid, or None unless it serves with a quorum and its disk responds."""
     from coord.wire.server_status import READ_ONLY, parse_status  # slow to import, and seldom needed
 
     try:
@@ -85,8 +85,8 @@ async def query_serving_zxid(address: Address, open_stream: OpenStream) -> int |
             status = parse_status(await send_four_letter_word(stream, "srvr"))
     except CONNECTION_ERRORS:
         return None
-    # A read-only server has no quorum, so other servers may have a more recent history.
-    return None if status.mode == READ_ONLY else status.zxid
+    # A read-only server has no quorum, and one with a hung disk stalls, so others may have newer data.
+    return None if status.mode == READ_ONLY or status.reason else status.zxid
 
 
 async def try_resuming(request: ConnectRequest, address: Address, open_stream: OpenStream) -> bool:

@@ -19,6 +19,7 @@ from typing import Final, Self
 import yaml
 
 from tests.repository.docs.documents import ROOT
+from tests.support.certificates import Authority
 from tests.support.servers import free_port, free_ports
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -47,13 +48,15 @@ def shipped_settings(deployment: str) -> dict[str, str]:
 
 
 class Machine:
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, host: str, authority: Authority | None) -> None:
+        """The other members reach this one at `host`. If there is an `authority`, they use TLS."""
         self.name, self.directory = directory.name, directory
+        self._host, self._authority = host, authority
         client, peer, election, self.admin_port = free_ports(4)
         self.client_port = client
         self.client_address = f"127.0.0.1:{client}"
-        self.election_address = f"127.0.0.1:{election}"
-        self.member_address = f"127.0.0.1:{peer}:{election}"
+        self.election_address = f"{host}:{election}"
+        self.member_address = f"{host}:{peer}:{election}"
         self.zoo_cfg = directory / "etc/coord/zoo.cfg"
         self.data_dir = directory / "var/lib/coord"
         self.members_file = directory / "var/lib/coord-members/list"
@@ -87,6 +90,12 @@ class Machine:
             assert not separator, f"the runbook's lines lack the client port {client_port} of {key}"
             if key != "membersFile":
                 lines.append(f"{key}={values.get(key, value)}")
+        if self._authority is not None:
+            lines += [
+                "sslQuorum=true",
+                f"ssl.quorum.keyStore.location={self._authority.issue(self._host)}",
+                f"ssl.quorum.trustStore.location={self._authority.file}",
+            ]
         if DEPLOYMENTS[deployment] == "joined":
             names = ",".join(member.election_address for member in members)
             self.options = ["--join", names, "--advertise", self.address]
@@ -119,9 +128,14 @@ class Machine:
 class Site:
     """All machines. They share the directory /backup, so nothing has to be copied between them."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *, ssl_quorum: bool = False) -> None:
         names = ("zk1", "zk2", "zk3", "zk4", "staging1", "staging2", "staging3")
-        self.machines = {name: Machine(directory / name) for name in names}
+        hosts = dict.fromkeys(names, "127.0.0.1")
+        authority = None
+        if ssl_quorum:
+            authority = Authority(directory)
+            hosts["zk4"] = "localhost"  # Its certificate must not be valid for the machine that it replaces.
+        self.machines = {name: Machine(directory / name, host, authority) for name, host in hosts.items()}
         self._backups = directory / "backup"
         self._backups.mkdir()
         self._spare_port = str(free_port())

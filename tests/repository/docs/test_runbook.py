@@ -25,6 +25,7 @@ from tests.support.waiting import wait_until
 TEXT = (ROOT / "docs" / "howto" / "recovery.md").read_text(encoding="utf-8")
 PRODUCTION = ("zk1", "zk2", "zk3")
 STAGING = ("staging1", "staging2", "staging3")
+LOST_MEMBER = "A lost member"
 RESTORE = "Restore from a backup"
 SUPERUSER_SECTION = "Define the superuser"
 RECONFIG = "coord --server zk1 --auth digest:super:PASSWORD reconfig"
@@ -162,10 +163,14 @@ def define_superuser(drill: Drill) -> None:
     drill.type(f"coord --server zk1 --auth digest:super:PASSWORD raise-tokens --above {1000 << 32}")
 
 
-def lost_member(drill: Drill) -> None:
+def lose_zk2_and_install_zk4(drill: Drill) -> None:
     drill.zk2.stop(signal.SIGKILL)
     drill.site.machines["zk4"].install(drill.production, "production's secret", drill.deployment)
-    drill.follow("A lost member")
+
+
+def lost_member(drill: Drill) -> None:
+    lose_zk2_and_install_zk4(drill)
+    drill.follow(LOST_MEMBER)
     drill.check_healthy(("zk1", "zk3", "zk4"), "17")
 
 
@@ -273,7 +278,7 @@ def copy_for_staging(drill: Drill) -> None:
 
 DRILLS: dict[str, Callable[[Drill], None]] = {
     SUPERUSER_SECTION: define_superuser,
-    "A lost member": lost_member,
+    LOST_MEMBER: lost_member,
     "A lost disk": lost_disk,
     "A network partition": network_partition,
     "A lost quorum": lost_quorum,
@@ -309,6 +314,34 @@ def test_a_procedure_works_as_written(section: str, deployment: str, tmp_path: P
             DRILLS[section](drill)
             wait_until(lambda: len(curators_servers()) == 3, "Curator reads, and still knows three servers")
             drill.check_fault_tolerance()
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("deployment", DEPLOYMENTS)
+def test_a_lost_member_is_replaced_with_tls(deployment: str, tmp_path: Path) -> None:
+    with Site(tmp_path, ssl_quorum=True) as site:
+        drill = Drill(site, deployment)
+        lost_member(drill)
+        drill.check_fault_tolerance()
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("ssl_quorum", [False, True], ids=["plaintext", "tls"])
+def test_a_member_may_crash_after_any_step_of_a_replacement(ssl_quorum: bool, tmp_path: Path) -> None:
+    with Site(tmp_path, ssl_quorum=ssl_quorum) as site:
+        drill = Drill(site, "systemd/zoo.cfg")
+        lose_zk2_and_install_zk4(drill)
+        orders = "17"
+        for number in sorted({step.number for step in steps_of(LOST_MEMBER) if step.applies_to(drill.kind)}):
+            drill.follow(LOST_MEMBER, first=number, last=number)
+            for machine in (drill.zk1, drill.zk3):
+                machine.stop(signal.SIGKILL)
+                machine.start()
+                drill.type(f"coord --server {machine.name} get /orders", orders)
+                orders = str(int(orders) + 1)
+                drill.type(f"coord --server {machine.name} set /orders {orders}")
+        drill.check_healthy(("zk1", "zk3", "zk4"), orders)
+        drill.check_fault_tolerance()
 
 
 @pytest.mark.nightly

@@ -210,8 +210,11 @@ UNAUTHENTICATED_PEERS_MAX = 64
 MEMBER_CONNECT_SECONDS = 2.0
 """How long to try to connect to another member before trying again."""
 
+MEMBER_HEARTBEAT_SECONDS = 1.0
+"""The interval between two heartbeats on a vote connection."""
+
 MEMBER_TCP_TIMEOUT_SECONDS = 5
-"""The operating system closes a connection to a member whose machine is silent for about this long."""
+"""A connection to a member is closed if its machine or its heartbeats are silent for about this long."""
 
 MEMBER_UNSENT_BYTES_MAX = 256 * 1024 * 1024
 """The unsent bytes at which a link's receiver counts as too slow. Data for its initial sync is not

@@ -96,6 +96,11 @@ class PeerInfo:
     dial_back: str = ""
     """A server line at which it asks the other side to connect back, to test that address."""
 
+    heartbeats: bool = False
+    """Whether it sends heartbeats on a vote connection, if the other side does, too."""
+    asks_for_id: bool = False
+    """Whether it only wants the other side's `ensemble`, and then closes the connection."""
+
     def encode(self) -> dict[str, object]:
         return {_WIRE_KEYS.get(name, name): value for name, value in asdict(self).items()}
 

@@ -16,6 +16,7 @@ connects is the *opener*::
   close the connection without a reason, and treat such a string as an invalid handshake.
 - `PeerInfo` is exchanged only if both sides support it. They signal this with a prefix of their nonce, which
   looks random to older versions. The proofs cover the nonces, so an attacker cannot force a downgrade.
+- An opener can ask for the ensemble's id alone, before it lets the acceptor record its addresses.
 - To rotate the secret without downtime, each member's file has the old and the new secret on separate lines.
   The acceptor sends a proof for each secret, and the opener answers with the first one that it also knows.
   The whole file counts as a secret, too, because older versions use only that, and a long secret may span
@@ -82,6 +83,10 @@ class Purpose(Enum):
     """The client protocol follows, for reconfiguring the ensemble. It uses the election port."""
 
 
+class IdRequest(PeerRejected):
+    """The opener has only asked for this member's ensemble id, and has got it."""
+
+
 class AcceptedPeer(NamedTuple):
     """The opener of an accepted connection."""
 
@@ -115,6 +120,15 @@ async def initiate_handshake(
 ) -> PeerInfo:
     """Run the opener's side with the member `other`, and return its `PeerInfo`. Raises `PeerRejected`."""
     return (await _initiate(stream, me, purpose, other, own_info))[1]
+
+
+async def ask_for_id(
+    stream: trio.abc.Stream, me: Identity, purpose: Purpose, other: int, own_info: OwnPeerInfo
+) -> PeerInfo:
+    """Like `initiate_handshake`, but the acceptor records nothing and closes the connection. An older version
+    does that because this opener seems to support no feature level."""
+    request = replace(own_info(), asks_for_id=True, feature_level_max=0)
+    return await initiate_handshake(stream, me, purpose, other, lambda: request)
 
 
 async def initiate_client_handshake(
@@ -233,6 +247,8 @@ async def _authenticate_opener(
             await check(opening.peer_id, theirs)
     if opening.supports_peer_info:
         await send_frame(stream, mine.encode())
+    if theirs.asks_for_id:
+        raise IdRequest
     check_compatible(mine, theirs)  # the other side runs the same check
     return theirs
 

@@ -42,6 +42,12 @@ class MemberAddresses:
             return addresses
         return _distinct([*addresses, advertised._replace(host=self.source_hosts[member])])
 
+    def is_only_source(self, member: int, host: str) -> bool:
+        """Whether `host` is a candidate only because the member has connected from there."""
+        advertised = advertised_host(self.peer_infos.get(member, PeerInfo()).server_line)
+        stated = {advertised, *(line.host for line in self.listed(member))}
+        return host == self.source_hosts.get(member) and host not in stated
+
     def _usable(self, member: int, lists: Iterable[Mapping[int, Member]]) -> list[Member]:
         return _distinct(self._deployment.usable(members).get(member) for members in lists)
 

@@ -2,7 +2,8 @@
 
 A `MemberLink` carries Zab's messages between a leader and a follower or observer, in both directions and in
 order, until it breaks. A `VoteConnection` carries this member's votes to one other member. `member_network`
-opens both.
+opens both. A proxy answers TCP keepalives even for a dead machine, so both ends of a vote connection also
+send heartbeats, if both support that.
 """
 
 from __future__ import annotations
@@ -11,17 +12,25 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
+from math import inf
 
 import trio
 
 from coord.errors import ProtocolError
-from coord.limits import MEMBER_UNSENT_BYTES_MAX
+from coord.internal.tasks import background_task
+from coord.limits import (
+    MEMBER_HEARTBEAT_SECONDS,
+    MEMBER_TCP_TIMEOUT_SECONDS,
+    MEMBER_UNSENT_BYTES_MAX,
+    RECEIVE_BYTES_MAX,
+)
 from coord.server.backoff import Backoff
 from coord.server.network.selector import READ, WRITE, SocketSelector
 from coord.server.network.tls_layer import TlsLayer
 from coord.wire.peer_codec import FROM_FOLLOWERS, FROM_LEADERS, Message, MessageReader, frames_of
-from coord.wire.peer_messages import LinkMessage, NewLeader, Vote
+from coord.wire.peer_messages import LinkMessage, NewLeader, Ping, Vote
 from coord.zab.interfaces import Link
 
 _SEND_BYTES = 256 * 1024
@@ -208,21 +217,50 @@ class MemberLink:
             self._sockets.watch(self._socket, self, interest)
 
 
+async def _send_message(stream: trio.abc.Stream, message: Message) -> None:
+    for frame in frames_of(message):
+        await stream.send_all(b"".join(frame))
+
+
+def sending_heartbeats(stream: trio.abc.Stream, *, is_enabled: bool) -> AbstractAsyncContextManager[None]:
+    """Send heartbeats during the block, which must send nothing else."""
+
+    async def send() -> None:
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):  # the reader notices that, too
+            while True:
+                await trio.sleep(MEMBER_HEARTBEAT_SECONDS)
+                await _send_message(stream, Ping(0))
+
+    return background_task(send) if is_enabled else nullcontext()
+
+
+async def receive_unless_silent(stream: trio.abc.Stream, *, has_heartbeats: bool) -> bytes:
+    """Return the next bytes of a vote connection, or b"" if it has ended or its heartbeats have stopped."""
+    limit = MEMBER_TCP_TIMEOUT_SECONDS if has_heartbeats else inf
+    with trio.move_on_after(limit), suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+        return bytes(await stream.receive_some(RECEIVE_BYTES_MAX))
+    return b""
+
+
 class VoteConnection:
-    """Keeps a one-way connection for votes open, and reconnects when it breaks.
+    """Keeps a connection for votes open, and reconnects when it breaks.
 
     Votes may be lost or repeated, and each one supersedes the earlier ones. Only the latest vote is therefore
     kept. It is resent on a new connection if it is still valid.
     """
 
     def __init__(
-        self, connect: Callable[[], Awaitable[trio.abc.Stream | None]], is_valid: Callable[[Vote], bool]
+        self,
+        connect: Callable[[], Awaitable[trio.abc.Stream | None]],
+        is_valid: Callable[[Vote], bool],
+        has_heartbeats: Callable[[], bool],
     ) -> None:
-        """`connect` opens a connection, or returns None if it fails. `is_valid` tells whether this member
-        would still cast the given vote."""
+        """`connect` opens a connection, or returns None if it fails. `has_heartbeats` then tells whether the
+        other end supports them. `is_valid` tells whether this member would still cast the given vote."""
         self.backoff = Backoff(0.02, 1.0)
         self._connect = connect
         self._is_valid = is_valid
+        self._has_heartbeats = has_heartbeats
         self._latest: Vote | None = None
         self._due = False
         self._changed = trio.lowlevel.ParkingLot()
@@ -250,24 +288,25 @@ class VoteConnection:
 
     async def _send_until_closed(self, stream: trio.abc.Stream) -> None:
         self._due = self._latest is not None and self._is_valid(self._latest)
+        has_heartbeats = self._has_heartbeats()
         async with trio.open_nursery() as nursery:
             self._connection = nursery.cancel_scope
-            nursery.start_soon(self._send, stream, nursery.cancel_scope)
-            try:
-                await stream.receive_some(1)  # the other end never sends anything
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
-                pass
+            interval = MEMBER_HEARTBEAT_SECONDS if has_heartbeats else inf
+            nursery.start_soon(self._send, stream, interval, nursery.cancel_scope)
+            while await receive_unless_silent(stream, has_heartbeats=has_heartbeats):
+                pass  # the other end sends only heartbeats
             nursery.cancel_scope.cancel()
 
-    async def _send(self, stream: trio.abc.Stream, connection: trio.CancelScope) -> None:
+    async def _send(self, stream: trio.abc.Stream, interval: float, connection: trio.CancelScope) -> None:
+        """Send each vote, and a heartbeat after `interval` seconds without one."""
         while True:
-            while not self._due:
-                await self._changed.park()
-            assert self._latest is not None
+            with trio.move_on_after(interval):
+                while not self._due:
+                    await self._changed.park()
+            vote = self._latest if self._due else None
             self._due = False
             try:
-                for frame in frames_of(self._latest):
-                    await stream.send_all(b"".join(frame))
+                await _send_message(stream, Ping(0) if vote is None else vote)
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 connection.cancel()
                 return

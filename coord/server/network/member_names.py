@@ -1,8 +1,9 @@
 """Resolves the host names of members, so that members still reach each other while the name service is down.
 
-Every connection begins with a lookup, and a successful lookup always decides where the connection goes. If
-the lookup fails or is slow, the member is tried at its *last known addresses*. Another server may have taken
-such an address, but the handshake rejects it.
+Every connection begins with a lookup. If the lookup fails or is slow, the member is tried at its *last known
+addresses*. If it succeeds, but its addresses fail, the member is tried where it has last connected from. An
+address that no lookup confirms is only a *hint*: another server may have taken it, so `member_network`
+demands a proof that the server there belongs to this ensemble.
 """
 
 from __future__ import annotations
@@ -10,7 +11,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from math import inf
+from typing import Final, NamedTuple
 
 import trio
 
@@ -31,19 +33,37 @@ log = logging.getLogger("coord.peers")
 
 SLOW_LOOKUP_SECONDS: Final = 0.5
 """How long a lookup may take before the last known addresses are used."""
+CONFIRMED_SECONDS: Final = 10.0
+"""How long the result of a slow lookup counts as confirmed, because the attempt that began it has ended."""
 
 
 class Resolver:
     """Resolves the names of members, with at most one lookup per name at a time."""
 
     def __init__(self) -> None:
-        self._lookups = Lookups(addresses_of, CONNECT_ERRORS)
+        self._lookups = Lookups(self._resolve, CONNECT_ERRORS)
+        self._confirmed_until: dict[str, float] = {}  # for the hosts whose latest lookup succeeded slowly
         self.backoff = Backoff(RESOLVE_SECONDS, RESOLVE_SECONDS)
         """The pause between two rounds of `look_up_in_advance`."""
 
     def last_result(self, host: str) -> list[str]:
         """Return the addresses from the latest successful lookup, or an empty list."""
         return self._lookups.last_result(host)
+
+    def late_result(self, host: str) -> list[str]:
+        """Return the latest lookup's result if it was slow and has just succeeded, or an empty list."""
+        is_recent = trio.current_time() < self._confirmed_until.get(host, -inf)
+        return self.last_result(host) if is_recent else []
+
+    async def _resolve(self, host: str) -> list[str]:
+        slow_at = trio.current_time() + SLOW_LOOKUP_SECONDS
+        try:
+            addresses = await addresses_of(host)
+        finally:
+            self._confirmed_until.pop(host, None)
+        if trio.current_time() >= slow_at:
+            self._confirmed_until[host] = trio.current_time() + CONFIRMED_SECONDS
+        return addresses
 
     async def look_up(self, host: str, *, has_fallback: bool = False) -> list[str]:
         """Return the host's current addresses. Raises one of `CONNECT_ERRORS`. A caller that `has_fallback`
@@ -77,6 +97,18 @@ class Resolver:
             await self.backoff.pause()
 
 
+class Addresses(NamedTuple):
+    """The IP addresses at which to try a member, in order, and those of them that a lookup has confirmed."""
+
+    to_try: list[str]
+    confirmed: list[str]
+
+    def is_hint(self, address: str) -> bool:
+        """Whether a connection to `address`, which may lack its zone, has gone to an unconfirmed one."""
+        hints = {other.partition("%")[0] for other in self.to_try if other not in self.confirmed}
+        return not self.confirmed or address.partition("%")[0] in hints
+
+
 class MemberNames:
     """Chooses the IP addresses at which to try a member that is listed by name."""
 
@@ -85,18 +117,21 @@ class MemberNames:
         self._reached: dict[tuple[int, str], str] = {}
         """By member id and host name, the address of the last successful outgoing handshake."""
         self._rejected: dict[int, str] = {}
-        """By member id, the address of the last outgoing handshake, if it failed."""
+        """By member id, the address of the last outgoing handshake that failed, until one succeeds there."""
+        self._skipped_sources: set[int] = set()
+        """The members that were not found at the addresses from which they have last connected."""
         self._throttle = LogThrottle()
 
-    async def addresses(self, member: int, host: str, source: str | None) -> list[str]:
-        """Return the addresses to try, in order. `source` is the address from which the member last
-        connected. Raises `OSError` if the lookup fails and no address is known."""
+    async def addresses(self, member: int, host: str, source: str | None) -> Addresses:
+        """`source` is the address from which the member last connected. Raises `OSError` if the lookup fails
+        and no address is known."""
         if is_ip_address(host):
-            return [host]
+            return Addresses([host], [host])
+        has_fallback = bool(self._last_known(member, host, source))
         try:
-            return await self._resolver.look_up(
-                host, has_fallback=bool(self._last_known(member, host, source))
-            )
+            current = await self._resolver.look_up(host, has_fallback=has_fallback)
+            fallback = None if member in self._skipped_sources else source
+            return Addresses(self._in_order(member, [*current, fallback]), current)
         except CONNECT_ERRORS as error:
             reason = describe_connect_error(error)
         known = self._last_known(member, host, source)
@@ -107,19 +142,30 @@ class MemberNames:
                 "the lookup of a member's name failed, so its last known address is used",
                 extra=fields(member=member, name=host, address=known[0], reason=reason, **more),
             )
-        return known
+        return Addresses(known, self._resolver.late_result(host))
 
     def record_success(self, member: int, host: str, address: str) -> None:
         self._reached[member, host] = address
-        self._rejected.pop(member, None)
+        if self._rejected.get(member) == address:
+            del self._rejected[member]
 
-    def record_rejection(self, member: int, address: str) -> None:
-        """Try the address last from now on, so that a foreign peer there does not hide the member."""
-        self._rejected[member] = address
+    def record_rejection(self, member: int, address: str, *, is_fallback: bool = False) -> None:
+        """Try the address last from now on, so that a foreign peer there does not hide the member. If it was
+        only a fallback for confirmed addresses, skip it until the member connects again."""
+        if is_fallback:
+            self._skipped_sources.add(member)
+        else:
+            self._rejected[member] = address
+
+    def record_incoming(self, member: int) -> None:
+        self._skipped_sources.discard(member)
 
     def _last_known(self, member: int, host: str, source: str | None) -> list[str]:
         """The result of the last lookup comes first, because the member may have moved since it was last
         reached. The source comes last, because NAT may have changed it."""
-        known = [*self._resolver.last_result(host), self._reached.get((member, host)), source]
-        distinct = dict.fromkeys(address for address in known if address and is_ip_address(address))
+        reached = self._reached.get((member, host))
+        return self._in_order(member, [*self._resolver.last_result(host), reached, source])
+
+    def _in_order(self, member: int, addresses: Iterable[str | None]) -> list[str]:
+        distinct = dict.fromkeys(address for address in addresses if address and is_ip_address(address))
         return sorted(distinct, key=lambda address: address == self._rejected.get(member))

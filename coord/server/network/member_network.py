@@ -9,7 +9,8 @@ and end, and `update` carries that out in each loop iteration.
 - A link that the peer's current role does not know is closed, so no link outlives a role.
 - A follower without a link to its leader keeps trying to open one.
 - The peer is notified at once when a link closes, so a crashed process is detected without a timeout.
-- Host names are resolved for each attempt (see `member_names`).
+- Host names are resolved for each attempt (see `member_names`). At an address that no lookup confirms, a
+  server must prove that it belongs to this ensemble before it can record this member's addresses.
 - A member also listens on any new address of its own name.
 - A copy of this ensemble on other machines is rejected, and so is a second server with an id in use.
 - A client that connects to the election port and knows the members' secret is served there.
@@ -34,7 +35,6 @@ from coord.internal.logs import fields
 from coord.limits import (
     MEMBER_CONNECT_SECONDS,
     PEER_HANDSHAKE_BYTES_MAX,
-    RECEIVE_BYTES_MAX,
     UNAUTHENTICATED_PEERS_MAX,
 )
 from coord.replica.interfaces import IterationRunner
@@ -46,13 +46,20 @@ from coord.server.network.connection_log import ConnectionLog, remote_host
 from coord.server.network.handshake import (
     UNKNOWN_ID,
     Identity,
+    IdRequest,
     Purpose,
     accept_handshake,
+    ask_for_id,
     initiate_handshake,
     perform_dial_back,
 )
 from coord.server.network.member_addresses import MemberAddresses, UpstreamChooser, advertised_host
-from coord.server.network.member_connections import MemberLink, VoteConnection
+from coord.server.network.member_connections import (
+    MemberLink,
+    VoteConnection,
+    receive_unless_silent,
+    sending_heartbeats,
+)
 from coord.server.network.member_names import MemberNames, Resolver
 from coord.server.network.member_sockets import (
     CONNECT_ERRORS,
@@ -106,7 +113,7 @@ class MemberNetwork:
         self._names = MemberNames(self._resolver)
         self._tls = MemberTls(config, trio.current_time, self._resolver)
         self._upstream = UpstreamChooser(config, peer)
-        self._own_info: OwnPeerInfo = lambda: replace(own_info(), dials_back=True)
+        self._own_info: OwnPeerInfo = lambda: replace(own_info(), dials_back=True, heartbeats=True)
         self._on_handshake = on_handshake or _ignore_handshake
         self._serve_client = serve_client if _members_authenticate(config) else None
         self._deployment = deployment or Deployment(config, peer, lambda: config.membership)
@@ -258,7 +265,10 @@ class MemberNetwork:
     def _vote_connection_to(self, member: int) -> VoteConnection:
         if member not in self._vote_connections:
             assert self._nursery is not None
-            connection = VoteConnection(partial(self._connect, member, Purpose.ELECTION), self._is_vote_valid)
+            connect = partial(self._connect, member, Purpose.ELECTION)
+            connection = VoteConnection(
+                connect, self._is_vote_valid, lambda: self.peer_infos[member].heartbeats
+            )
             scope = trio.CancelScope()
             self._vote_connections[member] = connection, scope
             self._nursery.start_soon(_run_in, scope, connection)
@@ -296,33 +306,66 @@ class MemberNetwork:
         member = addresses[attempt % len(addresses)]
         port = port or (member.election_port if purpose is Purpose.ELECTION else member.peer_port)
         try:
-            ips = await self._names.addresses(other, member.host, self._addresses.source_hosts.get(other))
-            with trio.fail_after(MEMBER_CONNECT_SECONDS):
-                stream = await connect_to_any(ips, port)
+            found = await self._names.addresses(other, member.host, self._addresses.source_hosts.get(other))
+            stream = await _open_stream(found.to_try, port)
         except CONNECT_ERRORS as error:
             self.log.unreachable(other, purpose, describe_connect_error(error))
             return None
         ip = remote_host(stream)
         self.log.record_address(other, ip)
-        wrapped = self._environment.wrap_member_stream(other, stream)
+        is_hint = found.is_hint(ip) or self._is_former_source(other, member.host)
+        needs_id = is_hint and not _handshake_proves_membership(self._config)
         try:
-            set_socket_options(stream)
-            wrapped = await self._tls.connect(wrapped, member.host)
-            peer_info = await initiate_handshake(wrapped, self._me, purpose, other, self._own_info)
-            self._deployment.reject_copy(self._own_info(), other, peer_info)
-            self._reject_duplicate(other, peer_info)
-            self.peer_infos[other] = peer_info
-            await self._on_handshake(other, peer_info, purpose is Purpose.PEER)
-        except BaseException as error:
-            await trio.aclose_forcefully(wrapped)
-            if isinstance(error, (PeerRejected, OSError)):
-                self._names.record_rejection(other, ip)
-                self.log.unreachable(other, purpose, str(error), rejected=True)
-                return None
-            raise
+            if needs_id:
+                async with stream:
+                    await self._check_id_first(stream, other, member.host, purpose)
+                stream = await _open_stream([ip], port)
+            secured = await self._run_handshake(stream, other, member.host, purpose, needs_id=needs_id)
+        except (PeerRejected, OSError, trio.TooSlowError) as error:
+            # NAT can make the source address lead anywhere, so a rejection there is no cause for a warning.
+            is_fallback = found.is_hint(ip) and bool(found.confirmed)
+            self._names.record_rejection(other, ip, is_fallback=is_fallback)
+            reason = str(error) if isinstance(error, PeerRejected) else describe_connect_error(error)
+            self.log.unreachable(other, purpose, reason, rejected=not is_fallback)
+            return None
         self._names.record_success(other, member.host, ip)
         self.log.reached(other, purpose)
         self._attempts[other, purpose] -= 1  # this address works, so try it first next time
+        return secured
+
+    def _is_former_source(self, other: int, host: str) -> bool:
+        """Whether nothing lists `host`, and the member has connected from there but is not connected now."""
+        return other not in self._receiving and self._addresses.is_only_source(other, host)
+
+    async def _check_id_first(
+        self, stream: trio.SocketStream, other: int, host: str, purpose: Purpose
+    ) -> None:
+        """Raise `PeerRejected` unless the server has this ensemble's id. An empty server would connect back
+        after a real handshake, and would then be admitted."""
+        secured = await self._tls.connect(self._environment.wrap_member_stream(other, stream), host)
+        _check_id(self._own_info(), await ask_for_id(secured, self._me, purpose, other, self._own_info))
+
+    async def _run_handshake(
+        self, stream: trio.SocketStream, other: int, host: str, purpose: Purpose, *, needs_id: bool
+    ) -> trio.abc.Stream:
+        """Run the opener's side, and return the stream to use. After a failure, `stream` is closed."""
+        wrapped = self._environment.wrap_member_stream(other, stream)
+        try:
+            set_socket_options(stream)
+            wrapped = await self._tls.connect(wrapped, host)
+            peer_info = await initiate_handshake(wrapped, self._me, purpose, other, self._own_info)
+            if needs_id:
+                _check_id(self._own_info(), peer_info)
+            self._deployment.reject_copy(self._own_info(), other, peer_info)
+            self._reject_duplicate(other, peer_info)
+            self.peer_infos[other] = peer_info
+            async with sending_heartbeats(wrapped, is_enabled=_has_heartbeats(peer_info, purpose)):
+                await self._on_handshake(
+                    other, peer_info, purpose is Purpose.PEER
+                )  # it may wait for the disk
+        except BaseException:
+            await trio.aclose_forcefully(wrapped)
+            raise
         return wrapped
 
     # -- incoming connections --------------------------------------------------------------------------
@@ -358,6 +401,8 @@ class MemberNetwork:
                     self._reject_duplicate(member, peer_info, address)
                     self._record_incoming(member, peer_info, address)  # only after authentication
                 set_socket_options(stream)
+        except IdRequest:
+            pass
         except (PeerRejected, OSError) as error:
             member = None
             self.log.rejected(address, purpose, error)
@@ -371,8 +416,9 @@ class MemberNetwork:
             elif purpose is Purpose.CLIENT and self._serve_client is not None:
                 await self._serve_client(secured, address)
             else:
-                await self._on_handshake(member, peer_info, purpose is Purpose.PEER)
-                await serve(secured, member)
+                async with sending_heartbeats(secured, is_enabled=_has_heartbeats(peer_info, purpose)):
+                    await self._on_handshake(member, peer_info, purpose is Purpose.PEER)
+                    await serve(secured, member)
         finally:
             await trio.aclose_forcefully(stream)
 
@@ -411,34 +457,36 @@ class MemberNetwork:
 
     def _record_incoming(self, member: int, peer_info: PeerInfo, address: str) -> None:
         known = self.peer_infos.get(member, peer_info)
+        previous, _ = self._last_incoming.get(member, (known, ""))
         self.peer_infos[member] = peer_info
         self._addresses.source_hosts[member] = address
+        self._names.record_incoming(member)
         self._last_incoming[member] = peer_info, address
-        if member in self._vote_connections and _are_different_servers(known, peer_info):
-            self._vote_connections[member][0].reconnect()  # the votes may still go to the other server
+        is_other_process = previous.start != peer_info.start or _are_different_servers(known, peer_info)
+        if member in self._vote_connections and is_other_process:
+            self._vote_connections[member][0].reconnect()  # the votes may still go to the former process
 
     async def _receive_votes(self, stream: trio.abc.Stream, member: int) -> None:
-        """Receive another member's votes until it closes the connection, or opens a new one."""
+        """Receive another member's votes until it closes the connection, falls silent or opens a new one."""
         if member in self._receiving:
             self._receiving[member].cancel()
         self._vote_connection_to(member).backoff.end_pause()  # the member is up, so reconnect to it at once
-        reader = MessageReader(VOTES, PEER_HANDSHAKE_BYTES_MAX)
+        has_heartbeats = self._last_incoming[member][0].heartbeats
+        reader = MessageReader(VOTES | {Ping}, PEER_HANDSHAKE_BYTES_MAX)
         with trio.CancelScope() as scope:
             self._receiving[member] = scope
             try:
-                while data := await stream.receive_some(RECEIVE_BYTES_MAX):
-                    self._take_votes(member, reader.receive(bytes(data)))
-            except trio.BrokenResourceError:
-                pass
+                while data := await receive_unless_silent(stream, has_heartbeats=has_heartbeats):
+                    if votes := [message for message in reader.receive(data) if isinstance(message, Vote)]:
+                        self._take_votes(member, votes)
             except ProtocolError as error:
                 log.warning("a member sent an invalid message", extra=fields(member=member, reason=error))
         if self._receiving.get(member) is scope:
             del self._receiving[member]
 
-    def _take_votes(self, member: int, votes: list[Message]) -> None:
+    def _take_votes(self, member: int, votes: list[Vote]) -> None:
         self._io_layer.begin_iteration()
         for vote in votes:
-            assert isinstance(vote, Vote)
             self._peer.receive_vote(member, vote)
         self._io_layer.run_iteration()
 
@@ -509,6 +557,30 @@ def _are_different_servers(one: PeerInfo, other: PeerInfo, *, has_other_host: bo
     if one.disk and other.disk and one.disk != other.disk:
         return True
     return one.start != other.start and (one.server_line != other.server_line or has_other_host)
+
+
+async def _open_stream(addresses: list[str], port: int) -> trio.SocketStream:
+    with trio.fail_after(MEMBER_CONNECT_SECONDS):
+        return await connect_to_any(addresses, port)
+
+
+def _has_heartbeats(other_end: PeerInfo, purpose: Purpose) -> bool:
+    return purpose is Purpose.ELECTION and other_end.heartbeats
+
+
+def _check_id(ours: PeerInfo, theirs: PeerInfo) -> None:
+    """The handshake has already rejected two ids that differ."""
+    if not (ours.ensemble and theirs.ensemble):
+        raise PeerRejected(
+            "no lookup confirms this address, and there is no ensemble id yet to identify the server there: "
+            "wait for the name service, or set memberSecretFile"
+        )
+
+
+def _handshake_proves_membership(config: Config) -> bool:
+    """Whether the acceptor of this member's connections has to know the secret, or to have a certificate."""
+    tls = config.quorum_tls if config.ssl_quorum else None
+    return config.member_secret is not None or (tls is not None and tls.hostname_verification)
 
 
 def _members_authenticate(config: Config) -> bool:

@@ -10,6 +10,8 @@ UNCHANGED = {key: f"the {key}" for key in TEXT_KEYS.split()} | {
     "generation": 11,
     "recovering": True,
     "dials_back": True,
+    "heartbeats": True,
+    "asks_for_id": True,
 }
 INFO = PeerInfo(
     feature_level=2,

@@ -18,6 +18,7 @@ from dataclasses import replace
 import trio
 
 from coord.config import Config, Member
+from coord.replica.members.peer_info import PeerInfo
 from coord.server.environment import Environment
 from coord.server.network.member_network import MemberNetwork
 from coord.server.network.selector import SocketSelector
@@ -42,6 +43,9 @@ class TestMember:
         self.log: list[Proposal] = []
         self.epochs = Epochs(0, 0)
         self.payloads: list[tuple[int, bytes]] = []
+        self.info = PeerInfo()
+        self.disk_lock = trio.Lock()
+        """Hold it to pause the storage, in which a server records each handshake."""
         self._on_change = on_change
         self._scope: trio.CancelScope | None = None
 
@@ -65,7 +69,15 @@ class TestMember:
             policy=PeerPolicy(may_serve_observers=lambda leader: self.config.observer_master_port > 0),
         )
         sockets = SocketSelector(self)  # type: ignore[arg-type]  # has no replica: there are no clients
-        self.network = MemberNetwork(self, self.peer, self.config, sockets, Environment())
+        self.network = MemberNetwork(
+            self,
+            self.peer,
+            self.config,
+            sockets,
+            Environment(),
+            own_info=lambda: self.info,
+            on_handshake=self._record_handshake,
+        )
         with trio.CancelScope() as self._scope, sockets:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(sockets.run)
@@ -75,6 +87,11 @@ class TestMember:
                 task_status.started()
         self._scope = None
         self._on_change()
+
+    async def _record_handshake(self, *_: object) -> None:
+        if self.disk_lock.locked():
+            async with self.disk_lock:
+                pass
 
     def stop(self) -> None:
         assert self._scope is not None
@@ -184,11 +201,12 @@ def configs_of(
 
 
 @asynccontextmanager
-async def running_ensemble(configs: Mapping[int, Config]) -> AsyncIterator[Ensemble]:
+async def running_ensemble(configs: Mapping[int, Config], ensemble_id: str = "") -> AsyncIterator[Ensemble]:
     """Start an ensemble, and end it with the block."""
     async with trio.open_nursery() as nursery:
         ensemble = Ensemble(configs, nursery)
         for member in configs:
+            ensemble.members[member].info = PeerInfo(ensemble=ensemble_id)
             await ensemble.start(member)
         yield ensemble
         nursery.cancel_scope.cancel()

@@ -1,0 +1,91 @@
+"""Members detect a dead vote connection although a proxy keeps answering its TCP keepalives."""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+from coord.limits import MEMBER_TCP_TIMEOUT_SECONDS
+from coord.replica.members.peer_info import PeerInfo, PeerRejected
+from coord.server.network.handshake import Identity, Purpose, accept_handshake, initiate_handshake
+from tests.unit.server.members import configs_of, running_ensemble
+
+LONG_SECONDS = 3 * MEMBER_TCP_TIMEOUT_SECONDS
+
+
+class SilentMember:
+    """Member 2, which completes its handshakes with member 1, and then sends nothing and closes nothing."""
+
+    def __init__(self, stack, config, info):
+        self._stack = stack
+        self._members = config.members
+        self.info = info
+        self.accepted = 0
+
+    async def serve(self, task_status):
+        async def accept(stream):
+            await accept_handshake(stream, Identity(2, None), Purpose.ELECTION, {1}, lambda: self.info)
+            self.accepted += 1
+            await trio.sleep_forever()
+
+        await trio.serve_tcp(
+            accept, self._members[2].election_port, host="127.0.0.1", task_status=task_status
+        )
+
+    async def connect(self, info):
+        stream = await trio.open_tcp_stream("127.0.0.1", self._members[1].election_port)
+        await self._stack.enter_async_context(stream)
+        await initiate_handshake(stream, Identity(2, None), Purpose.ELECTION, 1, lambda: info)
+
+
+@pytest.fixture
+async def silent(nursery):
+    config = configs_of(2)[1]
+    async with AsyncExitStack() as stack, running_ensemble({1: config}):
+        member = SilentMember(stack, config, PeerInfo(disk="old", start="1"))
+        await nursery.start(member.serve)
+        yield member
+
+
+@pytest.mark.parametrize("has_heartbeats", [True, False], ids=["current", "older version"])
+async def test_only_a_silent_member_with_heartbeats_is_disconnected(autojump_clock, silent, has_heartbeats):
+    silent.info = PeerInfo(disk="old", start="1", heartbeats=has_heartbeats)
+    await silent.connect(silent.info)
+    replacement = PeerInfo(disk="new", start="2")
+    with pytest.raises(PeerRejected, match="two servers claim"):
+        await silent.connect(replacement)
+    await trio.sleep(LONG_SECONDS)
+    if has_heartbeats:
+        assert silent.accepted > 1
+        await silent.connect(replacement)
+    else:
+        assert silent.accepted == 1
+        with pytest.raises(PeerRejected, match="two servers claim"):
+            await silent.connect(replacement)
+
+
+async def test_the_restart_of_an_older_version_reopens_the_connection_to_it(autojump_clock, silent):
+    for start, accepted in (("1", 1), ("1", 1), ("2", 2)):
+        silent.info = PeerInfo(disk="old", start=start)
+        await silent.connect(silent.info)
+        await trio.sleep(2)
+        assert silent.accepted == accepted
+
+
+@pytest.mark.slow
+async def test_idle_connections_outlast_a_storage_pause(autojump_clock):
+    async with running_ensemble(configs_of(2)) as ensemble:
+        await ensemble.leader()
+        paused, other = ensemble.members.values()
+        async with paused.disk_lock:
+            for member in (paused, other):
+                member.network.repeat_handshakes()
+            await trio.sleep(1)
+            incoming = other.network._receiving[1]
+            await trio.sleep(LONG_SECONDS)
+            assert other.network._receiving[1] is incoming
+            assert paused.disk_lock.statistics().tasks_waiting == 2  # one handshake in each direction
+        await trio.sleep(LONG_SECONDS)
+        assert other.network._receiving[1] is incoming

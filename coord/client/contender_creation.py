@@ -18,10 +18,9 @@ from weakref import WeakKeyDictionary
 
 import trio
 
-from coord.client.connection.connector import reply_of
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.operations import Operations
-from coord.client.protocol.calls import Call
+from coord.client.protocol.calls import Call, reply_of
 from coord.client.protocol.requests import Chroot, as_bytes, check_acl
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import CoordError, ErrorCode, RequestFailed, error_of

@@ -16,9 +16,8 @@ from typing import Final
 
 import trio
 
-from coord.client.connection.connector import reply_of
 from coord.client.operations import Operations
-from coord.client.protocol.calls import Call
+from coord.client.protocol.calls import Call, reply_of
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import CoordError, NoNode
 from coord.wire.fast_client import pack_path_watch, read_stat

@@ -13,9 +13,9 @@ from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
 import trio
 
-from coord.client.connection.connector import Connector, reply_of
+from coord.client.connection.connector import Connector
 from coord.client.connection.direct_read import DirectReader
-from coord.client.protocol.calls import Call
+from coord.client.protocol.calls import Call, reply_of
 from coord.client.protocol.requests import (
     Chroot,
     CreateOptions,

@@ -230,7 +230,7 @@ class Watch:
             return event
         if self._connector.closed:
             raise self._connector.closed_error("", "watch")
-        raise SessionExpired(operation="watch")
+        raise SessionExpired(self._connector.end_reason, operation="watch")
 
     def _next(self) -> NextEvent[WatchEvent]:
         """Return the equivalent of `wait` for threads and asyncio."""

@@ -23,7 +23,7 @@ from functools import partial
 
 import trio
 
-from coord.client.protocol.liveness import _NOOP_WRITE
+from coord.client.protocol.liveness import NOOP_WRITE
 from coord.wire.client_names import ANNOUNCEMENT_PREFIX
 from coord.wire.jute import pack_int
 from coord.wire.records import ACK_PROBE_PATH, Op, Xid
@@ -53,7 +53,7 @@ class _FilteredFrames(Direction):
 
 
 def _is_background_request(op: int, body: bytes) -> bool:
-    is_liveness_write = op == Op.MULTI and body == _NOOP_WRITE
+    is_liveness_write = op == Op.MULTI and body == NOOP_WRITE
     return is_liveness_write or ACK_PROBE_PATH.encode() in body or ANNOUNCEMENT_PREFIX in body
 
 

@@ -11,7 +11,7 @@ finished calls, watch events and session changes. It does not interpret znodes o
 - If the session is idle, a caller in another thread may write its request to the socket itself (*direct
   send*), and may also read the reply itself (*direct read*). Both save thread switches.
 - The connector's task is shielded from cancellation, so that it can still close the session. It ends after
-  `stop`, or if the credentials are refused.
+  `stop`, or if the credentials are refused, except by the target of a voluntary move.
 - If a task of the client crashes, `crashed` closes the client, so that no caller waits forever.
 """
 
@@ -46,21 +46,14 @@ from coord.client.protocol.calls import (
     SessionState,
     WatchesDropped,
     WatchFired,
+    reply_of,
 )
 from coord.client.protocol.lease import PING_TIMEOUT
 from coord.client.protocol.request_gate import ServerKind
 from coord.client.protocol.resumption import ResumptionCheck
 from coord.client.protocol.session import Session
 from coord.client.protocol.watch_table import WatchReceiver, WatchTable
-from coord.errors import (
-    NOT_PICKLABLE,
-    ClientClosed,
-    ConnectionLost,
-    CoordError,
-    ForkedClient,
-    SessionExpired,
-    error_of,
-)
+from coord.errors import NOT_PICKLABLE, ClientClosed, ConnectionLost, CoordError, ForkedClient, SessionExpired
 from coord.internal.backoff import ConflictStreak, conflict_streak
 from coord.internal.fork_check import this_process
 from coord.internal.signal_safe import Scheduler, current_scheduler
@@ -337,6 +330,12 @@ class Connector:
         """Whether the current connection is known to lead to a coord server."""
         return self._core.connected and self._core.gate.server is ServerKind.COORD
 
+    @property
+    def end_reason(self) -> str:
+        """Why the latest session has ended, unless the client was closed."""
+        is_refused = self._core.state is SessionState.AUTH_FAILED
+        return "the server has refused the client's credentials" if is_refused else EXPIRED_REASON
+
     def __reduce__(self) -> NoReturn:
         """Reject pickling, also of clients and recipes, which all refer to their connector."""
         raise TypeError(NOT_PICKLABLE)
@@ -516,6 +515,7 @@ class Connector:
                 self._addresses.try_next(address)
         except (CoordError, *CONNECTION_ERRORS) as error:
             self._record_failure(address, failure_reason(error), reachable=transport is not None)
+            self._mover.attempt_failed(address, error)
         finally:
             self.session.server = ""
             if self._should_run or self._mover.is_leaving:
@@ -571,7 +571,9 @@ class Connector:
         self._log_disconnect(f"switching to {address}, which has a quorum")
 
     def _log_disconnect(self, why: str) -> None:
-        if not self.closed:
+        if self._mover.is_leaving:
+            logger.info("leaving the server, session %s: %s", in_hex(self._core.id), why)
+        elif not self.closed:
             logger.info("connection lost, session %s: %s", in_hex(self._core.id), why)
 
     async def _receive_loop(self, transport: Transport) -> None:
@@ -674,7 +676,7 @@ class Connector:
         else:
             if isinstance(outcome, SessionEnded):
                 logger.warning("session ended: %s", self._core.state.name)
-                self.session.end(EXPIRED_REASON)
+                self.session.end(self.end_reason)
             for watcher in outcome.watchers:
                 watcher.session_ended()
 
@@ -687,12 +689,3 @@ async def _back_off(streak: ConflictStreak, call: Call) -> None:
         conflict_streak.set(None)
     else:
         streak.note_read(call.op, call.body, call.reply[REPLY_HEADER_BYTES:])
-
-
-def reply_of(call: Call) -> bytes:
-    """Return the reply frame of a finished call, with its header. Raises the error if the call failed."""
-    if call.error is None:
-        return call.reply
-    if isinstance(call.error, int):
-        raise error_of(call.error, path=call.path, operation=call.operation)
-    raise call.error

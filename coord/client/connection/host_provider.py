@@ -134,7 +134,7 @@ class HostProvider:
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
-            self._demote_last_host()
+            self.demote_last_host()
             await trio.sleep(self._pause_after_connection(duration))
         while (address := self._pop_address(has_session)) is None:
             now = trio.current_time()
@@ -243,7 +243,7 @@ class HostProvider:
                 seconds = self.preferred_seconds / 2 if host in first else SLOW_LOOKUP_SECONDS
                 self._lookups.start(host, seconds, nursery)
 
-    def _demote_last_host(self) -> None:
+    def demote_last_host(self) -> None:
         """Try the server of the failed connection last. A stalled server may still resume sessions."""
         host = self._attempt[0].host if self._attempt else None
         if host is not None and host in self.preferred:

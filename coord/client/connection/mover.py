@@ -7,15 +7,17 @@ each preferred host probes it. Once a server is stable, a *move* takes these ste
 2. Hold back new requests, until all replies have arrived and the server has applied what the client has seen.
 3. If the session may be a local one of Apache ZooKeeper, test whether the preferred server resumes it.
 4. End the connection. The connector tries the preferred server next, and then the previous one.
+   The attempt succeeds only when the server has accepted the credentials. A refusal causes a long backoff.
 
 `session.state` stays CONNECTED unless the first attempt of step 4 fails.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import trio
 
@@ -25,11 +27,14 @@ from coord.client.connection.probes import CONNECTION_ERRORS, query_serving_zxid
 from coord.client.connection.session_guard import LiveSession
 from coord.client.connection.transport import Transport
 from coord.client.protocol.calls import Call
+from coord.client.protocol.liveness import NOOP_WRITE
 from coord.client.protocol.request_gate import is_from_coord, new_probe
 from coord.client.protocol.session import Session
-from coord.errors import CoordError
+from coord.errors import AuthFailed, CoordError
 from coord.wire.handshake import LOCAL_SESSION_BIT, zookeeper_password
 from coord.wire.records import REPLY_HEADER_BYTES, ConnectRequest, EphemeralsReply, GetEphemeralsRequest, Op
+
+logger = logging.getLogger("coord.client")
 
 STABLE_SECONDS: Final = 10.0
 """A server must have passed every probe for this long."""
@@ -37,6 +42,9 @@ PROBE_SECONDS: Final = 2.0
 """The limit for one probe, and the longest pause between the probes of a server that is not yet stable."""
 PAUSE_SECONDS_MAX: Final = 8.0
 """The longest backoff after a failed probe or a postponed move."""
+REFUSAL_SECONDS_FIRST: Final = 60.0
+"""The backoff after a server has refused the credentials. It doubles up to `REFUSAL_SECONDS_MAX`."""
+REFUSAL_SECONDS_MAX: Final = 900.0
 HOLD_SECONDS: Final = 1.0
 """How long new requests are held back before the move is postponed."""
 CATCH_UP_SECONDS: Final = 0.5
@@ -57,6 +65,11 @@ class _Connector(Protocol):
     def send_soon(self) -> None: ...
 
     async def wait(self, call: Call) -> bytes: ...
+
+
+class _Backoff(NamedTuple):
+    seconds: float
+    ends_at: float
 
 
 class Mover:
@@ -81,6 +94,7 @@ class Mover:
         self._session_id = 0
         self._is_local: bool | None = None  # whether only one server knows the session; None if unknown
         self._hold = trio.CancelScope()
+        self._refusals: dict[Host, _Backoff] = {}  # for the hosts that have refused the credentials
 
     # -- for the connector ----------------------------------------------------------------------------
 
@@ -91,12 +105,31 @@ class Mover:
         elif self._current is not None and self._current.host != address.host:
             self._is_local = False  # a second server has accepted the session
         self._current = address
+        self._refusals.pop(address.host, None)
         self._connector.session.is_moving = False
+
+    def attempt_failed(self, address: Address, error: Exception) -> None:
+        """Warn and back off if the target of a move has refused the credentials."""
+        if not (self._core.is_moving and isinstance(error, AuthFailed)):
+            return
+        self._addresses.demote_last_host()  # in a failover, the same refusal would end the client
+        previous = self._refusals.get(address.host)
+        uncapped = REFUSAL_SECONDS_FIRST if previous is None else 2 * previous.seconds
+        seconds = min(uncapped, REFUSAL_SECONDS_MAX)
+        self._refusals[address.host] = _Backoff(seconds, trio.current_time() + seconds)
+        logger.warning(
+            "could not move to the preferred server %s: %s; check its authentication settings. "
+            "The client returns to its previous server, and probes this one again in %.0f s",
+            address,
+            error,
+            seconds,
+        )
 
     def disconnected(self) -> None:
         """Record the end of a connection or of an attempt, after the session was detached from it."""
         self._core.gate.set_holding(False)
         self._connector.session.is_moving = self.is_leaving
+        self._core.is_moving = self.is_leaving
         if self.is_leaving:
             self._core.failing_over = True  # if the client is closed now, the next server closes the session
         self.is_leaving = False
@@ -114,6 +147,8 @@ class Mover:
         async with trio.open_nursery() as nursery:
 
             async def return_to(host: Host) -> None:
+                if host in self._refusals:
+                    await trio.sleep_until(self._refusals[host].ends_at)
                 async for address in _StableServer(host, self._addresses, self._open_stream):
                     async with one_at_a_time:
                         if await self._try_move(address, transport):
@@ -128,7 +163,10 @@ class Mover:
     async def _try_move(self, address: Address, transport: Transport) -> bool:
         """Return True if the connection must end. New requests are then still held back."""
         session = self._connector.session
-        if session.has_immediate_guards or self._is_local or not await self._wait_caught_up(address):
+        if session.has_immediate_guards or self._is_local:
+            return False
+        await self._write_in_empty_epoch()
+        if not await self._wait_caught_up(address):
             return False
         if await self._may_be_local_on_coord() or not await session.confirm():
             return False
@@ -163,6 +201,16 @@ class Mover:
     @property
     def _awaits_reply(self) -> bool:
         return bool(self._core.oldest_in_flight or self._core.direct_calls)
+
+    async def _write_in_empty_epoch(self) -> None:
+        """Commit a transaction that changes nothing if the client has seen only the start of an epoch.
+
+        A new leader of Apache ZooKeeper reports that zxid, but its followers stay at the last transaction of
+        the previous epoch, and refuse the client until the next write."""
+        epoch, counter = divmod(self._core.last_zxid, 1 << 32)
+        if epoch and not counter:
+            with suppress(CoordError):
+                await self._request(Call(Op.MULTI, NOOP_WRITE))
 
     async def _wait_caught_up(self, address: Address) -> bool:
         """Return whether the server soon has all that this client has seen. Otherwise it would refuse it."""

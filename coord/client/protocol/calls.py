@@ -15,8 +15,9 @@ from struct import Struct
 from typing import Any, ClassVar, Final, NamedTuple, Self
 
 from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver
-from coord.errors import CoordError, ErrorCode
-from coord.wire.records import REPLY_HEADER_BYTES, Op, QuickDataclass
+from coord.errors import CoordError, ErrorCode, error_of
+from coord.wire.frames import pack_frame
+from coord.wire.records import REPLY_HEADER_BYTES, AuthPacket, Op, QuickDataclass, RequestHeader, Xid
 
 NO_PASSWORD: Final = bytes(16)
 _FAILED_OPERATION: Final = Struct(">i").pack(Op.ERROR)  # how the reply to a failed transaction begins
@@ -132,6 +133,15 @@ class Call:
         return self.watch[1]
 
 
+def reply_of(call: Call) -> bytes:
+    """Return the reply frame of a finished call, with its header. Raises the error if the call failed."""
+    if call.error is None:
+        return call.reply
+    if isinstance(call.error, int):
+        raise error_of(call.error, path=call.path, operation=call.operation)
+    raise call.error
+
+
 class WatchFired(NamedTuple):
     event: WatchEvent
     watchers: set[WatchReceiver]
@@ -164,6 +174,14 @@ class Credential(QuickDataclass):
     scheme: str
     auth: bytes
     call: Call | None  # finishes when the server has accepted or refused the credential
+
+    @property
+    def refusal_reason(self) -> str:
+        return f"the server refused the credentials of scheme {self.scheme!r}"
+
+    def pack(self) -> bytes:
+        packet = AuthPacket(0, self.scheme, self.auth)
+        return pack_frame(RequestHeader(Xid.AUTH, Op.AUTH).encode(), packet.encode())
 
     def still_needs(self, earlier: Credential) -> bool:
         """Whether the session must keep `earlier` when this credential is added. A duplicate is dropped, so

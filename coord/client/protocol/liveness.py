@@ -195,7 +195,7 @@ class LivenessCheck:
 
 
 _ACKS_RELIABLE_REPLY: Final = PathReply(ACK_PROBE_REPLY).encode()
-_NOOP_WRITE: Final = encode_multi([(Op.CHECK, CheckVersionRequest("/", -1))])
+NOOP_WRITE: Final = encode_multi([(Op.CHECK, CheckVersionRequest("/", -1))])
 """A transaction that changes nothing, but is committed like any write."""
 _NOT_COMMITTED: Final = (ErrorCode.SESSION_EXPIRED, ErrorCode.SESSION_MOVED)
 """A transaction that fails with any other error has still been committed to the transaction log."""
@@ -247,7 +247,7 @@ class LivenessRequests:
             self.check.no_check_needed()
         else:
             self.check.sync_answered(now)
-            return self._new_call(Op.MULTI, _NOOP_WRITE)
+            return self._new_call(Op.MULTI, NOOP_WRITE)
         return None
 
     def _new_call(self, op: int, body: bytes) -> Call:

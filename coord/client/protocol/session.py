@@ -54,14 +54,15 @@ from coord.client.protocol.calls import (
     SessionHandle,
     SessionState,
     WatchesDropped,
-    WatchFired,
 )
+from coord.client.protocol.credential_check import AUTH_REQUIRED, PING_FRAME, CredentialCheck
 from coord.client.protocol.lease import SessionLease
 from coord.client.protocol.liveness import LivenessRequests
 from coord.client.protocol.missing_operations import MissingOperations
 from coord.client.protocol.request_gate import RequestGate
+from coord.client.protocol.watch_events import fire_watches
 from coord.client.protocol.watch_removals import WatchRemovals
-from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver, WatchTable
+from coord.client.protocol.watch_table import WatchKind, WatchReceiver, WatchTable
 from coord.errors import (
     AuthFailed,
     ConnectionLost,
@@ -73,16 +74,13 @@ from coord.errors import (
 )
 from coord.limits import FRAME_BYTES_MAX, PENDING_REQUESTS_MAX, REPLY_FRAME_BYTES_MAX
 from coord.wire.client_names import pack_announcement
-from coord.wire.fast_client import read_event, suffix_of_event
 from coord.wire.frames import FrameBuffer, FrameTooLarge, pack_frame
 from coord.wire.handshake import CLIENT_MARKER
 from coord.wire.records import (
     REPLY_HEADER_BYTES,
     SHUTDOWN_NOTICE_ERROR,
-    AuthPacket,
     ConnectReply,
     ConnectRequest,
-    EventType,
     Op,
     PathRequest,
     SetWatches2Request,
@@ -98,8 +96,6 @@ _pack_framed_header = Struct(">iii").pack  # frame length, xid, opcode
 _REPLY_HEADER = Struct(">iqi")
 _NOTIFICATION: Final = int(Xid.NOTIFICATION)
 _SET_WATCHES: Final = int(Xid.SET_WATCHES)
-_DELETED: Final = int(EventType.DELETED)
-_EVENT_TYPES: Final = {int(event_type): event_type for event_type in EventType}
 _UNIMPLEMENTED: Final = int(ErrorCode.UNIMPLEMENTED)
 _CLOSED_REQUIRE_AUTH: Final = int(ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
 
@@ -162,6 +158,8 @@ class Session:
         self._xid = 0
         self._attached_at = -inf  # when the handshake of the current connection began
         self.failing_over = False  # true from a server's shutdown notice until the next handshake
+        self.is_moving = False  # true during the handshake of a voluntary move, which a refusal only ends
+        self._credential_check: CredentialCheck | None = None  # the last step of that handshake
         self._is_read_only = False  # the current session exists only on this server
 
     # -- state --------------------------------------------------------------------------------------
@@ -261,6 +259,7 @@ class Session:
         assert self._phase is _Phase.DISCONNECTED
         self._phase = _Phase.HANDSHAKE
         self._attached_at = now
+        self._credential_check = None
         self._frames = FrameBuffer(REPLY_FRAME_BYTES_MAX)
         timeout_ms = round(self.requested_timeout * 1000)
         read_only = self.read_only and not (needs_quorum or self._must_sync)  # a sync needs a quorum, too
@@ -355,8 +354,12 @@ class Session:
                     self._receive_reply(frame)
                 elif self._phase is _Phase.DISCARDING:
                     raise SessionExpired("the server issued the id of an earlier session again")
-                else:
+                elif self._credential_check is None:
                     self._receive_handshake(frame, now)
+                else:
+                    self._credential_check.receive(frame)
+                    if self._credential_check.has_passed:
+                        self._open(now, new=False)
         except FrameTooLarge as error:
             # Replies arrive in order, so this one belongs to the oldest call. A retry would fail, too.
             if self._pending:
@@ -383,7 +386,7 @@ class Session:
         if self._must_announce:
             self._announce(now)
         self.lease.pinged_at = now
-        self._outbox.append(pack_frame(_REQUEST_HEADER.pack(Xid.PING, Op.PING)))
+        self._outbox.append(PING_FRAME)
 
     def add_suspended_time(self, seconds: float) -> None:
         """Account for `seconds` of system suspend, which the caller's clock has not counted."""
@@ -425,8 +428,7 @@ class Session:
     # -- sending ------------------------------------------------------------------------------------
 
     def _send_auth(self, credential: Credential) -> None:
-        packet = AuthPacket(0, credential.scheme, credential.auth)
-        self._outbox.append(pack_frame(_REQUEST_HEADER.pack(Xid.AUTH, Op.AUTH), packet.encode()))
+        self._outbox.append(credential.pack())
         self._auths.append(credential)
 
     def _announce(self, now: float) -> None:
@@ -488,11 +490,19 @@ class Session:
         self.lease.has_quorum = not reply.read_only
         self.lease.acknowledge(self._attached_at)
         self.liveness.connected(self._attached_at, new=new and not reply.read_only)
+        self.gate.connected(reply, new=new)
+        if self.is_moving and not new:
+            self._credential_check = CredentialCheck(self._credentials)
+            self._outbox += self._credential_check.requests
+        else:
+            self._open(now, new=new)
+
+    def _open(self, now: float, *, new: bool) -> None:
         self._phase = _Phase.OPEN
         self.failing_over = False
+        self.is_moving = False
         self._missing.connected(now)
-        self.gate.connected(reply, new=new)
-        self.state = SessionState.CONNECTED_READ_ONLY if reply.read_only else SessionState.CONNECTED
+        self.state = SessionState.CONNECTED if self.lease.has_quorum else SessionState.CONNECTED_READ_ONLY
         for credential in self._credentials:
             self._send_auth(credential)
         self._restore_watches(now)  # first, because missed events must precede any reply with a zxid
@@ -518,7 +528,8 @@ class Session:
         if zxid > self.last_zxid:
             self.last_zxid = zxid
         if xid == _NOTIFICATION:
-            self._receive_event(frame, zxid)
+            if (fired := fire_watches(self.watches, frame, zxid)) is not None:
+                self._outcomes.append(fired)
             return
         if xid == _SET_WATCHES:
             self._unrestored -= 1
@@ -527,7 +538,7 @@ class Session:
         if error == _CLOSED_REQUIRE_AUTH:
             if xid > 0:
                 self._reject_first_call(xid, error)
-            self._fail_auth("the server requires clients to authenticate")
+            self._fail_auth(AUTH_REQUIRED)
         if error == _UNIMPLEMENTED:
             self._receive_unimplemented(xid, zxid, frame)
         elif xid > 0:  # the most frequent case
@@ -585,24 +596,12 @@ class Session:
             call.error = error
             self._finish(call)
 
-    def _receive_event(self, frame: bytes, zxid: int) -> None:
-        type_code, path = read_event(frame, REPLY_HEADER_BYTES)
-        if type_code not in _EVENT_TYPES:
-            return  # this client sets no watch that has such events
-        event = WatchEvent(_EVENT_TYPES[type_code], path, zxid)
-        watchers = self.watches.fire(event)
-        if watchers:
-            # Without a zxid, the next server could show an older state than that of the siblings.
-            has_siblings = type_code == _DELETED and zxid > 0
-            siblings = suffix_of_event(frame, REPLY_HEADER_BYTES) if has_siblings else b""
-            self._outcomes.append(WatchFired(event, watchers, siblings))
-
     def _receive_auth(self, error: int) -> None:
         if not self._auths:
             raise ProtocolError("the server replied to an authentication request that was never sent")
         credential = self._auths.popleft()
         if error:
-            self._fail_auth(f"the server refused the credentials of scheme {credential.scheme!r}")
+            self._fail_auth(credential.refusal_reason)
         call, credential.call = credential.call, None
         if call is not None:
             self._finish(call)
@@ -689,7 +688,9 @@ class Session:
         self._outcomes.append(SessionEnded(self.watches.end_session()))
 
     def _fail_auth(self, why: str) -> NoReturn:
-        """Fail all calls and raise `AuthFailed`. The client is unusable afterwards."""
+        """Raise `AuthFailed`. Except during a voluntary move, all calls fail and the client is unusable."""
+        if self.is_moving:
+            raise AuthFailed(why)
         self._phase = _Phase.DISCONNECTED
         self.state = SessionState.AUTH_FAILED
         self.lease.end()

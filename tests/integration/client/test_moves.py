@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 import trio
@@ -13,8 +13,11 @@ import trio
 import coord
 import coord.blocking
 from coord.client.connection import mover
+from coord.client.connection.probes import CONNECTION_ERRORS, send_four_letter_word
+from coord.wire.server_status import parse_status
 from recipes import Lock
 from tests.support.ensemble.processes import EnsembleProcesses
+from tests.support.forwarding import Direction, forward, listen
 from tests.support.servers import HOST, Flavour, ServerProcess, free_port
 from tests.support.waiting import time_limit, until, wait_until
 
@@ -128,3 +131,82 @@ async def test_on_apache_zookeeper_a_lock_holder_moves_and_a_local_session_stays
             assert local.session.server != near.hosts
             assert await holder.session.confirm()
             assert not grant.lost
+
+
+async def srvr(member):
+    with trio.move_on_after(5), suppress(*CONNECTION_ERRORS):
+        async with await trio.open_tcp_stream(HOST, member.port) as stream:
+            return await send_four_letter_word(stream, "srvr")
+    return ""
+
+
+class Frontend:
+    """Forwards connections to a `member`. Without one, it answers `srvr` with `stale_status`, as a member
+    that lags would, and counts the probes and the handshakes."""
+
+    def __init__(self):
+        self.member = None
+        self.stale_status = ""
+        self.probes = 0
+        self.handshakes = 0
+
+    async def serve(self, client):
+        async with client:
+            with suppress(*CONNECTION_ERRORS):
+                if self.member is not None:
+                    server = await trio.open_tcp_stream(HOST, self.member.port)
+                    await forward(Direction(client), Direction(server))
+                elif (request := await client.receive_some()) == b"srvr":
+                    self.probes += 1
+                    await client.send_all(self.stale_status.encode())
+                elif request:
+                    self.handshakes += 1
+
+
+async def elected(members):
+    """Wait until all members serve, and return them with the leader last."""
+
+    async def in_order():
+        modes = {member: parse_status(await srvr(member)).mode for member in members}
+        return set(modes.values()) == {"follower", "leader"} and sorted(members, key=modes.get)
+
+    return await until(in_order, interval=0.1)
+
+
+@pytest.mark.java
+async def test_on_apache_zookeeper_a_client_of_a_new_leader_moves_while_nobody_writes(tmp_path):
+    members = zookeeper_ensemble(tmp_path)
+    frontend = Frontend()
+    with ExitStack() as stack:
+        for member in members:
+            member.config["localSessionsEnabled"] = "false"
+            member.spawn()
+            stack.callback(member.kill)
+        *survivors, old_leader = await elected(members)
+        async with trio.open_nursery() as nursery:
+            near = f"{HOST}:{await listen(nursery, frontend.serve)}"
+            async with coord.connect([near, old_leader.hosts], prefer=near, timeout=30) as zk:
+                session_id = zk.session.id
+                await zk.create("/a")
+                created = zk.session.last_zxid
+                # The first ping starts the only liveness check, whose write must precede the election.
+                await until(lambda: zk.session.last_zxid > created)
+                old_leader.kill()
+                follower, leader = await elected(survivors)
+                zk.set_hosts([near, leader.hosts])
+                await zk.exists("/a")
+                epoch_start = zk.session.last_zxid
+                stale_status = await srvr(follower)
+                assert parse_status(stale_status).zxid < epoch_start
+                frontend.stale_status = stale_status
+                frontend.handshakes = 0
+                await until(lambda: zk.session.last_zxid > epoch_start)
+                probes = frontend.probes
+                await until(lambda: frontend.probes > probes + 30)  # several attempts to move
+                assert frontend.handshakes == 0
+                assert zk.session.last_zxid == epoch_start + 1
+                frontend.member = follower
+                await until(lambda: zk.session.server == near)
+                assert await zk.exists("/a")
+                assert zk.session.id == session_id
+            nursery.cancel_scope.cancel()

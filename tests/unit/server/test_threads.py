@@ -74,7 +74,7 @@ async def test_failover_works_without_threads_for_dns() -> None:
     configs = configs_of(3)
     members = {key: member._replace(host="localhost") for key, member in configs[1].members.items()}
     configs = {key: replace(one, members=members) for key, one in configs.items()}
-    async with running_ensemble(configs) as ensemble:
+    async with running_ensemble(configs, "production") as ensemble:
         first = await ensemble.leader()
         zxid = first.propose(b"before")
         await ensemble.until(lambda: ensemble.all_committed(zxid))

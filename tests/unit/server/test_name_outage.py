@@ -61,7 +61,7 @@ async def test_members_elect_a_leader_without_the_name_service(seconds, caplog):
 SECRET = b"s" * 32
 
 
-def start_anew(member, ensemble_id):
+def prepare_restart(member, ensemble_id):
     """Prepare a stopped member, so that it starts without needing its own name."""
     member.info = PeerInfo(ensemble=ensemble_id, start="new")
     member.config = replace(member.config, quorum_listen_on_all_ips=True)
@@ -72,25 +72,25 @@ async def test_an_empty_server_at_an_old_address_learns_nothing_until_a_lookup_c
     service = NameService()
     async with running_ensemble(named_configs(), "production") as ensemble:
         await ensemble.leader()
-        stranger = ensemble.members[3]
+        foreign = ensemble.members[3]
         await ensemble.stop(3)
         service.seconds = seconds
         service.fails_for = {"zk-3"}
-        others = {number: line._replace(host="127.0.0.9") for number, line in stranger.config.members.items()}
-        stranger.config = replace(stranger.config, members=others)
-        start_anew(stranger, "")
+        others = {number: line._replace(host="127.0.0.9") for number, line in foreign.config.members.items()}
+        foreign.config = replace(foreign.config, members=others)
+        prepare_restart(foreign, "")
         await ensemble.start(3)
 
         def is_rejected_by_both():
             reasons = [ensemble.members[number].network.log.reasons.get(3, "") for number in (1, 2)]
             return all("no lookup confirms" in reason for reason in reasons)
 
-        await ensemble.until(lambda: stranger.network.peer_infos or is_rejected_by_both())
-        assert stranger.network.peer_infos == {}
+        await ensemble.until(lambda: foreign.network.peer_infos or is_rejected_by_both())
+        assert foreign.network.peer_infos == {}
         assert "rejected a connection" not in caplog.text
         if not seconds:
             service.fails_for = set()
-            await ensemble.until(lambda: len(stranger.network.peer_infos) == 2)
+            await ensemble.until(lambda: len(foreign.network.peer_infos) == 2)
 
 
 @pytest.mark.parametrize("failure", ["no record", "stale record"])

@@ -31,7 +31,12 @@ from coord.client.connection.host_provider import HostProvider
 from coord.client.connection.hosts import LOCAL_PORT, Address, Host, OpenStream
 from coord.client.connection.mover import Mover
 from coord.client.connection.outage import Outage, failure_reason
-from coord.client.connection.probes import CONNECTION_ERRORS, find_read_write_server, query_last_zxids
+from coord.client.connection.probes import (
+    CONNECTION_ERRORS,
+    find_read_write_server,
+    is_serving,
+    query_last_zxids,
+)
 from coord.client.connection.session_guard import EXPIRED_REASON, LiveSession
 from coord.client.connection.session_handoff import SessionHandoff
 from coord.client.connection.transport import Transport, transport_of
@@ -90,6 +95,7 @@ class Connector:
         self.announces_name = False  # whether to tell the servers this process's host and id
         self._core = core
         self._addresses = addresses
+        addresses.is_serving = partial(is_serving, open_stream)
         self._outage = Outage()  # the failures since the last connection
         self._connect_timeout = connect_timeout
         self._open_stream = open_stream
@@ -560,7 +566,7 @@ class Connector:
             nursery.start_soon(run_until_disconnect, partial(self._send_loop, host=host))
             if self._core.state is SessionState.CONNECTED_READ_ONLY:
                 nursery.start_soon(run_until_disconnect, self._find_read_write_server)
-            elif self._addresses.preferred and host not in self._addresses.preferred:
+            elif self._addresses.preferred:
                 nursery.start_soon(run_until_disconnect, self._mover.run)
             await run_until_disconnect(self._receive_loop)
 

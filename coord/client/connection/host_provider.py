@@ -5,7 +5,7 @@ per client, so that clients spread over the servers. A failed round is followed 
 
 - Preferred hosts come first in each round, and share a short time limit. One that has exceeded it, or that
   may be read-only, is tried again at the end of the round. Once a connection to a preferred host has failed,
-  that host takes its turn like any other, and only a probe (see `mover`) brings the client back early.
+  that host takes its turn like any other, until it has passed the probes of `mover`.
 - A series of short connections is followed by backoff, too. This slows down every loop that retries after a
   lost connection or an expired session.
 - All names are resolved again for each round, concurrently, so that a slow lookup does not delay the others.
@@ -14,12 +14,14 @@ per client, so that clients spread over the servers. A failed round is followed 
   *unconfirmed*: they may belong to another ensemble by now, so they serve only to resume the session.
 - An unconfirmed address never delays a confirmed one. It comes after them, its attempt ends when a lookup
   finds another address to try, and it uses the backoff before the next round if any name has resolved.
+- A confirmed server may be silent, so the unconfirmed addresses are also probed in the background. One at
+  which a server answers gets a whole attempt, before the confirmed hosts that have already failed.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from math import inf
 from random import Random
@@ -29,6 +31,7 @@ import trio
 
 from coord.client.connection.host_resolver import HostResolver
 from coord.client.connection.hosts import SRV_PORT, Address, Host
+from coord.internal.tasks import gather
 
 logger = logging.getLogger("coord.client")
 
@@ -46,6 +49,9 @@ LOOKUP_TIMEOUT_SECONDS: Final = 5.0
 """If no lookup has finished, a round ends after this time."""
 FALLBACK_SHARE: Final = 3 / 4
 """The fraction of a backoff that unconfirmed addresses may use. The connector queries zxids in the rest."""
+PROBE_PAUSE_MAX: Final = 1.0
+"""The longest pause between two probes of a host's unconfirmed addresses."""
+PROBE_SECONDS: Final = 2.0
 PREFERRED_SECONDS: Final = 1.0
 """How long the preferred hosts together may delay the others."""
 PREFERRED_SHARE_MAX: Final = 1 / 6
@@ -100,6 +106,22 @@ class _Fallbacks:
         self.backoff_ends_at = inf
 
 
+@dataclass
+class _Search:
+    """What the client has learned since its last connection."""
+
+    failed: set[Host] = field(default_factory=set)
+    """The host of that connection, and those of the confirmed addresses that have failed since."""
+    probes: dict[Host, trio.CancelScope] = field(default_factory=dict)
+    answering: list[Address] = field(default_factory=list)
+    """The unconfirmed addresses that have passed a probe, and have not been tried since."""
+    has_answered: set[Address] = field(default_factory=set)
+
+    def cancel_probes(self) -> None:
+        for scope in self.probes.values():
+            scope.cancel()
+
+
 class HostProvider:
     """Yields the addresses to try, in rounds, like `StaticHostProvider` in ZooKeeper's Java client."""
 
@@ -109,8 +131,12 @@ class HostProvider:
         """In the order of trying; a tried host moves to the end."""
         self.preferred = list(preferred)
         self.accepts_read_only = False
+        self.is_serving: Callable[[Address], Awaitable[bool]] | None = None
+        """Probes an address. The connector sets it."""
+        self._search = _Search()
         self._priority = _Priority()
-        self._demoted: set[Host] = set()  # the preferred hosts to which a connection has failed
+        self.demoted: set[Host] = set()
+        """The preferred hosts to which a connection has failed, until they have passed their probes."""
         self.resumes_at = -inf  # when the next round starts; inf during a round
         self._random = random
         self._resolver = HostResolver(distinct, random, self._end_superseded_attempt)
@@ -131,6 +157,8 @@ class HostProvider:
         `has_session` gets unconfirmed addresses."""
         if self._attempt is not None:
             self._plan_retry(*self._attempt)
+            if self._attempt[0].is_confirmed:
+                self._search.failed.add(self._attempt[0].host)
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
@@ -140,6 +168,10 @@ class HostProvider:
             now = trio.current_time()
             if now >= self.resumes_at:
                 self._begin_round(nursery, now)
+                if has_session:
+                    self._start_probes(nursery)
+            if has_session and (address := self._pop_answering()):
+                return address
             host = next((host for host in self._untried if self._is_candidate(host, now)), None)
             if host is not None:
                 await self._select_host(host)
@@ -163,6 +195,8 @@ class HostProvider:
         is unconfirmed, because an abandoned address often does not answer at all."""
         self._attempt = address, timeout
         waiting = [*self._untried, *(other.host for other in self._next_addresses)]
+        if address in self._search.has_answered:
+            return
         if not address.is_confirmed:
             timeout.deadline = min(timeout.deadline, self._fallbacks.deadline)
             waiting = [*self._fallbacks.hosts, *(other.host for other in self._fallbacks.addresses)]
@@ -175,6 +209,7 @@ class HostProvider:
         self.preferred = [host for host in self.preferred if host in distinct]
         self._priority.end()
         self._resolver.replace(distinct)
+        self._end_search()
         self._untried.clear()
         self._next_addresses.clear()
         self.resumes_at = -inf
@@ -191,6 +226,7 @@ class HostProvider:
         self._untried.clear()
         self._next_addresses.clear()
         self._fallbacks = _Fallbacks()
+        self._end_search()
         self._connected_at = trio.current_time()
         self._session_timeout = session_timeout
 
@@ -233,7 +269,7 @@ class HostProvider:
         self._round_deadline = now + LOOKUP_TIMEOUT_SECONDS
         # A slow lookup may have succeeded just after the last round. Its result must still be tried.
         unused = {host for host in self._untried if self._lookups.latest[host].addresses}
-        first = [host for host in self.preferred if host not in self._demoted]
+        first = [host for host in self.preferred if host not in self.demoted]
         self._random.shuffle(first)
         self._priority.begin(first, self.preferred_seconds)
         self._untried = first + [host for host in self.hosts if host not in first]
@@ -247,7 +283,7 @@ class HostProvider:
         """Try the server of the failed connection last. A stalled server may still resume sessions."""
         host = self._attempt[0].host if self._attempt else None
         if host is not None and host in self.preferred:
-            self._demoted.add(host)
+            self.demoted.add(host)
             self._move_to_end(host)
 
     def _retry_preferred(self) -> None:
@@ -329,6 +365,55 @@ class HostProvider:
         if is_in_the_way or self._resolver.is_outdated(address):
             timeout.deadline = -inf
 
+    def _end_search(self) -> None:
+        self._search.cancel_probes()
+        self._search = _Search()
+
+    def _start_probes(self, nursery: trio.Nursery) -> None:
+        for host in self.hosts:
+            if host not in self._search.probes and self._resolver.last_known(host):
+                self._search.probes[host] = trio.CancelScope()
+                nursery.start_soon(self._keep_probing, host, self._search.probes[host])
+
+    async def _keep_probing(self, host: Host, scope: trio.CancelScope) -> None:
+        """Without a confirmed address, no probe is needed, because every attempt gets the whole timeout."""
+        pause = SLOW_LOOKUP_SECONDS
+        with scope:
+            while True:
+                await trio.sleep(pause)
+                pause = min(2 * pause, PROBE_PAUSE_MAX)
+                if self._has_confirmed_address:
+                    with trio.move_on_after(PROBE_SECONDS):
+                        await gather(self._probe, self._unconfirmed(host))
+
+    async def _probe(self, address: Address) -> None:
+        search = self._search
+        if self.is_serving is None or not await self.is_serving(address) or address in search.answering:
+            return
+        search.answering.append(address)
+        self._resolver.wake()
+        # Only the first answer ends an attempt, so that a foreign server cannot starve a slow confirmed one.
+        is_first = address not in search.has_answered
+        search.has_answered.add(address)
+        if is_first and self._attempt is not None:
+            current, timeout = self._attempt
+            if current.is_confirmed and current.host in search.failed:
+                timeout.deadline = -inf
+
+    def _pop_answering(self) -> Address | None:
+        """Return an address that has passed a probe, unless a confirmed one has yet to fail."""
+        confirmed = {other.host for lookup in self._lookups.latest.values() for other in lookup.addresses}
+        while self._search.answering and confirmed <= self._search.failed:
+            address = self._search.answering.pop(0)
+            if not self._resolver.is_outdated(address):
+                return address
+        return None
+
+    def _unconfirmed(self, host: Host) -> list[Address]:
+        """Return the host's last known addresses that its latest lookup does not replace."""
+        resolved = {address.host for address in self._lookups.latest[host].addresses}
+        return [address for address in self._resolver.last_known(host) if address.host not in resolved]
+
     def _pop_unconfirmed(self, now: float) -> Address | None:
         """Return the next last known address, or None if no address or no time is left in this round."""
         fallbacks = self._fallbacks
@@ -348,8 +433,7 @@ class HostProvider:
         # The backoff may suffice for only one attempt, so a preferred host must not always come first.
         host = min(hosts, key=self.hosts.index) if self._has_confirmed_address else hosts[0]
         hosts.remove(host)
-        resolved = {address.host for address in self._lookups.latest[host].addresses}
-        if known := [address for address in self._resolver.last_known(host) if address.host not in resolved]:
+        if known := self._unconfirmed(host):
             self._random.shuffle(known)
             self._fallbacks.addresses = known
             self._move_to_end(host)

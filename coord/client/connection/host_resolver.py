@@ -50,6 +50,10 @@ class HostResolver:
         with trio.move_on_at(deadline):
             await self._changed.wait()
 
+    def wake(self) -> None:
+        """Make `wait_for_change` return."""
+        self._changed.set()
+
     def unresolved(self) -> list[tuple[Address, str]]:
         """Return the hosts without an address, each with the reason."""
         lookups = self.lookups.latest.items()

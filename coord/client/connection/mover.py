@@ -142,7 +142,11 @@ class Mover:
             self._connector.session.refresh()
 
     async def run(self, transport: Transport) -> None:
-        """Return when the connection must end, because the session moves."""
+        """Return when the connection must end, because the session moves. A client of a preferred server
+        stays there, and only probes those that have lost their priority."""
+        assert self._current is not None
+        current = self._current.host
+        stays = current in self._addresses.preferred
         one_at_a_time = trio.Lock()
         async with trio.open_nursery() as nursery:
 
@@ -150,12 +154,17 @@ class Mover:
                 if host in self._refusals:
                     await trio.sleep_until(self._refusals[host].ends_at)
                 async for address in _StableServer(host, self._addresses, self._open_stream):
+                    if host not in self._refusals:
+                        self._addresses.demoted.discard(host)
+                    if stays:
+                        return
                     async with one_at_a_time:
                         if await self._try_move(address, transport):
                             nursery.cancel_scope.cancel(reason="the session moves")
 
             for host in self._addresses.preferred:
-                nursery.start_soon(return_to, host)
+                if not stays or (host != current and host in self._addresses.demoted):
+                    nursery.start_soon(return_to, host)
             await trio.sleep_forever()
 
     # -- a move ---------------------------------------------------------------------------------------

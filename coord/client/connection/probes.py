@@ -89,6 +89,10 @@ async def query_serving_zxid(address: Address, open_stream: OpenStream) -> int |
     return None if status.mode == READ_ONLY or status.reason else status.zxid
 
 
+async def is_serving(open_stream: OpenStream, address: Address) -> bool:
+    return await query_serving_zxid(address, open_stream) is not None
+
+
 async def try_resuming(request: ConnectRequest, address: Address, open_stream: OpenStream) -> bool:
     """Return whether the server resumes the session. Raises `CoordError` or `CONNECTION_ERRORS` if it does
     not reply. The connection is closed again, which does not end the session."""

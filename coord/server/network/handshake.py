@@ -258,7 +258,9 @@ async def _receive_proof(stream: trio.abc.Stream) -> object:
         return await receive_frame(stream)
     except _Closed:  # older versions close without sending a reason
         reason = "the peer closed the connection during authentication"
-        raise PeerRejected(f"{reason}; its secret may differ (memberSecretFile)") from None
+        raise PeerRejected(
+            f"{reason}; it may have timed out, or its secret may differ (memberSecretFile)"
+        ) from None
 
 
 @asynccontextmanager

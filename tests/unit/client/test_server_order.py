@@ -132,6 +132,27 @@ async def test_a_last_known_address_gets_the_full_timeout_if_no_name_resolves(si
         assert zk.session.server != previous
 
 
+@seeds
+@pytest.mark.parametrize("connect_seconds", [0, 0.3])
+@pytest.mark.parametrize("election_seconds", [0, 1])
+async def test_a_silent_confirmed_server_does_not_hide_a_last_known_address(
+    site, nursery, seed, connect_seconds, election_seconds
+):
+    async def end_election():
+        await trio.sleep(2 + election_seconds)
+        site.server.down = set()
+
+    async with site.client(seed) as zk:
+        await trio.sleep(1)
+        previous = zk.session.server.removesuffix(":2181")
+        site.unresolved = set(NAMES) - {previous}
+        site.silent = {previous}
+        site.server.down = set(site.unresolved)
+        site.connect_seconds = connect_seconds
+        nursery.start_soon(end_election)
+        assert await site.fail_over(zk, 2 * election_seconds + 1.5) != previous
+
+
 async def test_a_retired_srv_target_does_not_hide_a_loss_of_data(site):
     async with site.client(1, SRV) as zk:
         await zk.get("/a")
@@ -159,6 +180,14 @@ async def test_the_other_preferred_server_comes_first(site, seed):
     async with site.client(seed, prefer="a,b") as zk:
         first = zk.session.server.removesuffix(":2181")
         assert {first, await site.fail_over(zk, 0.1)} == {"a", "b"}
+
+
+@seeds
+async def test_a_preferred_server_regains_its_priority_by_its_probes(site, seed):
+    async with site.client(seed, prefer="a,b") as zk:
+        for _ in range(4):
+            assert await site.fail_over(zk, 0.1) in ("a", "b")
+            await trio.sleep(30)
 
 
 async def test_a_probe_brings_the_client_back_until_the_next_failure(site):

@@ -42,6 +42,11 @@ class MemberAddresses:
             return addresses
         return _distinct([*addresses, advertised._replace(host=self.source_hosts[member])])
 
+    def neighbors(self, member: int, election_port: int) -> set[str]:
+        """Return the hosts of the other members, including this one, that use this election port."""
+        lines = (line for members in self._own_lists() for key, line in members.items() if key != member)
+        return {line.host for line in lines if line.election_port == election_port}
+
     def is_only_source(self, member: int, host: str) -> bool:
         """Whether `host` is a candidate only because the member has connected from there."""
         advertised = advertised_host(self.peer_infos.get(member, PeerInfo()).server_line)

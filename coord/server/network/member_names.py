@@ -122,15 +122,19 @@ class MemberNames:
         """The members that were not found at the addresses from which they have last connected."""
         self._throttle = LogThrottle()
 
-    async def addresses(self, member: int, host: str, source: str | None) -> Addresses:
-        """`source` is the address from which the member last connected. Raises `OSError` if the lookup fails
+    async def addresses(
+        self, member: int, host: str, source: str | None, *, neighbors: Iterable[str] = ()
+    ) -> Addresses:
+        """`source` is the address from which the member last connected. With NAT, it can belong to one of the
+        `neighbors`, the hosts of other members that use the same port. Raises `OSError` if the lookup fails
         and no address is known."""
         if is_ip_address(host):
             return Addresses([host], [host])
         has_fallback = bool(self._last_known(member, host, source))
         try:
             current = await self._resolver.look_up(host, has_fallback=has_fallback)
-            fallback = None if member in self._skipped_sources else source
+            is_taken = any(source in (other, *self._resolver.last_result(other)) for other in neighbors)
+            fallback = None if is_taken or member in self._skipped_sources else source
             return Addresses(self._in_order(member, [*current, fallback]), current)
         except CONNECT_ERRORS as error:
             reason = describe_connect_error(error)

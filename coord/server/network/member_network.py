@@ -171,7 +171,8 @@ class MemberNetwork:
                 nursery.start_soon(trio.serve_listeners, handlers[observer_port], observers)
             if host and not is_ip_address(host):
                 nursery.start_soon(listen_on_new_addresses, host, votes, handlers, self._is_member_missing)
-            nursery.start_soon(self._resolver.look_up_in_advance, self._hosts_of_voters)
+            own_hosts = {own.host} if own.has_reachable_host else set()
+            nursery.start_soon(self._resolver.look_up_in_advance, lambda: self._hosts_of_voters() | own_hosts)
             self.update()
             task_status.started()
 
@@ -305,8 +306,10 @@ class MemberNetwork:
         attempt = self._attempts[other, purpose] = self._attempts.get((other, purpose), -1) + 1
         member = addresses[attempt % len(addresses)]
         port = port or (member.election_port if purpose is Purpose.ELECTION else member.peer_port)
+        source = self._addresses.source_hosts.get(other)
+        neighbors = self._addresses.neighbors(other, member.election_port)
         try:
-            found = await self._names.addresses(other, member.host, self._addresses.source_hosts.get(other))
+            found = await self._names.addresses(other, member.host, source, neighbors=neighbors)
             stream = await _open_stream(found.to_try, port)
         except CONNECT_ERRORS as error:
             self.log.unreachable(other, purpose, describe_connect_error(error))

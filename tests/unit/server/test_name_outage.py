@@ -150,6 +150,15 @@ async def test_a_rejected_source_is_skipped_until_the_member_connects_again():
     assert (await names.addresses(2, "zk-2", "127.0.0.9")).to_try == both[::-1]
 
 
+async def test_a_source_that_leads_to_another_member_is_no_fallback():
+    service, resolver = NameService(), Resolver()
+    service.cached = {"zk-1": "127.0.0.9"}
+    await resolver.look_up("zk-1")
+    for neighbor, count in (("zk-1", 1), ("127.0.0.9", 1), ("127.0.0.8", 2)):
+        found = await MemberNames(resolver).addresses(2, "zk-2", "127.0.0.9", neighbors=[neighbor])
+        assert len(found.to_try) == count
+
+
 async def test_a_member_that_has_only_connected_is_tried_at_its_source_address():
     service = NameService()
     service.fails_for = {"zk-2"}

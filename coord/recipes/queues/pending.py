@@ -48,7 +48,7 @@ class PendingItem:
     `Queue.put`."""
     session_id: int | None = field(default=None, compare=False, kw_only=True)
     """The session that holds the item. None if it is not held, or if this client may not read its lock."""
-    held_for: float | None = field(default=None, compare=False, kw_only=True)
+    held_for: float | None = field(default=None, compare=False, repr=False, kw_only=True)
     """The seconds for which that session has held the item, by this client's clock."""
 
 

@@ -77,6 +77,7 @@ EXAMPLES = {
     "elect": Example("elect /node/election -- true"),
     "once": Example("once --every 1h /node/job -- true"),
     "jobs": Example("jobs /node/child", "", 1),
+    "queue": Example("queue /node/child --layout curator", "0 delayed"),
     "locks": Example("locks /node", "", 1),
     "unlock": Example("unlock /node", "/node", 1),
     "leader": Example("leader /node", "/node", 1),

@@ -45,7 +45,7 @@ class Site(trio.abc.HostnameResolver):
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (f"127.0.0.{NAMES.index(name) + 2}", 2181))]
 
     async def getnameinfo(self, *_):
-        raise NotImplementedError
+        raise AssertionError("coord makes no reverse lookups, but trio's interface requires this method")
 
     async def resolve_srv(self, *_, **_options):
         return [SimpleNamespace(target=name, port=2181) for name in NAMES]

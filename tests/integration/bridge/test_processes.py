@@ -296,7 +296,7 @@ with connect(HOSTS, timeout=60) as zk:
 """
     status, out, errors = interrupted_twice(text, server)
     assert (status, out) == (-signal.SIGINT, ""), errors
-    assert "no longer waiting for lead, which was interrupted but has not returned\n" in errors
+    assert "no longer waiting for lead, which has to stop but has not returned\n" in errors
     assert zk.children("/lead") == []
 
 

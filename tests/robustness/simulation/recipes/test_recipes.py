@@ -31,6 +31,7 @@ def simulate(*arguments):
     return run.stdout
 
 
+@pytest.mark.timeout(600)  # it takes several batches until the rarest event has occurred
 def test_every_recipe_keeps_its_guarantee():
     seeds = extent(10) * len(SCENARIOS)
 

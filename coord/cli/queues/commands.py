@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,7 +15,7 @@ from coord import Client, Node, NoNode
 from coord.cli.job import ExitWith
 from coord.cli.queues.results import DeadLetter, Holder, ItemLine, QueueReport
 from coord.client.compound_operations import first_children, owner_names
-from coord.recipes import KAZOO, BadEntry, Layout, PendingItem, Queue
+from coord.recipes import KAZOO, Layout, PendingItem, Queue
 from coord.recipes.queues.layout import QueueLayout, child_path, is_delayed, queue_layout
 from coord.tools.command_io import Output
 from coord.tools.formats import counted
@@ -185,11 +184,7 @@ async def _with_holders(zk: Client, paths: QueueLayout, items: Sequence[PendingI
 
 
 def _dead_letter(paths: QueueLayout, name: str, node: Node) -> DeadLetter:
-    """As in `PendingItem`, the data is None unless the entry contains exactly one message."""
-    messages: tuple[bytes, ...] = ()
-    with suppress(BadEntry):
-        messages = paths.unpack(node.data)
-    return DeadLetter(name, messages[0] if len(messages) == 1 else None, node.stat.ctime)
+    return DeadLetter(name, paths.only_message(node.data), node.stat.ctime)
 
 
 def _is_dead_letter(name: str) -> bool:

@@ -59,7 +59,7 @@ class _Fence:
     def __init__(self, zk: Client, entry: str, claim: ItemClaim) -> None:
         self.entry: Final = entry
         self.lock: Final = claim.lock
-        self.entry_version: int | None = claim.version + claim.is_counted
+        self.entry_version: int | None = claim.version + 1 if claim.is_counted else claim.version
         """None if the entry cannot be checked, because it is gone or has become unreadable."""
         self.lock_version = LOCK_VERSION
         self._zk = zk

@@ -66,6 +66,14 @@ class QueueLayout(ABC):
         """Decode the messages in an entry. Raises `BadEntry`."""
         return (raw,)
 
+    def only_message(self, raw: bytes) -> bytes | None:
+        """Decode the message in an entry. Returns None unless the entry contains exactly one."""
+        try:
+            messages = self.unpack(raw)
+        except BadEntry:
+            return None
+        return messages[0] if len(messages) == 1 else None
+
 
 class KazooQueueLayout(QueueLayout):
     """kazoo's LockingQueue: ``PATH/entries/entry-PPP-N``, locked by ``PATH/taken/entry-PPP-N``."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
@@ -17,7 +16,7 @@ from coord import ACL, Client, GetData, NoAuth, NodeExists, NoNode, Stat
 from coord.client.compound_operations import read_many
 from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
-from coord.recipes.errors import BadEntry, OutcomeUnknown
+from coord.recipes.errors import OutcomeUnknown
 from coord.recipes.queues.layout import (
     QueueLayout,
     child_path,
@@ -134,19 +133,13 @@ class _ItemReader:
         for name, result in zip(names, results, strict=True):
             if isinstance(result, tuple):
                 raw, stat = result
-                items.append(self._describe(name, self._message(raw), stat, is_held=name in locks))
+                data = self.layout.only_message(raw)
+                items.append(self._describe(name, data, stat, is_held=name in locks))
             elif isinstance(result, NoAuth):
                 items.append(self._describe(name, None, None, is_held=name in locks))
             elif isinstance(result, Exception) and not isinstance(result, NoNode):
                 raise result
         return items
-
-    def _message(self, raw: bytes) -> bytes | None:
-        with suppress(BadEntry):
-            messages = self.layout.unpack(raw)
-            if len(messages) == 1:
-                return messages[0]
-        return None
 
     def _describe(self, name: str, data: bytes | None, stat: Stat | None, *, is_held: bool) -> PendingItem:
         priority = priority_of(name)

@@ -181,11 +181,12 @@ def test_a_file_of_an_earlier_version_is_written_again(directories: dict[str, st
 def test_the_image_installs_all_that_its_command_needs(tmp_path: Path) -> None:
     """This uses a virtual environment in place of a container, and downloads packages."""
     list(WheelBuilder(str(CONTRIB.parent)).build(directory=str(tmp_path), versions=["standard"]))
+    (tmp_path / "coord-0.6.0-py3-none-any.whl").write_text("An earlier build has left this file behind.")
     venv.create(tmp_path / "image", with_pip=True)
     path = f"{tmp_path / 'image' / 'bin'}:/usr/bin:/bin"
     (install,) = [line for line in instructions("RUN") if "pip install" in line]
     use = "python -c 'import coord.operating.admin.app, coord.cli.main'"
-    for line in (install.replace("/tmp/", f"{tmp_path}/"), use):
+    for line in (install.replace("/tmp", str(tmp_path)), use):
         subprocess.run(["sh", "-ec", line], env={"PATH": path}, cwd=tmp_path, check=True)
 
 

@@ -2,7 +2,8 @@
 #   kubectl create secret generic coord-members --from-literal=secret="$(head -c 24 /dev/urandom | base64)"
 #   kubectl apply -f contrib/kubernetes/coord.yaml
 #   kubectl rollout status statefulset/coord
-# Programs in the cluster connect to coord:2181.
+# Give programs the name of each member, so that they keep their locks if a node dies:
+#   coord-0.coord-members.NAMESPACE.svc:2181,coord-1.coord-members.NAMESPACE.svc:2181,coord-2.coord-members.NAMESPACE.svc:2181
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -38,6 +39,7 @@ spec:
   publishNotReadyAddresses: true
   selector: { app: coord }
   ports:
+    - { name: client, port: 2181 }
     - { name: follower, port: 2888 }
     - { name: election, port: 3888 }
 ---

@@ -3,7 +3,8 @@
 #   kubectl apply -f contrib/kubernetes/scalable.yaml
 #   kubectl scale statefulset/coord --replicas=3
 #   until kubectl exec coord-0 -- coord init --expect 3 /conf/zoo.cfg; do sleep 2; done
-# Programs connect to coord:2181, or to coord.NAMESPACE.svc:2181 from other namespaces.
+# Give programs the name of each member, so that they keep their locks if a node dies:
+#   coord-0.coord-members.NAMESPACE.svc:2181,coord-1.coord-members.NAMESPACE.svc:2181,coord-2.coord-members.NAMESPACE.svc:2181
 #
 # Applying a change restarts no pod. Restart them like this, with your number of replicas in place of 3:
 #   for pod in $(kubectl get pods -l app=coord -o name); do
@@ -35,6 +36,7 @@ spec:
   publishNotReadyAddresses: true
   selector: { app: coord }
   ports:
+    - { name: client, port: 2181 }
     - { name: follower, port: 2888 }
     - { name: election, port: 3888 }
 ---

@@ -16,6 +16,13 @@ storage:
 resources:
   requests: { cpu: 500m, memory: 512Mi }
 
+# These five values apply to the pods of both the members and the backup.
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+
 # Further lines of zoo.cfg, such as "snapCount=50000".
 extraConfig: []
 
@@ -51,6 +58,17 @@ backup:
     className: ""
   # If ACLs protect any znode, name a secret whose key "auth" contains digest:super:PASSWORD.
   authSecret: ""
+  resources:
+    requests: { cpu: 100m, memory: 128Mi }
+
+# This stops all servers. Their pods keep running, so that you can restore a backup.
+maintenance: false
+
+# A NetworkPolicy that closes all ports except the client port to other pods.
+networkPolicy:
+  enabled: false
+  # Who may still use the admin port, such as Prometheus. The entries are those of a NetworkPolicy's "from".
+  adminFrom: []
 
 # A PodMonitor and a PrometheusRule with coord's alerts. Both need the Prometheus Operator.
 podMonitor:

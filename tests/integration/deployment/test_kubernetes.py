@@ -59,11 +59,18 @@ def test_the_pods_are_the_members(tmp_path: Path) -> None:
     # Otherwise /zookeeper/config sends clients in other namespaces to these short names.
     assert {member.client_address for member in config.membership.members.values()} == {None}
     ports = {port["name"]: port["containerPort"] for port in container()["ports"]}
-    assert {port["port"] for port in service["spec"]["ports"]} == {ports["follower"], ports["election"]}
+    assert {port["port"] for port in service["spec"]["ports"]} == set(ports.values()) - {ports["admin"]}
     assert {line[1:3] for line in config.members.values()} == {(ports["follower"], ports["election"])}
     assert config.client_port == ports["client"] == manifest("Service")["spec"]["ports"][0]["port"]
     mounted = {mount["mountPath"] for mount in container()["volumeMounts"]}
     assert mounted == {"/data", "/conf", "/members"}
+
+
+@pytest.mark.parametrize("file", ["coord.yaml", "scalable.yaml", "../../docs/howto/deploy.md"])
+def test_the_documented_connection_string_names_each_member(file: str) -> None:
+    pods = manifest("StatefulSet")["spec"]
+    hosts = [f"coord-{n}.{pods['serviceName']}.NAMESPACE.svc:2181" for n in range(pods["replicas"])]
+    assert ",".join(hosts) in (DIRECTORY / file).read_text()
 
 
 def with_secret(text: str, directory: Path) -> str:

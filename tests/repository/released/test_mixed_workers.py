@@ -28,10 +28,10 @@ ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 
 
-def released_source(commit, directory):
-    """Unpack the packages of a release into `directory`, and return it."""
+def released_source(commit, directory, paths=("coord", "recipes")):
+    """Unpack some paths of a release into `directory`, and return it."""
     require(missing_program("git"))
-    command = ["git", "archive", "--output", str(directory / "release.tar"), commit, "coord", "recipes"]
+    command = ["git", "archive", "--output", str(directory / "release.tar"), commit, *paths]
     archived = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if archived.returncode:
         require(f"the Git history with the commit {commit[:8]} is needed ({archived.stderr.strip()})")

@@ -23,10 +23,40 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 
+{{/* The labels of the pods that mount the backups. They must differ from those of the members, which the services select. */}}
+{{- define "coord.backupSelector" -}}
+app.kubernetes.io/name: coord-backup
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The metadata of a pod. The argument is a list of the context and the name of the template with the pod's selector. */}}
+{{- define "coord.podMetadata" -}}
+{{- $values := (first .).Values -}}
+{{- $selector := include (last .) (first .) | fromYaml -}}
+{{- range $key, $_ := $values.podLabels -}}
+  {{- if hasKey $selector $key -}}
+    {{- fail (printf "expected no label by which the chart selects its pods in podLabels, but got %s; remove it" $key) -}}
+  {{- end -}}
+{{- end -}}
+labels: {{- merge $selector ($values.podLabels | default dict) | toYaml | nindent 2 }}
+{{- with $values.podAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
 {{/* The fields that the pods of the members and of the backup have in common. */}}
 {{- define "coord.podSettings" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
+{{- with .Values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -59,6 +89,25 @@ capabilities: { drop: [ALL] }
     items:
       - { key: {{ quote .Values.tls.keyStoreKey }}, path: keystore.pem }
       - { key: {{ quote .Values.tls.trustStoreKey }}, path: truststore.pem }
+{{- end }}
+
+{{/* The variables with which coord's commands find the files of that volume. */}}
+{{- define "coord.tlsVariables" -}}
+- { name: COORD_TLS_CA, value: /tls/truststore.pem }
+- { name: COORD_TLS_CERT, value: /tls/keystore.pem }
+{{- end }}
+
+{{/* The default is repeated here, because `--reuse-values` passes the defaults of 0.6.0, which lack this value. */}}
+{{- define "coord.backupResources" -}}
+{{- $default := dict "requests" (dict "cpu" "100m" "memory" "128Mi") -}}
+{{- mergeOverwrite $default (.Values.backup.resources | default dict) | toYaml -}}
+{{- end }}
+
+{{/* A shell command that waits for SIGTERM. Process 1 ignores a signal for which it has no handler. */}}
+{{- define "coord.idle" -}}
+trap 'exit 0' TERM
+sleep infinity &
+wait
 {{- end }}
 
 {{/* The specification of a volume claim. The argument has a size and a className. */}}

@@ -33,6 +33,30 @@ server.{{ add1 . }}={{ $name }}-{{ . }}.{{ $name }}-members:2888:3888
 {{- if regexMatch `^(server\.[0-9]+|dynamicConfigFile|dataDir|clientPort|secureClientPort|memberSecretFile|admin\.serverPort)=` . }}
 {{- fail (printf "expected no line for the members, their secret, the ports or dataDir in extraConfig, but got %q; remove it, because the chart sets these" .) }}
 {{- end }}
+{{- include "coord.checkProbes" . }}
 {{ . }}
 {{- end }}
+{{- end }}
+
+{{/* Each configuration has its own ConfigMap, so that a change reaches only the pods of the new revision. */}}
+{{- define "coord.configMapName" -}}
+{{ include "coord.name" . }}-{{ include "coord.zooCfg" . | sha256sum | trunc 16 }}
+{{- end }}
+
+{{/*
+The names of the earlier ConfigMaps that running pods may have to mount again, separated by spaces: that of the StatefulSet's
+current template, and those of the templates before it if its rollout has not finished.
+*/}}
+{{- define "coord.formerConfigMaps" -}}
+{{- $previous := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "coord.name" .) -}}
+{{- $names := list -}}
+{{- if ne (dig "status" "currentRevision" "" $previous) (dig "status" "updateRevision" "" $previous) -}}
+  {{- $names = dig "metadata" "annotations" "coord/former-config-maps" "" $previous | splitList " " -}}
+{{- end -}}
+{{- range dig "spec" "template" "spec" "volumes" list $previous -}}
+  {{- if eq .name "configuration" -}}
+    {{- $names = append $names .configMap.name -}}
+  {{- end -}}
+{{- end -}}
+{{- without $names "" (include "coord.configMapName" .) | uniq | join " " -}}
 {{- end }}

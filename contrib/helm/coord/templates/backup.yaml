@@ -17,15 +17,14 @@ metadata:
 spec:
   schedule: {{ quote .Values.backup.schedule }}
   concurrencyPolicy: Forbid
+  {{- if .Values.maintenance }}
+  suspend: true
+  {{- end }}
   jobTemplate:
     spec:
       activeDeadlineSeconds: 3600
       template:
-        metadata:
-          # The labels must differ from those of the members, which the services select.
-          labels:
-            app.kubernetes.io/name: coord-backup
-            app.kubernetes.io/instance: {{ quote .Release.Name }}
+        metadata: {{- include "coord.podMetadata" (list . "coord.backupSelector") | nindent 10 }}
         spec:
           restartPolicy: OnFailure
           {{- include "coord.podSettings" . | nindent 10 }}
@@ -47,11 +46,9 @@ spec:
                     secretKeyRef: { name: {{ quote . }}, key: auth }
                 {{- end }}
                 {{- if .Values.tls.existingSecret }}
-                - { name: COORD_TLS_CA, value: /tls/truststore.pem }
-                - { name: COORD_TLS_CERT, value: /tls/keystore.pem }
+                {{- include "coord.tlsVariables" . | nindent 16 }}
                 {{- end }}
-              resources:
-                requests: { cpu: 100m, memory: 128Mi }
+              resources: {{- include "coord.backupResources" . | nindent 16 }}
               securityContext: {{- include "coord.containerSecurityContext" . | nindent 16 }}
               volumeMounts:
                 - { name: backups, mountPath: /backups }

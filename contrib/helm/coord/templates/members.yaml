@@ -18,6 +18,7 @@ metadata:
   annotations:
     coord/members: {{ quote .Values.members }}
     coord/storage: {{ include "coord.storage" . | quote }}
+    coord/former-config-maps: {{ include "coord.formerConfigMaps" . | quote }}
 spec:
   replicas: {{ .Values.members }}
   serviceName: {{ $name }}-members
@@ -26,11 +27,7 @@ spec:
   selector:
     matchLabels: {{- include "coord.selector" . | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "coord.selector" . | nindent 8 }}
-      annotations:
-        # A change of zoo.cfg changes this checksum, which starts a rolling update.
-        checksum/configuration: {{ include "coord.zooCfg" . | sha256sum | quote }}
+    metadata: {{- include "coord.podMetadata" (list . "coord.selector") | nindent 6 }}
     spec:
       # Both rules are preferences. A requirement could exclude the only node that can reach a member's volume,
       # and would fail in a cluster with few nodes or without zones.
@@ -52,13 +49,17 @@ spec:
       containers:
         - name: coord
           image: {{ include "coord.image" . }}
+          {{- if .Values.maintenance }}
+          # A new volume lacks the member's id, which `coord restore` needs.
+          command:
+            - sh
+            - -c
+            - |
+              [ -s /data/myid ] || expr "${HOSTNAME##*-}" + 1 > /data/myid
+              {{- include "coord.idle" . | nindent 14 }}
+          {{- else }}
           # The server reads /conf/zoo.cfg, and takes the member's id from the name of the pod.
           command: [coord, serve, --from-environment, --log-format, json]
-          ports:
-            - { name: client, containerPort: 2181 }
-            - { name: follower, containerPort: 2888 }
-            - { name: election, containerPort: 3888 }
-            - { name: admin, containerPort: 8080 }
           # Allow ten minutes to load the data. After that, a minute without a response restarts the pod.
           startupProbe:
             httpGet: { path: /live, port: admin }
@@ -73,6 +74,20 @@ spec:
             httpGet: { path: /ready, port: admin }
             periodSeconds: 5
             timeoutSeconds: 5
+          {{- end }}
+          ports:
+            - { name: client, containerPort: 2181 }
+            - { name: follower, containerPort: 2888 }
+            - { name: election, containerPort: 3888 }
+            - { name: admin, containerPort: 8080 }
+          {{- if .Values.tls.existingSecret }}
+          # These variables are for `kubectl exec`. The certificate has the member's name, but not localhost.
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - { name: COORD_SERVER, value: "$(POD_NAME).{{ $name }}-members:2181" }
+            {{- include "coord.tlsVariables" . | nindent 12 }}
+          {{- end }}
           {{- with .Values.resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
@@ -86,7 +101,7 @@ spec:
             {{- end }}
       volumes:
         - name: configuration
-          configMap: { name: {{ $name }} }
+          configMap: { name: {{ include "coord.configMapName" . }} }
         - name: members
           secret:
             secretName: {{ .Values.memberSecret.existingSecret | default (printf "%s-members" $name) | quote }}

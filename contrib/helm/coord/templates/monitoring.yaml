@@ -19,13 +19,29 @@ spec:
         - { action: replace, targetLabel: job, replacement: {{ quote $job }} }
 {{- if .Values.podMonitor.alerts }}
 {{- /* Helm packages only files below the chart, so files/alerts.yml is a copy of contrib/prometheus/alerts.yml. */}}
-{{- $alerts := .Files.Get "files/alerts.yml" | replace `job="coord"` (printf "job=%q" $job) | fromYaml }}
+{{- $groups := list }}
+{{- $files := list "files/alerts.yml" "files/pod_alerts.yml" }}
+{{- if .Values.backup.enabled }}
+  {{- $files = append $files "files/backup_alerts.yml" }}
+{{- end }}
+{{- $cronJob := printf "namespace=%q,cronjob=\"%s-backup\"" .Release.Namespace $name }}
+{{- range $files }}
+  {{- $text := $.Files.Get . | replace `job="coord"` (printf "job=%q" $job) | replace `cronjob="coord-backup"` $cronJob }}
+  {{- $groups = concat $groups (fromYaml $text).groups }}
+{{- end }}
+{{- /* An AlertmanagerConfig matches only the alerts of its own namespace, and aggregations drop that label. */}}
+{{- range $groups }}
+  {{- range .rules }}
+    {{- $_ := set .labels "namespace" $.Release.Namespace }}
+  {{- end }}
+{{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
   labels: {{- toYaml $labels | nindent 4 }}
-spec: {{- toYaml $alerts | nindent 2 }}
+spec:
+  groups: {{- toYaml $groups | nindent 4 }}
 {{- end }}
 {{- end }}

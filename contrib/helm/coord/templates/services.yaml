@@ -10,6 +10,7 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "coord.selector" . | nindent 4 }}
   ports:
+    - { name: client, port: 2181 }
     - { name: follower, port: 2888 }
     - { name: election, port: 3888 }
 ---

@@ -27,6 +27,7 @@ ALL_FEATURES = {
     "superuser": {"digest": DIGEST},
     "tls": {"existingSecret": "certificates"},
     "backup": {"enabled": True, "authSecret": "credentials"},
+    "networkPolicy": {"enabled": True},
     "podMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
 }
 
@@ -110,3 +111,15 @@ def pod_of(workload: dict) -> dict:
 def container_of(workload: dict) -> dict:
     (container,) = pod_of(workload)["spec"]["containers"]
     return container
+
+
+def config_map_of(members: dict) -> str:
+    """Return the name of the ConfigMap that the pods of a StatefulSet mount."""
+    (name,) = [
+        item["configMap"]["name"] for item in pod_of(members)["spec"]["volumes"] if "configMap" in item
+    ]
+    return name
+
+
+def zoo_cfg_of(objects: dict, name: str = "coord") -> str:
+    return objects[f"ConfigMap/{config_map_of(objects[f'StatefulSet/{name}'])}"]["data"]["zoo.cfg"]

@@ -2,19 +2,30 @@
 
 from __future__ import annotations
 
+import json
 import secrets
 import shutil
 from collections import Counter
 
 import pytest
 
-from tests.integration.deployment.helm.chart import ALL_FEATURES, CHART, CommandError, pod_of
+from tests.integration.deployment.helm.chart import (
+    ALL_FEATURES,
+    CHART,
+    CommandError,
+    config_map_of,
+    container_of,
+    pod_of,
+)
 from tests.integration.deployment.helm.control_plane import control_plane
+from tests.repository.released.test_mixed_workers import released_source
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
 KINDS = "statefulsets,services,configmaps,poddisruptionbudgets,cronjobs,persistentvolumeclaims,secrets"
+FIRST_RELEASE = "0e95c5fab7e5346e21aaf219d02845f16daa3150"
+"""The commit of 0.6.0, which was the first release with a chart."""
 
 
 @pytest.fixture(scope="module")
@@ -63,7 +74,7 @@ def monitoring_definition(kind: str) -> dict:
 
 def test_install_upgrade_and_uninstall(cluster, tmp_path) -> None:
     notes = cluster.helm("install", "coord", CHART)
-    assert f"coord.{cluster.namespace}.svc:2181" in notes
+    assert ",".join(f"coord-{n}.coord-members.{cluster.namespace}.svc:2181" for n in range(3)) in notes
     assert "Upgrade only while all members are ready" in notes
     cluster.helm("install", "mail", CHART, members=1)
     neighbor = versions(cluster, "mail")
@@ -90,7 +101,8 @@ def test_install_upgrade_and_uninstall(cluster, tmp_path) -> None:
     cluster.create(monitoring_definition("PodMonitor"), monitoring_definition("PrometheusRule"))
     cluster.run("kubectl", "wait", "--for=condition=Established", "crd", "--all", "--timeout=100s")
     existing = {"existingSecret": "coord-members"}
-    cluster.helm("upgrade", "coord", newer, image="coord:2", memberSecret=existing, **ALL_FEATURES)
+    notes = cluster.helm("upgrade", "coord", newer, image="coord:2", memberSecret=existing, **ALL_FEATURES)
+    assert f" coord.{cluster.namespace}.svc:2181" in notes, "an older certificate has only this name"
     assert cluster.get("secret/coord-members")["data"] == secret
     assert len(cluster.get("podmonitors,prometheusrules")["items"]) == 2
     for name in ("statefulset/coord", "cronjob/coord-backup"):
@@ -103,6 +115,82 @@ def test_install_upgrade_and_uninstall(cluster, tmp_path) -> None:
     cluster.run("helm", "uninstall", "coord")
     assert set(versions(cluster)) == {"Secret/coord-members", "PersistentVolumeClaim/coord-backups"}
     assert versions(cluster, "mail") == neighbor
+
+
+@pytest.mark.parametrize("options", [[], ["--reuse-values"], ["--reuse-values", "--set=maintenance=true"]])
+def test_an_installation_of_the_first_release_upgrades(cluster, tmp_path, options) -> None:
+    released = released_source(FIRST_RELEASE, tmp_path, ["contrib/helm"]) / "contrib/helm/coord"
+    values = {"tls": {"existingSecret": "certificates"}, "backup": {"enabled": True}}
+    cluster.helm("install", "coord", released, **values)
+    kept = ("secret/coord-members", "configmap/coord")
+    data = [cluster.get(name)["data"] for name in kept]
+    objects = versions(cluster).keys()
+    backup = container_of(cluster.get("cronjob/coord-backup"))
+    cluster.helm("upgrade", "coord", CHART, *options, **values)
+    assert objects <= versions(cluster).keys()
+    assert [cluster.get(name)["data"] for name in kept] == data
+    assert container_of(cluster.get("cronjob/coord-backup")) == backup
+
+
+def test_the_config_maps_of_running_pods_are_kept(cluster) -> None:
+    def deploy(line: str, *, rollout_ends: bool) -> str:
+        cluster.helm("upgrade", "--install", "coord", CHART, extraConfig=[line])
+        status = {"currentRevision": "old", "updateRevision": "old" if rollout_ends else "new"}
+        patch = f"--patch={json.dumps({'status': status})}"
+        cluster.run("kubectl", "patch", "statefulset/coord", "--subresource=status", "--type=merge", patch)
+        return config_map_of(cluster.get("statefulset/coord"))
+
+    def last_lines() -> dict[str, str]:
+        items = cluster.get("configmaps")["items"]
+        return {item["metadata"]["name"]: item["data"]["zoo.cfg"].split()[-1] for item in items}
+
+    good = deploy("snapCount=1000", rollout_ends=True)
+    bad = deploy("snapCount=many", rollout_ends=False)
+    worse = deploy("snapCount=more", rollout_ends=False)
+    assert last_lines() == {good: "snapCount=1000", bad: "snapCount=many", worse: "snapCount=more"}
+    cluster.run("helm", "rollback", "coord", "1")
+    assert last_lines() == {good: "snapCount=1000"}
+    second = deploy("snapCount=2000", rollout_ends=True)
+    third = deploy("snapCount=3000", rollout_ends=True)
+    assert last_lines().keys() == {second, third}
+    cluster.run("helm", "uninstall", "coord")
+    assert not last_lines()
+
+
+def test_the_maintenance_mode_outlasts_an_upgrade(cluster) -> None:
+    cluster.helm("install", "coord", CHART, backup={"enabled": True})
+    serving = cluster.get("statefulset/coord")["spec"]
+    cluster.helm("upgrade", "coord", CHART, "--reuse-values", maintenance=True)
+    cluster.helm("upgrade", "coord", CHART, "--reuse-values", image="coord:2")
+    members = cluster.get("statefulset/coord")
+    assert container_of(members)["command"][0] == "sh"
+    assert not [key for key in container_of(members) if key.endswith("Probe")]
+    assert cluster.get("cronjob/coord-backup")["spec"]["suspend"]
+    backups = pod_of(cluster.get("statefulset/coord-restore"))["spec"]
+    cluster.create(core_object("Pod", "coord-restore-0", spec=backups))  # Pod Security must admit it.
+
+    cluster.helm("upgrade", "coord", CHART, "--reuse-values", maintenance=False)
+    assert cluster.get("statefulset/coord")["spec"] == serving
+    assert not cluster.get("cronjob/coord-backup")["spec"]["suspend"]
+    assert "StatefulSet/coord-restore" not in versions(cluster)
+
+
+@pytest.mark.parametrize(
+    ("members", "claims", "existing_secret"),
+    [(3, 2, "own"), (5, 4, "own"), (3, 3, "own"), (3, 2, ""), (5, 3, ""), (3, 4, "")],
+)
+def test_a_reinstallation_needs_the_original_number(cluster, members, claims, existing_secret) -> None:
+    secret = {"existingSecret": existing_secret}
+    cluster.helm("install", "coord", CHART, members=members, memberSecret=secret)
+    claim = cluster.get("statefulset/coord")["spec"]["volumeClaimTemplates"][0]["spec"]
+    cluster.create(
+        *(core_object("PersistentVolumeClaim", f"data-coord-{n}", spec=claim) for n in range(claims))
+    )
+    cluster.run("helm", "uninstall", "coord")
+    for other in {1, 3, 5} - {members}:
+        with pytest.raises(CommandError, match=f"expected members={members}"):
+            cluster.helm("install", "coord", CHART, members=other, memberSecret=secret)
+    cluster.helm("install", "coord", CHART, members=members, memberSecret=secret)
 
 
 def test_unsafe_upgrades_change_nothing(cluster) -> None:

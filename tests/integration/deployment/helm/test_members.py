@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
+import signal
 import subprocess
 import sys
 from base64 import b64decode
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
@@ -16,12 +19,21 @@ import pytest
 from coord import CREATOR_ACL, TlsSettings
 from coord.blocking import connect
 from coord.storage import backup_file
-from tests.integration.deployment.helm.chart import ALL_FEATURES, container_of, pod_of
+from tests.integration.deployment.helm.chart import (
+    ALL_FEATURES,
+    CONTRIB,
+    config_map_of,
+    container_of,
+    pod_of,
+    zoo_cfg_of,
+)
 from tests.support.certificates import Authority
 from tests.support.servers import HOST, Flavour, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.nightly
+
+PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 
 
 def mount(workload: dict, sources: dict[str, dict[str, str]], root: Path) -> None:
@@ -39,7 +51,7 @@ def mount(workload: dict, sources: dict[str, dict[str, str]], root: Path) -> Non
 
 
 def below(root: Path, text: str) -> str:
-    return re.sub(r"/(data|members|tls|backups)\b", lambda path: f"{root}{path[0]}", text)
+    return re.sub(r"(?<![\w/])/(data|conf|members|tls|backups)\b", lambda path: f"{root}{path[0]}", text)
 
 
 class Pod(ServerProcess):
@@ -74,53 +86,130 @@ class Pod(ServerProcess):
         return True
 
 
-def run_backup(job: dict, sources: dict, root: Path, server: str) -> None:
-    mount(job, sources, root)
-    environment = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    for variable in container_of(job)["env"]:
-        secret = variable.get("valueFrom", {}).get("secretKeyRef")
-        value = sources[secret["name"]][secret["key"]] if secret else below(root, variable["value"])
-        environment[variable["name"]] = value
-    assert environment["COORD_SERVER"] == "shop-coord:2181"
-    environment["COORD_SERVER"] = server
-    command = [below(root, word) for word in container_of(job)["command"]]
-    subprocess.run(command, env=environment, timeout=WAIT_SECONDS, check=True)
+def environment_of(workload: dict, sources: dict, root: Path, pod_name: str = "") -> dict[str, str]:
+    environment = {"PATH": PATH, "HOSTNAME": pod_name}
+    for variable in container_of(workload).get("env", ()):
+        source = variable.get("valueFrom", {})
+        if secret := source.get("secretKeyRef"):
+            value = sources[secret["name"]][secret["key"]]
+        elif source == {"fieldRef": {"fieldPath": "metadata.name"}}:
+            value = pod_name
+        else:
+            value = re.sub(r"\$\((\w+)\)", lambda name: environment[name[1]], variable["value"])
+        environment[variable["name"]] = below(root, value)
+    return environment
+
+
+def run(command: list[str], environment: dict[str, str]) -> str:
+    return subprocess.check_output(command, env=environment, timeout=WAIT_SECONDS, text=True)
+
+
+class Release:
+    """The pods of a release named "shop". Each has a directory below `root`."""
+
+    def __init__(self, tools, root: Path, values: dict) -> None:
+        self.root = root
+        self.objects = tools.render("shop", **values)
+        self.workload = self.objects["StatefulSet/shop-coord"]
+        members = self.workload["spec"]["replicas"]
+        zoo_cfg = zoo_cfg_of(self.objects, "shop-coord")
+        for ordinal in range(members):
+            address = f"shop-coord-{ordinal}.{self.workload['spec']['serviceName']}:2888:3888"
+            assert f"server.{ordinal + 1}={address}" in zoo_cfg
+            zoo_cfg = zoo_cfg.replace(address, f"{HOST}:{free_port()}:{free_port()}")
+        assert zoo_cfg.count("\nserver.") == members
+        authority = Authority(root)
+        key_store = authority.issue(HOST)
+        secret = b64decode(self.objects["Secret/shop-coord-members"]["data"]["secret"]).decode()
+        self.sources = {
+            config_map_of(self.workload): {"zoo.cfg": zoo_cfg},
+            "shop-coord-members": {"secret": secret},
+            "certificates": {"tls-combined.pem": key_store.read_text(), "ca.crt": authority.file.read_text()},
+            "credentials": {"auth": "digest:super:secret"},
+        }
+        self.pods = [Pod(root / f"coord-{n}", n + 1, self.workload, self.sources) for n in range(members)]
+        self.tls = TlsSettings.from_files(ca=authority.file, cert=key_store) if values["tls"] else None
+
+    @contextmanager
+    def serving(self) -> Iterator[None]:
+        with ExitStack() as stack:
+            for pod in self.pods:
+                pod.spawn()
+                stack.callback(pod.kill)
+            for pod in self.pods:
+                wait_until(pod.is_ready, pod.tail, interval=0.1)
+            yield
+
+    def back_up(self) -> Path:
+        job = self.objects["CronJob/shop-coord-backup"]
+        root = self.root / "coord-restore-0"  # This pod mounts the same claim as the job.
+        mount(job, self.sources, root)
+        environment = environment_of(job, self.sources, root)
+        assert environment["COORD_SERVER"] == "shop-coord:2181"
+        environment["COORD_SERVER"] = self.pods[-1].hosts
+        run([below(root, word) for word in container_of(job)["command"]], environment)
+        (backup,) = (root / "backups").iterdir()
+        return backup
 
 
 @pytest.mark.parametrize(("members", "has_tls"), [(1, False), (1, True), (3, True), (5, False)])
 def test_the_members_serve_and_are_backed_up(tools, tmp_path: Path, members: int, has_tls: bool) -> None:
     values = ALL_FEATURES if has_tls else ALL_FEATURES | {"tls": {}}
-    objects = tools.render("shop", members=members, **values)
-    workload = objects["StatefulSet/shop-coord"]
-    zoo_cfg = objects["ConfigMap/shop-coord"]["data"]["zoo.cfg"]
-    for ordinal in range(workload["spec"]["replicas"]):
-        address = f"shop-coord-{ordinal}.{workload['spec']['serviceName']}:2888:3888"
-        line = f"server.{ordinal + 1}={address}"
-        assert line in zoo_cfg
-        zoo_cfg = zoo_cfg.replace(address, f"{HOST}:{free_port()}:{free_port()}")
-    assert zoo_cfg.count("\nserver.") == members
-    authority = Authority(tmp_path)
-    key_store = authority.issue(HOST)
-    secret = b64decode(objects["Secret/shop-coord-members"]["data"]["secret"]).decode()
-    sources = {
-        "shop-coord": {"zoo.cfg": zoo_cfg},
-        "shop-coord-members": {"secret": secret},
-        "certificates": {"tls-combined.pem": key_store.read_text(), "ca.crt": authority.file.read_text()},
-        "credentials": {"auth": "digest:super:secret"},
-    }
-    pods = [Pod(tmp_path / f"pod{n}", n, workload, sources) for n in range(1, members + 1)]
-    tls = TlsSettings.from_files(ca=authority.file, cert=key_store) if has_tls else None
-    with ExitStack() as stack:
-        for pod in pods:
-            pod.spawn()
-            stack.callback(pod.kill)
-        for pod in pods:
-            wait_until(pod.is_ready, pod.tail, interval=0.1)
-        with connect(pods[0].hosts, tls=tls, auth=[("digest", "owner:password")]) as zk:
+    release = Release(tools, tmp_path, values | {"members": members})
+    first = release.pods[0]
+    with release.serving():
+        with connect(first.hosts, tls=release.tls, auth=[("digest", "owner:password")]) as zk:
             zk.create("/private", b"data", acl=CREATOR_ACL)
-        with connect(pods[-1].hosts, tls=tls, auth=[("digest", "super:secret")]) as zk:
+        with connect(release.pods[-1].hosts, tls=release.tls, auth=[("digest", "super:secret")]) as zk:
             zk.sync("/")
             assert zk.get("/private")[0] == b"data"
-        run_backup(objects["CronJob/shop-coord-backup"], sources, tmp_path / "job", pods[-1].hosts)
-    (backup,) = (tmp_path / "job/backups").iterdir()
-    assert backup_file.is_backup(backup)
+        assert backup_file.is_backup(release.back_up())
+
+        # `kubectl exec` passes the container's variables to a command.
+        environment = environment_of(release.workload, release.sources, first.directory, "shop-coord-0")
+        assert environment.get("COORD_SERVER") == (
+            "shop-coord-0.shop-coord-members:2181" if has_tls else None
+        )
+        assert "private" in run(["coord", "ls", "/"], environment | {"COORD_SERVER": first.hosts})
+
+
+def restore_steps() -> list[str]:
+    page = (CONTRIB.parent / "docs/howto/helm.md").read_text()
+    section = page.partition("\n## Restore a backup\n")[2].partition("\n## ")[0]
+    return re.findall(r"```text\n(.*?)```", section, re.DOTALL)
+
+
+def test_the_manual_restores_the_backup(tools, tmp_path: Path) -> None:
+    release = Release(tools, tmp_path, ALL_FEATURES)
+    with release.serving(), connect(release.pods[-1].hosts, tls=release.tls) as zk:
+        zk.create("/kept", b"data")
+        backup = release.back_up()
+        zk.delete("/kept")
+    lost = release.pods[1].directory
+    shutil.rmtree(lost / "data")
+    (lost / "data").mkdir()
+
+    idle = container_of(tools.render(maintenance=True)["StatefulSet/coord"])["command"]
+    command = [below(lost, word) for word in idle]
+    environment = {"PATH": PATH, "HOSTNAME": lost.name}
+    with subprocess.Popen(command, env=environment, start_new_session=True) as shell:
+        try:
+            wait_until(lambda: [file.read_text() for file in lost.glob("data/myid")] == ["2\n"])
+        finally:
+            os.killpg(shell.pid, signal.SIGKILL)
+
+    def run_step(script: str) -> str:
+        """Run each `kubectl exec` in the pod's directory, with relative paths in place of its mounts."""
+        script = re.sub(r"kubectl exec (?:-i )?(\S+) --", rf"env -C {tmp_path}/\1", below(Path("."), script))
+        return run(["sh", "-c", script], environment)
+
+    _, copy, move_away, restore, _, clean_up = restore_steps()
+    run_step(copy.replace("FILE", backup.name))
+    highest = max(map(int, re.findall(r"highest possible fencing token: (\d+)", run_step(move_away))))
+    assert run_step(restore.replace("HIGHEST", str(highest))).count("restored:") == 3
+    with release.serving():
+        run_step(clean_up)
+        for pod in release.pods:
+            with connect(pod.hosts, tls=release.tls) as zk:
+                assert zk.get("/kept")[0] == b"data"
+    assert not list(tmp_path.glob("*/data/*restore*"))

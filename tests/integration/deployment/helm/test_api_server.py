@@ -147,6 +147,7 @@ def test_the_config_maps_of_running_pods_are_kept(cluster) -> None:
     good = deploy("snapCount=1000", rollout_ends=True)
     bad = deploy("snapCount=many", rollout_ends=False)
     worse = deploy("snapCount=more", rollout_ends=False)
+    assert len({good, bad, worse}) == 3
     assert last_lines() == {good: "snapCount=1000", bad: "snapCount=many", worse: "snapCount=more"}
     cluster.run("helm", "rollback", "coord", "1")
     assert last_lines() == {good: "snapCount=1000"}

@@ -205,8 +205,16 @@ def test_the_manual_restores_the_backup(tools, tmp_path: Path) -> None:
 
     _, copy, move_away, restore, _, clean_up = restore_steps()
     run_step(copy.replace("FILE", backup.name))
-    highest = max(map(int, re.findall(r"highest possible fencing token: (\d+)", run_step(move_away))))
-    assert run_step(restore.replace("HIGHEST", str(highest))).count("restored:") == 3
+
+    def highest_token() -> int:
+        return max(map(int, re.findall(r"highest possible fencing token: (\d+)", run_step(move_away))))
+
+    # The first attempt is interrupted after one member.
+    first = highest_token()
+    run_step(restore.replace("HIGHEST", str(first)).replace("0 1 2", "0"))
+    second = highest_token()
+    assert second > first
+    assert run_step(restore.replace("HIGHEST", str(second))).count("restored:") == 3
     with release.serving():
         run_step(clean_up)
         for pod in release.pods:

@@ -61,6 +61,8 @@ RUNNING = [
 ]
 ENSEMBLES = ("howto-upgrades",)
 """Pages that start many processes."""
+USES_FILES_OF = {"howto-topics": DOCS / "howto" / "brokers.md"}
+"""Pages whose examples run the programs that the reader has saved from another page."""
 
 
 # -- what the pages say ---------------------------------------------------------------------------------
@@ -102,7 +104,7 @@ def test_the_examples_of_a_page_run_as_shown_for_its_readers(
 
 def run_page(page: Page, file: Path) -> None:
     with page:
-        for block in page.blocks:
+        for block in [*borrowed_files(file), *page.blocks]:
             if block.language not in LANGUAGES:
                 continue
             try:
@@ -113,6 +115,13 @@ def run_page(page: Page, file: Path) -> None:
         for block in filter(is_program, page.blocks if NIGHTLY else []):
             page.run(block)  # as readers do: once more, with what the first time has left behind
         page.finish()
+
+
+def borrowed_files(file: Path) -> list[Block]:
+    source = USES_FILES_OF.get(name_of(file))
+    if source is None:
+        return []
+    return [block for block in blocks(text_of(source)) if block.language == "python" and block.caption]
 
 
 def is_program(block: Block) -> bool:

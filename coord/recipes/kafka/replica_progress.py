@@ -17,6 +17,10 @@ from typing import Final, NamedTuple
 BACKOFF_SECONDS_MIN: Final = 1.0
 BACKOFF_SECONDS_MAX: Final = 30.0
 
+KEEPING_UP_SECONDS: Final = 1.0
+"""Outside the maximal ISR, a report that misses a target of this age renews it. Kafka renews it at every
+fetch, which would exclude a follower that always has several requests in flight."""
+
 
 class IsrProposal(NamedTuple):
     add: dict[int, int]
@@ -28,6 +32,7 @@ class _Target(NamedTuple):
     """A length that a follower must reach before the deadline."""
 
     length: int
+    set_at: float
     deadline: float
 
 
@@ -60,6 +65,8 @@ class _Follower:
         self.length = 0
         self.has_reported = False
         self.is_keeping_up = False
+        if not self.is_member:
+            self.target = None
 
     def note_epoch(self, broker_epoch: int) -> None:
         if broker_epoch > self.broker_epoch:
@@ -181,12 +188,14 @@ class ReplicaProgress:
             follower.entry_epoch = broker_epoch
 
     def _check_target(self, follower: _Follower, now: float) -> None:
-        """Clear the target if a report has reached it, or if it has expired outside the maximal ISR."""
-        if follower.target is None:
+        """Clear the target if a report has reached it, or if it is outdated outside the maximal ISR."""
+        target = follower.target
+        if target is None:
             return
-        is_in_time = now < follower.deadline
-        if follower.length >= follower.target.length or not (is_in_time or follower.is_member):
-            follower.is_keeping_up = is_in_time
+        is_reached = follower.length >= target.length
+        is_outdated = now >= min(target.deadline, target.set_at + KEEPING_UP_SECONDS)
+        if is_reached or (is_outdated and not follower.is_member):
+            follower.is_keeping_up = is_reached and now < target.deadline
             follower.target = None
 
     # -- outputs ------------------------------------------------------------------------------------
@@ -194,8 +203,9 @@ class ReplicaProgress:
     def advance(self, now: float) -> None:
         """Give each follower that is behind a target, and raise the high watermark."""
         for follower in self._followers.values():
-            if follower.target is None and follower.length < self.length:
-                follower.target = _Target(self.length, now + self._max_lag)
+            needs_targets = follower.is_member or follower.has_reported
+            if needs_targets and follower.target is None and follower.length < self.length:
+                follower.target = _Target(self.length, now, now + self._max_lag)
         self.high_watermark = max(self.high_watermark, self._replicated_length(now))
 
     def next_deadline(self, now: float) -> float:
@@ -254,7 +264,6 @@ class ReplicaProgress:
 
     def _leave(self, follower: _Follower) -> None:
         follower.entry_epoch = None
-        follower.target = None
         follower.forget_length()
 
     def _drop_former_replicas(self) -> None:

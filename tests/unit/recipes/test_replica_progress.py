@@ -113,6 +113,7 @@ def test_a_follower_catches_up_with_a_busy_leader_that_is_alone():
 def test_the_high_watermark_waits_for_an_outsider_only_until_its_deadline():
     partition = Partition(isr=(1,))
     partition.append(1)
+    partition.report(2, 0)
     partition.append(2)
     partition.report(2, 1)
     partition.append(3)
@@ -121,6 +122,40 @@ def test_the_high_watermark_waits_for_an_outsider_only_until_its_deadline():
     partition.report(2, 2)  # too late
     partition.append(4)
     assert (partition.high_watermark, partition.proposal) == (4, None)
+
+
+@pytest.mark.parametrize("absence", ["restart", "silence", "restart after a report"])
+def test_a_follower_with_a_backlog_delays_no_write_until_it_is_close(absence):
+    """The leader gets 10 entries a second. The follower returns after 8 seconds, and copies 20 a second."""
+    partition = Partition(isr=(1,))
+    partition.append(1)
+    if absence != "restart":
+        partition.report(2, 0)
+    partition.wait(8)
+    partition.append(80)
+    if absence != "silence":
+        partition.register(2, 200)
+    delayed = []
+    for step in range(1, 100):
+        partition.wait(0.1)
+        partition.append(80 + step)
+        partition.report(2, min(2 * step, 79 + step))
+        delayed.append(80 + step - partition.high_watermark)
+    assert partition.core.maximal_isr == {1, 2}
+    assert sum(count > 1 for count in delayed) <= 20
+    assert max(delayed) <= 11
+
+
+@pytest.mark.parametrize(("interval", "in_flight"), [(0.01, 1), (0.01, 20), (0.3, 3), (4, 1)])
+def test_a_follower_that_keeps_up_joins_under_constant_writes(interval, in_flight):
+    partition = Partition(isr=(1,))
+    for length in range(100, 300):
+        partition.append(length)
+        partition.report(2, length - in_flight)
+        if partition.proposal:
+            break
+        partition.wait(interval)
+    assert partition.proposal == ({2: 2}, set())
 
 
 # -- rule 2: joining ------------------------------------------------------------------------------------

@@ -5,6 +5,7 @@ docs/design/partition_leadership.md defines the guarantees, and `kafka.partition
 - All functions run inside one session guard, which is also lost when the registration ends.
 - Each guard gets a new `TopicCache`, so no function starts from a state that was read before an outage.
 - A state counts only if it was written after the registration, because a restarted broker may have no data.
+- A state is never combined with an older record of its topic, whose replicas a move may have removed.
 - A partition has one task, so the function for a new leader epoch starts after the previous one has ended.
 """
 
@@ -115,8 +116,9 @@ async def _follow_states(
 ) -> NoReturn:
     async with watch_topics(broker.zk, broker.chroot, identity=identity) as cache:
         while True:
-            for changed in split(list(await cache.refresh()), STATES_PER_CHECKPOINT):
-                for partition in changed:
+            changed = await cache.refresh(consistent=True)
+            for batch in split(list(changed), STATES_PER_CHECKPOINT):
+                for partition in batch:
                     partitions.update(partition, cache)
                 await trio.lowlevel.checkpoint()
             await cache.wait()

@@ -11,9 +11,9 @@ import pytest
 import trio
 
 import coord
-from coord.recipes.kafka.records import state_path, topic_path
+from coord.recipes.kafka.records import encode_state, state_path, topic_path
 from coord.wire.records import Op
-from recipes import LeadershipLost, NotEnoughReplicas, TopicPartition, Topics
+from recipes import LeadershipLost, NotEnoughReplicas, PartitionState, TopicPartition, Topics
 from tests.support.waiting import until
 from tests.unit.recipes.kafka_cluster import ORDERS, broker, end_session, info, written
 from tests.unit.recipes.partition_leader import behind_proxy, elect, leading
@@ -123,6 +123,34 @@ async def test_the_followers_reflect_registrations_and_moves(zk):
                 await zk.set(topic_path("orders"), json.dumps(record))
                 known = await tracker.wait_followers(known)
                 assert list(known) == replicas[1:]
+
+
+async def test_the_tracker_of_a_new_epoch_does_not_list_a_replica_that_a_move_has_removed(zk, hosts):
+    async def track(grant):
+        async with grant.track_followers(0) as tracker:
+            first_followers.append(list(await tracker.wait_followers({})))
+
+    first_followers = []
+    async with behind_proxy(hosts) as (proxy, own), broker(zk, 2), broker(zk, 3):
+        await Topics(zk).create("orders", {0: [1, 2, 3]})
+        async with leading(own, work=track):
+            await elect(zk, 1, 0, (1, 2, 3))
+            await until(lambda: first_followers)
+            held = proxy.hold(Op.MULTI_READ)
+            await elect(zk, 1, 0, (1, 3))
+            await held.wait()  # the move ends while the leader reads the state, but not the record
+            record = await written(zk, topic_path("orders"))
+            record["partitions"]["0"] = [1, 3]
+            async with zk.transaction() as transaction:
+                transaction.set(topic_path("orders"), json.dumps(record))
+                transaction.set(state_path(*ORDERS), encode_state(PartitionState(1, 1, 1, (1, 3))))
+            proxy.let_pass()
+            held = proxy.hold_after(0)  # any later read of the record takes a while
+            await held.wait()
+            await trio.sleep(1)
+            proxy.let_pass()
+            await until(lambda: len(first_followers) == 2)
+    assert first_followers == [[2, 3], [3]]
 
 
 async def test_trackers_share_one_watch_and_send_no_request_for_a_write(zk, hosts):

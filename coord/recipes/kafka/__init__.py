@@ -10,7 +10,7 @@ Start with `brokers`, and then read `controller`. The modules serve four kinds o
   `partition_rules` has its algorithms. `partition_leaders`, `reassignments`, `topic_deletion` and
   `controller_requests` do its work, in `batches`. `refusals`, `decision_log` and `partition_counts` report.
 - An operator: `topics` and `operations` are the API. `inspection` makes the `reports`. `move_plans`,
-  `leader_balance` and `plan_execution` move replicas, and `unclean_election` repairs a partition. `recovery`
-  rebuilds lost metadata from `inventories`, as `recovery_plans` decides.
+  `leader_balance`, `plan_execution` and `pending_moves` move replicas, and `unclean_election` repairs a
+  partition. `recovery` rebuilds lost metadata from `inventories`, as `recovery_plans` decides.
 - The stored format: `records` and `removals` define it, `size_limits` bounds it, and `damage` checks it.
 """

@@ -26,6 +26,7 @@ from coord.recipes.kafka.records import (
     DELETE_TOPICS,
     REASSIGN_PARTITIONS,
     TOPICS,
+    PartitionState,
     Replicas,
     TopicPartition,
     TopicRecord,
@@ -127,26 +128,16 @@ class Inspector:
         records = await self.records({key.topic for key in partitions if is_valid_topic(key.topic)})
         return sorted(set(partitions).difference(views.assignments_of(records)))
 
-    async def blocked_moves(
-        self, targets: Mapping[TopicPartition, Replicas], live: frozenset[int]
-    ) -> set[TopicPartition]:
-        """The moves that have a dead target, or no live in-sync replica that leads or is about to lead."""
-        possible = [key for key, ids in targets.items() if live.issuperset(ids) and is_valid_topic(key.topic)]
-        states = await views.read_states(self._zk, self._chroot, possible)
-        led = {key for key, (state, _) in states.items() if state and not live.isdisjoint(state.isr)}
-        return targets.keys() - led
+    async def states(
+        self, partitions: Iterable[TopicPartition], watch: Watch | None = None
+    ) -> dict[TopicPartition, PartitionState | None]:
+        """The states of those partitions that have a readable one (None if it is invalid)."""
+        valid = [key for key in partitions if is_valid_topic(key.topic)]
+        stored = await views.read_states(self._zk, self._chroot, valid, watch)
+        return {key: state for key, (state, _) in stored.items()}
 
-    async def copying_moves(
-        self, targets: Mapping[TopicPartition, Replicas], live: frozenset[int], watch: Watch | None = None
-    ) -> set[TopicPartition]:
-        """The moves that have a live in-sync replica to copy from, and a live target outside the ISR."""
-        valid = [key for key in targets if is_valid_topic(key.topic)]
-        states = await views.read_states(self._zk, self._chroot, valid, watch)
-        return {
-            key
-            for key, (state, _) in states.items()
-            if state and not live.isdisjoint(state.isr) and live.intersection(targets[key]) - set(state.isr)
-        }
+    def path_of_state(self, key: TopicPartition) -> str:
+        return self._chroot + state_path(*key)
 
     async def missing_destinations(
         self, targets: Mapping[TopicPartition, Replicas], live: frozenset[int]

@@ -7,7 +7,7 @@ the batch size. See docs/design/topic_operations.md.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable
 from itertools import islice
 
 from coord import Client, NodeExists, NoNode, RequestTooLarge, Watch
@@ -15,10 +15,9 @@ from coord.internal.retry import Retry
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.kafka.inspection import Inspector, targets_of
 from coord.recipes.kafka.move_plans import Move
-from coord.recipes.kafka.records import Replicas, TopicPartition
+from coord.recipes.kafka.pending_moves import PendingMoves, Targets, blocked_moves, copying_moves
+from coord.recipes.kafka.records import TopicPartition
 from coord.recipes.kafka.reports import name_brokers
-
-Targets = Mapping[TopicPartition, Replicas]
 
 
 class PlanExecution:
@@ -73,20 +72,23 @@ class PlanExecution:
         async with limit.enforce(self._zk, "the plan", "was not submitted completely", reason=self._reason):
             while self._remaining:
                 with Retry(NoNode), self._zk.watch() as watch:  # `NoNode`: a topic has just been deleted
-                    await self._zk.sync()
-                    self._requested = await self._inspector.requested_moves(watch)
-                    live = await self._inspector.live_brokers(watch)
-                    await self._examine_request(live, watch)
-                    await self._examine_plan(live)
-                    if await self._advance(watch):
-                        continue
-                    self._report_progress()
-                    if await self._update_obstacle():
-                        self._notify(f"warning: the plan is waiting for {self._obstacle}")
-                        await LongWait(self._obstacle, 0).wait(watch.wait)
-                    else:
-                        await long_wait.wait(watch.wait)
+                    await self._submit_remaining(watch, long_wait)
         return self._skipped
+
+    async def _submit_remaining(self, watch: Watch, long_wait: LongWait) -> None:
+        pending = PendingMoves(self._inspector, watch)
+        while self._remaining:
+            await self._zk.sync()  # the watch gets the events of all earlier changes before this returns
+            await self._examine_request(pending)
+            await self._examine_plan(pending.live)
+            if await self._advance(watch):
+                continue
+            self._report_progress()
+            if await self._update_obstacle():
+                self._notify(f"warning: the plan is waiting for {self._obstacle}")
+                await LongWait(self._obstacle, 0).wait(pending.wait)
+            else:
+                await long_wait.wait(pending.wait)
 
     def _report_progress(self) -> None:
         percent = 100 * len(self._submitted) // self._total
@@ -125,19 +127,19 @@ class PlanExecution:
         why = await self._inspector.explain_move(min(active)) if active else ""
         return f"{left}, and {why}" if why else left
 
-    async def _examine_request(self, live: frozenset[int], watch: Watch) -> None:
-        """A blocked move stays in the request when its copy is complete, so `watch` also covers its ISR."""
-        self._blocked = await self._inspector.blocked_moves(self._requested, live)
-        blocked = {key: self._requested[key] for key in self._blocked}
-        copying = {key: blocked[key] for key in await self._inspector.copying_moves(blocked, live)}
-        self._idle = self._blocked - await self._inspector.copying_moves(copying, live, watch)
+    async def _examine_request(self, pending: PendingMoves) -> None:
+        await pending.refresh()
+        self._requested = pending.requested
+        self._blocked = pending.blocked
+        self._idle = pending.idle
 
     async def _examine_plan(self, live: frozenset[int]) -> None:
         """The states of the whole plan are reread only if the brokers change or all moves are blocked."""
         if live == self._live and not self._remaining.keys() <= self._deferred:
             return
         targets = {key: move.target for key, move in self._remaining.items()}
-        self._deferred = await self._inspector.blocked_moves(targets, live)
+        states = await self._inspector.states(key for key, ids in targets.items() if live.issuperset(ids))
+        self._deferred = blocked_moves(targets, states, live)
         if live != self._live:
             self._known_brokers |= live
             missing = await self._inspector.missing_destinations(targets, live)
@@ -146,9 +148,8 @@ class PlanExecution:
         if self._live is None:
             self._blocked_at_start = self._deferred | self._blocked
         unexamined = (self._deferred & self._blocked_at_start).difference(self._will_copy, self._held_back)
-        self._will_copy |= await self._inspector.copying_moves(
-            {key: targets[key] for key in unexamined}, live
-        )
+        states = await self._inspector.states(unexamined)
+        self._will_copy |= copying_moves({key: targets[key] for key in unexamined}, states, live)
         self._live = live
 
     def _next_partitions(self) -> list[TopicPartition]:

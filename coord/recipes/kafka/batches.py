@@ -51,12 +51,16 @@ class BatchLimit:
     def __init__(self) -> None:
         self.items = WRITE_BATCH
 
+    def halve(self, items: int) -> None:
+        """Allow half as many items as a failed transaction had."""
+        self.items = max(1, items // 2)
+
     @contextmanager
     def attempt(self, items: int) -> Iterator[None]:
         """Halve the batch if the block loses the connection, and let it grow slowly after a success."""
         try:
             yield
         except ConnectionLost:
-            self.items = max(1, items // 2)
+            self.halve(items)
             raise
         self.items = min(self.items + self.items // 8 + 1, WRITE_BATCH)

@@ -26,8 +26,8 @@ from coord.recipes.kafka.views import Broker, read_brokers
 LONG_MAX: Final = 2**63 - 1
 
 
-WriteIsr = Callable[[Mapping[int, int], Collection[int]], Awaitable[PartitionState]]
-"""Adds and removes in-sync replicas, and returns the stored state."""
+WriteIsr = Callable[[Mapping[int, int], Collection[int], frozenset[int]], Awaitable[PartitionState]]
+"""Adds and removes in-sync replicas, and returns the stored state. The last argument has those that lag."""
 
 
 def checked_max_lag(max_lag: Duration) -> float:
@@ -278,8 +278,9 @@ class FollowerTracker:
     async def _write_proposals(self) -> None:
         with suppress(LeadershipLost):  # the waits report it
             async for proposal in self._proposals:
+                lagging = self._progress.lagging_in(proposal)
                 try:
-                    state = await self._write_isr(proposal.add, proposal.remove)
+                    state = await self._write_isr(proposal.add, proposal.remove, lagging)
                 except SessionExpired as error:
                     raise self._grant._mark_lost("its session has ended") from error
                 if self._is_active:

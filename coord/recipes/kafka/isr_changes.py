@@ -1,47 +1,54 @@
-"""A leader's change to the in-sync replicas (ISR) of its partition, for the `change_isr` methods.
+"""Writes a leader's changes to the in-sync replicas (ISR) of its partitions, one or many in a transaction.
 
-- The write is a compare-and-set of the state. The same transaction notifies the controller.
+- Each write is a compare-and-set of the state. The same transaction notifies the controller.
 - The transaction checks the version of `/brokers/ids`, which every registration increments. A broker
   therefore cannot restart unnoticed between the read of its epoch and the write.
-- The cost does not depend on the number of brokers or partitions: only the brokers concerned are read, and
-  the topic's record is read only if it has changed.
+- The versions of a recreated state repeat, so the controller increments the version of `/brokers/topics` when
+  it deletes a topic. For a grant, that version is read before the states, and the transaction checks it.
+- The cost does not depend on the size of the cluster: only the brokers and the topics concerned are read.
+
+`kafka.isr_queue` collects the changes of a broker's grants into batches.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Hashable, Mapping
-from contextlib import suppress
-from dataclasses import dataclass
-from typing import Final
+import logging
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Final, Protocol
 
-import trio
-
-from coord import BadVersion, Client, NoNode, Stat
+from coord import BadVersion, Client, NoAuth, Node, NoNode, Stat
 from coord.client.compound_operations import read_or_watch
-from coord.client.versions import version_without_data
 from coord.internal.retry import Retry
-from coord.recipes.errors import NotLeader
+from coord.recipes.errors import BadRecord, GrantLost, NotLeader
+from coord.recipes.kafka.damage import Reading, read_znodes
 from coord.recipes.kafka.partition_rules import restarted_replicas, with_isr
 from coord.recipes.kafka.records import (
     ISR_CHANGE,
     ISR_CHANGES,
     SHUTDOWNS,
+    TOPICS,
     PartitionState,
     Replicas,
     TopicPartition,
-    TopicRecord,
     broker_path,
     decode_state,
-    decode_topic,
     encode_partitions,
     encode_state,
     state_path,
-    topic_path,
 )
-from coord.recipes.kafka.views import read_registrations
+from coord.recipes.kafka.topic_cache import StoredState
+from coord.recipes.kafka.topic_records import TopicRecords
+from coord.recipes.kafka.views import Registrations, read_registrations
 
-RECORDS_MAX: Final = 1000
-"""How many topics' records are kept. The limit removes the records of deleted topics eventually."""
+logger = logging.getLogger("recipes")
+
+_CAUGHT_UP: Final = "added followers to the ISR because they have caught up"
+_RESTARTED: Final = "removed followers from the ISR because they have restarted"
+_LAGGING: Final = "removed followers from the ISR because they have lagged for more than max_lag"
+_REQUESTED: Final = "removed followers from the ISR in a call of change_isr()"
 
 
 @dataclass(frozen=True)
@@ -54,96 +61,223 @@ class IsrChange:
     add: frozenset[int]
     remove: frozenset[int]
     broker_epochs: Mapping[int, int]
+    lagging: frozenset[int] | None = None
+    """For a tracker's change, the followers in `remove` that lag. The others have restarted."""
+
+    @property
+    def is_from_tracker(self) -> bool:
+        return self.lagging is not None
 
 
-class IsrWriter:
-    def __init__(self, zk: Client, chroot: str) -> None:
-        self._zk = zk
-        self._chroot = chroot
-        self._records: dict[str, tuple[Hashable, TopicRecord]] = {}
-        """The latest record of each topic that was needed, with the version of its znode."""
-        self._records_lock = trio.Lock()  # so that concurrent calls do not each read a large record
+class LeaderGrant(Protocol):
+    """The part of `PartitionGrant` that decides whether a change may still be written."""
 
-    async def apply(
-        self, change: IsrChange, read_fences: Callable[[], Awaitable[Mapping[str, int]]] | None = None
-    ) -> PartitionState:
-        """Write the change. `read_fences` returns further versions that the write must check, by path."""
-        path = self._chroot + state_path(*change.which)
-        while True:
-            current, stat = await self._read_own_state(change, path)
-            fences = {} if read_fences is None else await read_fences()
-            concerned = {change.leader, *current.isr, *change.add}
-            registrations = await read_registrations(self._zk, self._chroot, concerned)
-            restarted = restarted_replicas(current, stat.mzxid, registrations.epochs)
-            self._check_leader(change, registrations.epochs, restarted)
-            eligible = await self._eligible(change, registrations.epochs)
-            replicas = await self._replicas(change.which) if eligible else ()
-            if with_isr(replicas, current, eligible, change.remove) is current:
-                return current
-            # Remove restarted followers now: this write's newer mzxid hides the restart from the controller.
-            new = with_isr(replicas, current, eligible, change.remove | restarted)
-            with Retry(BadVersion, new_session=False):
-                transaction = self._zk.transaction()
-                for fence, version in fences.items():
-                    transaction.check(fence, version)
-                transaction.set(path, encode_state(new), version=stat.version)
-                registrations.check_unchanged(transaction)
-                for broker in {change.leader, *eligible}:
-                    transaction.check(self._chroot + broker_path(broker))
-                notification = encode_partitions([change.which])
-                transaction.create(self._chroot + ISR_CHANGE, notification, sequential=True)
-                with suppress(NoNode):  # a broker is gone, or the parent of the notification is missing
-                    await transaction.commit()
-                    return new
-                await self._zk.ensure_path(self._chroot + ISR_CHANGES)
+    def check_state(self, stored: StoredState | None) -> None: ...
 
-    async def _read_own_state(self, change: IsrChange, path: str) -> tuple[PartitionState, Stat]:
-        node = await read_or_watch(self._zk, self._zk.get, path, None, linearizable=True)
-        current = None
-        if node is not None:
-            current = decode_state(*change.which, node[0])
-            if (current.leader, current.leader_epoch) == (change.leader, change.leader_epoch):
-                return current, node[1]
-        text = f"broker {change.leader} is not the leader of {change.which} in epoch {change.leader_epoch}"
-        raise NotLeader(f"{text}; the current state is {current}", path=path)
+    def ensure(self) -> None: ...
 
-    def _check_leader(self, change: IsrChange, epochs: Mapping[int, int], restarted: set[int]) -> None:
-        leader, path = change.leader, self._chroot + broker_path(change.leader)
+
+@dataclass(eq=False)
+class PendingChange:
+    """A change, and how it has ended."""
+
+    change: IsrChange
+    grant: LeaderGrant | None = None
+    outcome: PartitionState | Exception | None = None
+    is_withdrawn: bool = False
+    """Whether it has left its batch, for example because its caller was cancelled."""
+    sent: _Write | None = None
+    """Its latest write. That may have been applied although the attempt has failed."""
+
+    @property
+    def is_open(self) -> bool:
+        return self.outcome is None and not self.is_withdrawn
+
+    @contextmanager
+    def catch(self) -> Iterator[None]:
+        """Make an error that concerns only this change its outcome."""
+        try:
+            yield
+        except (NotLeader, GrantLost, BadRecord, NoAuth) as error:
+            self.outcome = error
+
+    def result(self) -> PartitionState:
+        assert self.outcome is not None
+        if isinstance(self.outcome, Exception):
+            raise self.outcome
+        return self.outcome
+
+
+@dataclass
+class _Write:
+    """What one attempt has read and decided for a change."""
+
+    change: IsrChange
+    old: PartitionState
+    stat: Stat
+    new: PartitionState
+    restarted: set[int] = field(default_factory=set)
+    eligible: set[int] = field(default_factory=set)
+
+    def check_brokers(self, epochs: Mapping[int, int], leaving: set[str], leader_path: str) -> None:
+        """Find the restarted and the eligible followers. Raises `NotLeader` if the leader has restarted."""
+        change = self.change
+        leader = change.leader
+        self.restarted = restarted_replicas(self.old, self.stat.mzxid, epochs)
         if leader not in epochs:
-            raise NotLeader(f"broker {leader} is not registered", path=path)
-        if leader in restarted or change.broker_epochs.get(leader, epochs[leader]) != epochs[leader]:
-            raise NotLeader(f"broker {leader} has restarted since it became the leader", path=path)
-
-    async def _eligible(self, change: IsrChange, epochs: Mapping[int, int]) -> set[int]:
-        """The brokers to add that are registered, in the reported epoch, and are not shutting down."""
-        if not change.add:
-            return set()
-        requests = await read_or_watch(self._zk, self._zk.children, self._chroot + SHUTDOWNS, None) or []
-        leaving = {name.partition("-")[0] for name in requests}
-        return {
+            raise NotLeader(f"broker {leader} is not registered", path=leader_path)
+        if leader in self.restarted or change.broker_epochs.get(leader, epochs[leader]) != epochs[leader]:
+            raise NotLeader(f"broker {leader} has restarted since it became the leader", path=leader_path)
+        self.eligible = {
             broker
             for broker in change.add & epochs.keys()
             if change.broker_epochs.get(broker, epochs[broker]) == epochs[broker]
             if str(broker) not in leaving
         }
 
-    async def _replicas(self, which: TopicPartition) -> Replicas:
-        topic, number = which
-        path = self._chroot + topic_path(topic)
-        if (stat := await self._zk.exists(path)) is None:
-            return ()
-        version_key = version_without_data(stat, self._zk.session)
-        async with self._records_lock:
-            known_key, record = self._records.get(topic, (None, TopicRecord({})))
-            if known_key != version_key:
-                record = await self._read_record(topic, path)
-        return record.replicas.get(number, ())
+    def decide(self, replicas: Replicas) -> None:
+        remove = self.change.remove
+        if with_isr(replicas, self.old, self.eligible, remove) is not self.old:
+            # Remove restarted followers now: this write's newer mzxid hides the restart from the controller.
+            self.new = with_isr(replicas, self.old, self.eligible, remove | self.restarted)
 
-    async def _read_record(self, topic: str, path: str) -> TopicRecord:
-        if (node := await read_or_watch(self._zk, self._zk.get, path, None)) is None:
-            return TopicRecord({})
-        record = decode_topic(topic, node[0])
-        self._records[topic] = (version_without_data(node[1], self._zk.session), record)
-        if len(self._records) > RECORDS_MAX:
-            del self._records[next(iter(self._records))]
-        return record
+    def reason_for(self, follower: int) -> str:
+        """Return why a follower is in only one of the two ISRs."""
+        if follower in self.new.isr:
+            return _CAUGHT_UP
+        if follower in self.restarted:
+            return _RESTARTED
+        if self.change.lagging is None:
+            return _REQUESTED
+        return _LAGGING if follower in self.change.lagging else _RESTARTED
+
+
+class IsrWriter:
+    def __init__(self, zk: Client, chroot: str) -> None:
+        self._zk = zk
+        self._chroot = chroot
+        self._records = TopicRecords(zk, chroot)
+
+    def path_of(self, change: IsrChange) -> str:
+        return self._chroot + state_path(*change.which)
+
+    async def apply(self, change: IsrChange, grant: LeaderGrant | None = None) -> PartitionState:
+        """Write the change in a transaction of its own."""
+        pending = PendingChange(change, grant)
+        while pending.is_open:
+            with Retry(BadVersion, new_session=False):
+                await self.attempt([pending])
+        return pending.result()
+
+    async def attempt(self, batch: Sequence[PendingChange]) -> None:
+        """Try once to write changes of different partitions together. Those that stay open need another
+        attempt. An error that is raised, such as `BadVersion`, has failed the whole batch."""
+        await self._zk.sync()
+        has_grant = any(pending.grant is not None for pending in batch)
+        topics = await self._zk.exists(self._chroot + TOPICS) if has_grant else None
+        writes = await self._read_states(batch)
+        if not writes or (has_grant and topics is None):
+            return
+        registrations = await self._read_brokers(writes)
+        await self._decide(writes)
+        changed = {pending: write for pending, write in writes.items() if pending.is_open}
+        try:
+            if changed:
+                await self._commit(changed, registrations, topics)
+        finally:
+            _log_writes(
+                pending.sent for pending in writes if pending.sent and pending.sent.new == pending.outcome
+            )
+
+    async def _read_states(self, batch: Sequence[PendingChange]) -> dict[PendingChange, _Write]:
+        nodes = await read_znodes(self._zk, [self.path_of(pending.change) for pending in batch])
+        writes = {}
+        for pending, node in zip(batch, nodes, strict=True):
+            with pending.catch():
+                state, stat = self._own_state(pending.change, node)
+                if pending.grant is not None:
+                    pending.grant.check_state(StoredState(state, stat.version, stat.czxid, stat.mzxid))
+                    pending.grant.ensure()
+                writes[pending] = _Write(pending.change, old=state, stat=stat, new=state)
+        return writes
+
+    def _own_state(self, change: IsrChange, node: Reading) -> tuple[PartitionState, Stat]:
+        if isinstance(node, NoAuth):
+            raise node
+        current = None
+        if isinstance(node, Node):
+            current = decode_state(*change.which, node.data)
+            if (current.leader, current.leader_epoch) == (change.leader, change.leader_epoch):
+                return current, node.stat
+        text = f"broker {change.leader} is not the leader of {change.which} in epoch {change.leader_epoch}"
+        raise NotLeader(f"{text}; the current state is {current}", path=self.path_of(change))
+
+    async def _read_brokers(self, writes: Mapping[PendingChange, _Write]) -> Registrations:
+        concerned: set[int] = set()
+        for write in writes.values():
+            concerned.update([write.change.leader], write.old.isr, write.change.add)
+        registrations = await read_registrations(self._zk, self._chroot, concerned)
+        has_additions = any(write.change.add for write in writes.values())
+        leaving = await self._read_leaving() if has_additions else set()
+        for pending, write in writes.items():
+            with pending.catch():
+                leader_path = self._chroot + broker_path(write.change.leader)
+                write.check_brokers(registrations.epochs, leaving, leader_path)
+        return registrations
+
+    async def _read_leaving(self) -> set[str]:
+        """Return the IDs of the brokers that are shutting down."""
+        requests = await read_or_watch(self._zk, self._zk.children, self._chroot + SHUTDOWNS, None) or []
+        return {name.partition("-")[0] for name in requests}
+
+    async def _decide(self, writes: Mapping[PendingChange, _Write]) -> None:
+        """Compute the new states, and end the changes that need no write or have lost their grant."""
+        topics = sorted({write.change.which.topic for write in writes.values() if write.eligible})
+        records = await self._records.read(topics)
+        for pending, write in writes.items():
+            if not pending.is_open:
+                continue
+            with pending.catch():
+                if pending.grant is not None:
+                    pending.grant.ensure()
+                topic, number = write.change.which
+                write.decide(records[topic].replicas.get(number, ()) if write.eligible else ())
+                if write.new is write.old:
+                    pending.outcome = write.old
+
+    async def _commit(
+        self, writes: Mapping[PendingChange, _Write], registrations: Registrations, topics: Stat | None
+    ) -> None:
+        transaction = self._zk.transaction()
+        if topics is not None:
+            transaction.check(self._chroot + TOPICS, topics.version)
+        brokers: set[int] = set()
+        for pending, write in writes.items():
+            transaction.set(self.path_of(write.change), encode_state(write.new), version=write.stat.version)
+            brokers.update([write.change.leader], write.eligible)
+            pending.sent = write
+        registrations.check_unchanged(transaction)
+        for broker in sorted(brokers):
+            transaction.check(self._chroot + broker_path(broker))
+        notification = encode_partitions(pending.change.which for pending in writes)
+        transaction.create(self._chroot + ISR_CHANGE, notification, sequential=True)
+        try:
+            await transaction.commit()
+        except NoNode:  # a state or a broker is gone, or the parent of the notification is missing
+            await self._zk.ensure_path(self._chroot + ISR_CHANGES)
+            return
+        for pending, write in writes.items():
+            pending.outcome = write.new
+
+
+def _log_writes(writes: Iterable[_Write]) -> None:
+    """Log one line for each reason, with the followers and their partitions."""
+    partitions: dict[tuple[int, str], dict[int, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for write in sorted(writes, key=lambda write: write.change.which):
+        for follower in set(write.old.isr).symmetric_difference(write.new.isr):
+            partitions[write.change.leader, write.reason_for(follower)][follower].append(
+                str(write.change.which)
+            )
+    for (leader, reason), by_follower in partitions.items():
+        entries = [f"broker {follower} in {', '.join(names)}" for follower, names in by_follower.items()]
+        logger.info("broker %d %s: %s", leader, reason, "; ".join(entries))

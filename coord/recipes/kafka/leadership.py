@@ -31,6 +31,7 @@ from coord.recipes.kafka.batches import split
 from coord.recipes.kafka.cluster_id import ClusterIdentity
 from coord.recipes.kafka.follower_tracker import BrokerWatch
 from coord.recipes.kafka.isr_changes import IsrWriter
+from coord.recipes.kafka.isr_queue import IsrQueue
 from coord.recipes.kafka.partition_grant import GuardedBroker, PartitionGrant
 from coord.recipes.kafka.records import Replicas, TopicPartition, broker_path
 from coord.recipes.kafka.topic_cache import StoredState, TopicCache, watch_topics
@@ -65,7 +66,14 @@ async def lead_partitions(zk: Client, chroot: str, me: Registration, fn: LeaderF
             if guard.lost or zk.session.id != registration.session_id:
                 continue
             broker = GuardedBroker(
-                zk, chroot, me.id, registration, guard, isr_writer, BrokerWatch(zk, chroot)
+                zk,
+                chroot,
+                me.id,
+                registration,
+                guard,
+                isr_writer,
+                IsrQueue(isr_writer),
+                BrokerWatch(zk, chroot),
             )
             try:
                 await _lead_while_guarded(broker, me, fn)

@@ -26,6 +26,7 @@ from coord.recipes.base.nested_guard import NestedGuard
 from coord.recipes.errors import BadRecord, LeadershipLost, NotLeader
 from coord.recipes.kafka.follower_tracker import LONG_MAX, BrokerWatch, FollowerTracker, checked_max_lag
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
+from coord.recipes.kafka.isr_queue import IsrQueue
 from coord.recipes.kafka.records import (
     NO_LEADER,
     TOPICS,
@@ -56,6 +57,7 @@ class GuardedBroker:
     registration: OwnZnode
     guard: Guard
     isr_writer: IsrWriter
+    isr_queue: IsrQueue
     broker_watch: BrokerWatch
 
 
@@ -157,26 +159,35 @@ class PartitionGrant(Grant):
         self._has_changed_isr = True
         return await self._write_isr(add or {}, remove)
 
-    async def _write_isr(self, add: Mapping[int, int], remove: Collection[int]) -> PartitionState:
-        """Like `change_isr`, for the owner of the ISR."""
+    async def _write_isr(
+        self, add: Mapping[int, int], remove: Collection[int], lagging: frozenset[int] | None = None
+    ) -> PartitionState:
+        """Like `change_isr`, for the owner of the ISR. A tracker passes the followers that lag."""
         self.ensure()
         epochs = dict(add)
         broker = self._broker
         change = IsrChange(
-            self.partition, broker.id, self.leader_epoch, frozenset(epochs), frozenset(remove), epochs
+            self.partition,
+            broker.id,
+            self.leader_epoch,
+            frozenset(epochs),
+            frozenset(remove),
+            epochs,
+            lagging,
         )
-        has_warned = False
+        was_refused = False
         while True:
+            writer = broker.isr_writer if was_refused else broker.isr_queue  # it must not fail more batches
             try:
-                return await broker.isr_writer.apply(change, self._read_fences)
+                return await writer.apply(change, self)
             except NotLeader as error:
                 raise self._mark_lost(str(error)) from error
             except (BadRecord, *REFUSALS) as error:  # raising it would stop the broker's other partitions
-                if not has_warned:
+                if not was_refused:
                     logger.warning(
                         "cannot change the ISR of %s, and will try again: %s", self.partition, error
                     )
-                has_warned = True
+                was_refused = True
             await trio.sleep(DELAY_SECONDS_MIN)
             self.ensure()
 

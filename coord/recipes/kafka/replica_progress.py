@@ -228,6 +228,10 @@ class ReplicaProgress:
             self._proposal = IsrProposal(add, frozenset(remove))
         return self._proposal
 
+    def lagging_in(self, proposal: IsrProposal) -> frozenset[int]:
+        """Return the followers that the write removes although they have not restarted."""
+        return frozenset(one for one in proposal.remove if not self._has_restarted(self._followers[one]))
+
     def finish_change(self, isr: tuple[int, ...], now: float) -> None:
         """Record the stored ISR that the write has returned."""
         proposal = self._proposal

@@ -8,6 +8,7 @@ import trio
 
 import coord
 from coord.recipes.kafka.records import encode_state, state_path, topic_path
+from coord.testing import embedded_ensemble
 from recipes import BrokerRegistry, PartitionState, Topics
 from tests.support.proxy import open_proxy
 from tests.support.waiting import until
@@ -68,3 +69,16 @@ async def elect(zk, leader, epoch, isr=(1, 2), partition=ORDERS):
 async def behind_proxy(hosts):
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=SESSION_SECONDS) as zk:
         yield proxy, zk
+
+
+@asynccontextmanager
+async def on_a_follower():
+    """Yield a client of the ensemble's leader, a follower, and a client of that follower."""
+    async with embedded_ensemble(tick_time=2) as ensemble:
+        first = await ensemble.wait_leader()
+        follower = next(member for member in ensemble.members if member is not first)
+        async with (
+            coord.connect(first.connect_string, timeout=30) as zk,
+            coord.connect(follower.connect_string, timeout=30) as own,
+        ):
+            yield zk, follower, own

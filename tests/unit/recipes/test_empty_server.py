@@ -10,7 +10,6 @@ import trio
 import coord
 from coord import Loss, SessionState
 from coord.console.znodes import ChildListCache
-from coord.recipes.kafka.isr_changes import IsrWriter
 from coord.recipes.kafka.records import (
     PartitionState,
     TopicRecord,
@@ -19,6 +18,7 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
+from coord.recipes.kafka.topic_records import TopicRecords
 from coord.recipes.party.layout import Member, PartyView
 from coord.testing import embedded_server
 from recipes import Cache, Election, GrantLost, Lock, Party, ReadWriteLock, Semaphore, Topics
@@ -187,15 +187,15 @@ async def test_topics_with_the_same_zxids_are_read_again():
         await zk.create(state_path("orders", 0), encode_state(state), make_parents=True)
 
     async with client_of_server_that_loses_its_data(write_topic) as (zk, lose_data):
-        writer = IsrWriter(zk, "")
+        records = TopicRecords(zk, "")
         async with Topics(zk).watch() as views:
             (partition,) = (await views.receive()).led_by(1)
-            assert await writer._replicas(partition) == (1,)
+            assert await records.read(["orders"]) == {"orders": TopicRecord({0: (1,)})}
             await lose_data()
             with time_limit("the new view has arrived"):
                 view = await views.receive()
         assert view.led_by(2) == [partition]
-        assert await writer._replicas(partition) == (2,)
+        assert await records.read(["orders"]) == {"orders": TopicRecord({0: (2,)})}
 
 
 def test_a_member_with_the_same_czxid_in_another_session_has_joined_again():

@@ -11,7 +11,6 @@ import trio
 
 import coord
 from coord.recipes.kafka.records import state_path, topic_path
-from coord.testing import embedded_ensemble
 from coord.wire.records import Op
 from recipes import BrokerRegistry, LeadershipLost, NotLeader, Queue, TopicPartition, Topics
 from tests.support.ensemble.lag import lagging
@@ -23,6 +22,7 @@ from tests.unit.recipes.partition_leader import (
     elect,
     keep_running,
     leading,
+    on_a_follower,
 )
 
 
@@ -384,19 +384,6 @@ async def test_the_leader_of_a_deleted_topic_cannot_change_the_isr_of_its_succes
 
 
 # -- a lagging member -----------------------------------------------------------------------------------
-
-
-@asynccontextmanager
-async def on_a_follower():
-    """Yield a client of the ensemble's leader, a follower, and a client of that follower."""
-    async with embedded_ensemble(tick_time=2) as ensemble:
-        first = await ensemble.wait_leader()
-        follower = next(member for member in ensemble.members if member is not first)
-        async with (
-            coord.connect(first.connect_string, timeout=30) as zk,
-            coord.connect(follower.connect_string, timeout=30) as own,
-        ):
-            yield zk, follower, own
 
 
 async def test_no_function_starts_from_the_old_state_of_a_lagging_member():

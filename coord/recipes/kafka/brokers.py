@@ -8,7 +8,7 @@
   epochs are still those that it has read.
 - If another client or task has our id or endpoint, we wait long enough for a dead session to expire, and then
   raise `BrokerIdTaken` or `EndpointTaken`. A registration from our own earlier session is deleted at once.
-- The first broker gives the cluster an ID (`kafka.cluster_id`).
+- The first broker gives the cluster an ID (`kafka.cluster_id`). Each can name its disk (`kafka.disks`).
 - For a controlled shutdown, call `leave` first. The controller then elects other partition leaders.
 
 Synopsis::
@@ -34,7 +34,19 @@ from typing import Final, NoReturn, TypeVar
 
 from trio_util import AsyncBool, AsyncValue
 
-from coord import Client, CoordError, Loss, NoAuth, NodeExists, NoNode, SessionExpired, Stat, States, Watch
+from coord import (
+    BadVersion,
+    Client,
+    CoordError,
+    Loss,
+    NoAuth,
+    NodeExists,
+    NoNode,
+    SessionExpired,
+    Stat,
+    States,
+    Watch,
+)
 from coord.internal.callbacks import AsyncFunction
 from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import Retry, idempotent
@@ -53,6 +65,7 @@ from coord.recipes.kafka.cluster_id import (
     write_cluster_id,
 )
 from coord.recipes.kafka.controller_term import Term, as_controller
+from coord.recipes.kafka.disks import add_disk_id, check_disk_id
 from coord.recipes.kafka.leadership import lead_partitions
 from coord.recipes.kafka.partition_grant import PartitionGrant
 from coord.recipes.kafka.records import (
@@ -117,11 +130,13 @@ class _BrokerNode(EphemeralNode):
         attempt_id: bytes,
         takeover: float | None,
         identity: ClusterIdentity,
+        disk_id: str | None,
     ) -> None:
         super().__init__(registry._zk, path, takeover_seconds=takeover, attempt_id=attempt_id)
         self._registry = registry
         self._info = info
         self._identity = identity
+        self._disk_id = disk_id
 
     async def _create_znode(self) -> Stat | None:
         session = self._zk.session
@@ -130,6 +145,11 @@ class _BrokerNode(EphemeralNode):
         await self._wait_for_endpoints()
         if session.generation != generation or session.id == 0:
             return None  # the new session may be with another cluster
+        if self._disk_id is not None:
+            # Without the increment, a concurrent write to a state could hide that the disk was replaced.
+            with suppress(BadVersion):  # another process has registered with this broker id
+                return await self._register(increment_parent=True)
+            return None
         with suppress(NoAuth):  # a registration needs only the permission to create
             return await self._register(increment_parent=True)
         stat = await self._register(increment_parent=False)
@@ -143,6 +163,9 @@ class _BrokerNode(EphemeralNode):
         if increment_parent:
             parent_data, _ = await self._zk.get(self._parent)
             transaction.set(self._parent, parent_data)
+        if self._disk_id is not None:
+            assert self._info.id is not None
+            await add_disk_id(self._zk, self._registry.chroot, transaction, self._info.id, self._disk_id)
         # Create the znode empty and then fill it: only the reply to a set has the Stat with the epoch.
         transaction.create(self.path, None, ephemeral=True)
         transaction.set(self.path, data, version=0)
@@ -187,7 +210,12 @@ class BrokerRegistry:
 
     @asynccontextmanager
     async def register(
-        self, info: BrokerInfo, *, takeover_seconds: Duration | None = None, cluster_id: str | None = None
+        self,
+        info: BrokerInfo,
+        *,
+        takeover_seconds: Duration | None = None,
+        cluster_id: str | None = None,
+        disk_id: str | None = None,
     ) -> AsyncIterator[Registration]:
         """Register the broker for the block, also in later sessions.
 
@@ -197,8 +225,14 @@ class BrokerRegistry:
 
         With `cluster_id`, it raises `WrongCluster` instead of joining a cluster with another ID or without
         one, also in a later session.
+
+        `disk_id` is a random string that the broker stores with its data. If it differs from the last one,
+        the broker leaves all ISRs, so it cannot be elected until it has caught up. Raises `NoAuth` or
+        `BadRecord` if the ID cannot be recorded.
         """
         check_broker(info)
+        if disk_id is not None:
+            check_disk_id(disk_id)
         if cluster_id is not None:
             check_cluster_id(cluster_id)
         identity = ClusterIdentity(self._zk, self.chroot, cluster_id)
@@ -206,7 +240,7 @@ class BrokerRegistry:
         info = replace(info, id=broker_id)
         with new_attempt_id() as attempt_id:
             node = _BrokerNode(
-                self, self._path(broker_id), info, attempt_id, seconds_of(takeover_seconds), identity
+                self, self._path(broker_id), info, attempt_id, seconds_of(takeover_seconds), identity, disk_id
             )
             registration = Registration(
                 broker_id,

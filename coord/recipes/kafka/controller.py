@@ -41,6 +41,7 @@ from coord.recipes.base.names import stripped_path
 from coord.recipes.kafka.batches import WRITE_BATCH
 from coord.recipes.kafka.controller_requests import IsrNotifications, PreferredElection, Shutdowns
 from coord.recipes.kafka.controller_term import Term, check_chroot
+from coord.recipes.kafka.disks import read_replacements
 from coord.recipes.kafka.partition_counts import PartitionCounts
 from coord.recipes.kafka.partition_leaders import CONFLICTS, LeaderElector
 from coord.recipes.kafka.partition_rules import ClusterState
@@ -81,6 +82,7 @@ class Controller:
     `BrokerRegistry.run_controller`.
 
     With `unclean`, an out-of-sync replica may lead if no other is left, which loses the data that it lacks.
+    The replica with the oldest disk is preferred.
     With `rebalance`, preferred leaders take over again as soon as they can, and otherwise only on request.
     With `assume_in_sync`, every live replica counts as in sync, which suits brokers that have no data to
     replicate: a partition then has a leader whenever one of its replicas is registered. Otherwise only a
@@ -314,12 +316,13 @@ class _ControlLoop:
         }
         registrations = await read_all_registrations(self._zk, self._chroot, self._watch)
         epochs, options = registrations.epochs, self._options
+        replacements = {} if options.assume_in_sync else await read_replacements(self._zk, self._chroot)
         self._shutdowns.set_requests(requests, epochs)
         await self._shutdowns.read_recent_grants()
         caught_up = epochs.keys() if options.assume_in_sync else ()
         leaving = self._shutdowns.leaving
         cluster = ClusterState(
-            epochs.keys(), caught_up, leaving, options.unclean, epochs, options.assume_in_sync
+            epochs.keys(), caught_up, leaving, options.unclean, epochs, options.assume_in_sync, replacements
         )
         if not self._knows_brokers:
             self._knows_brokers = True

@@ -7,7 +7,8 @@ later which data was at risk. All other changes are only counted.
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Iterable
+from collections import Counter
+from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
 from coord.recipes.kafka.records import NO_LEADER, PartitionState, TopicPartition
@@ -21,12 +22,15 @@ class Decision(NamedTuple):
     key: TopicPartition
     old: PartitionState | None
     new: PartitionState
+    emptied: Collection[int] = ()
+    """The brokers that leave the ISR because their disks have been replaced."""
 
 
-def log_decisions(decisions: Iterable[Decision], *, assume_in_sync: bool) -> None:
+def log_decisions(decisions: Sequence[Decision], *, assume_in_sync: bool) -> None:
     """Log states that were written. With `assume_in_sync`, no election counts as unclean."""
+    _log_replaced_disks(decisions)
     new_leaders = new_isrs = 0
-    for key, old, new in decisions:
+    for key, old, new, _ in decisions:
         if old is not None and old.leader == new.leader:
             new_isrs += 1
         elif new.leader != NO_LEADER:
@@ -36,6 +40,16 @@ def log_decisions(decisions: Iterable[Decision], *, assume_in_sync: bool) -> Non
     if new_leaders or new_isrs:
         text = "the controller updated partitions: %d with a new leader, %d with only a new ISR"
         logger.info(text, new_leaders, new_isrs)
+
+
+def _log_replaced_disks(decisions: Sequence[Decision]) -> None:
+    counts = Counter(broker for decision in decisions for broker in decision.emptied)
+    for broker, count in sorted(counts.items()):
+        text = "broker %d has returned with another disk, so it leaves the ISR of %d partitions"
+        logger.warning(text, broker, count)
+    if stranded := [str(key) for key, _, new, emptied in decisions if emptied and not new.isr]:
+        text = "partitions have lost their last in-sync disk; choose leaders with `coord topics elect`: %s"
+        logger.warning(text, ", ".join(stranded))
 
 
 def log_offline(partitions: Collection[TopicPartition]) -> None:

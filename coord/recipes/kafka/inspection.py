@@ -19,6 +19,7 @@ from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import views
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.damage import read_znodes
+from coord.recipes.kafka.disks import read_replacements
 from coord.recipes.kafka.partition_rules import origin_of
 from coord.recipes.kafka.records import (
     BROKERS,
@@ -38,7 +39,7 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
-from coord.recipes.kafka.reports import ClusterReport, report_partition
+from coord.recipes.kafka.reports import ClusterReport, PartitionReport, explain_lost_disk, report_partition
 from coord.recipes.kafka.topic_views import read_view
 
 _NO_CONTROLLER: Final = "there is no controller"
@@ -102,7 +103,26 @@ class Inspector:
                 record, state = view.topics[key.topic], view.states.get(key)
                 partitions[key] = report_partition(record, key.partition, state, live, requested.get(key))
         deleting = deleting.intersection(view.topics)
-        return ClusterReport(view, partitions, await self._controller(), deleting, _problems(view, topics))
+        problems = _problems(view, topics) + await self._lost_disks(partitions, live)
+        return ClusterReport(view, partitions, await self._controller(), deleting, problems)
+
+    async def _lost_disks(
+        self, partitions: Mapping[TopicPartition, PartitionReport], live: frozenset[int]
+    ) -> list[tuple[str, str]]:
+        """The problems of the partitions that stay offline because a disk has been replaced."""
+        offline = {
+            key: report.state.isr
+            for key, report in partitions.items()
+            if report.is_offline and report.state is not None and live.isdisjoint(report.state.isr)
+        }
+        brokers = live.intersection(broker for key in offline for broker in partitions[key].replicas)
+        replacements = await read_replacements(self._zk, self._chroot, brokers)
+        problems = []
+        for key, isr in offline.items():
+            replaced = [broker for broker in partitions[key].replicas if broker in replacements]
+            if replaced or not isr:
+                problems.append((str(key), explain_lost_disk(key, isr, replaced)))
+        return problems
 
     async def damaged_topics(self, valid: Collection[str]) -> dict[str, str]:
         """The reasons why topics other than the `valid` ones have no valid record. This reads no states."""

@@ -24,7 +24,8 @@ from coord.client.compound_operations import read_or_watch
 from coord.internal.retry import Retry
 from coord.recipes.errors import BadRecord, GrantLost, NotLeader
 from coord.recipes.kafka.damage import Reading, read_znodes
-from coord.recipes.kafka.partition_rules import restarted_replicas, with_isr
+from coord.recipes.kafka.disks import read_replacements
+from coord.recipes.kafka.partition_rules import replaced_replicas, restarted_replicas, with_isr
 from coord.recipes.kafka.records import (
     ISR_CHANGE,
     ISR_CHANGES,
@@ -219,10 +220,15 @@ class IsrWriter:
         registrations = await read_registrations(self._zk, self._chroot, concerned)
         has_additions = any(write.change.add for write in writes.values())
         leaving = await self._read_leaving() if has_additions else set()
+        # A follower that has registered with another disk may have left again, so no epoch shows its restart.
+        replacements = await read_replacements(
+            self._zk, self._chroot, concerned - registrations.epochs.keys()
+        )
         for pending, write in writes.items():
             with pending.catch():
                 leader_path = self._chroot + broker_path(write.change.leader)
                 write.check_brokers(registrations.epochs, leaving, leader_path)
+                write.restarted |= replaced_replicas(write.old, write.stat.mzxid, replacements)
         return registrations
 
     async def _read_leaving(self) -> set[str]:

@@ -9,7 +9,8 @@
   our term, which otherwise ends with `ControllerMoved`.
 - A partition whose state is damaged or lost gets no new state. An operator has to elect its leader.
 - If the server refuses a batch, its other topics are queued again. The caller retries the refused one.
-- A broker that has registered again is first removed as if it had failed. A second write may elect it again.
+- A broker that has registered again is first removed as if it had failed. A second write may elect it again,
+  unless its disk has been replaced.
 """
 
 from __future__ import annotations
@@ -28,7 +29,14 @@ from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller_term import Term
 from coord.recipes.kafka.decision_log import Decision, log_decisions, log_offline
-from coord.recipes.kafka.partition_rules import ClusterState, after_failure, decide_state, restarted_replicas
+from coord.recipes.kafka.disks import read_replacements
+from coord.recipes.kafka.partition_rules import (
+    ClusterState,
+    after_data_loss,
+    decide_state,
+    replaced_replicas,
+    restarted_replicas,
+)
 from coord.recipes.kafka.records import (
     NO_LEADER,
     TOPICS,
@@ -112,6 +120,8 @@ class LeaderElector:
             broker for broker, epoch in cluster.epochs.items() if old.epochs.get(broker, epoch) != epoch
         )
         changed = bounced | (set(old.live) ^ set(cluster.live)) | (old.staying ^ cluster.staying)
+        # A broker may have registered with another disk and left again since the last call.
+        changed |= {broker for broker, _ in cluster.replacements.items() - old.replacements.items()}
         affected = self._partitions_on(changed) if changed else set()
         for key in affected if bounced else ():
             self._bounced[key] = bounced.union(self._bounced.get(key, ()))
@@ -152,6 +162,8 @@ class LeaderElector:
 
     def _restarted(self, key: TopicPartition, state: PartitionState, mzxid: int) -> set[int]:
         restarted = restarted_replicas(state, mzxid, self.cluster.epochs)
+        if self.cluster.replacements:
+            restarted |= replaced_replicas(state, mzxid, self.cluster.replacements)
         if key in self._bounced:
             restarted |= self._bounced[key].intersection(state.isr)
         return restarted
@@ -209,15 +221,16 @@ class LeaderElector:
             return None, True
         old = None if stored is None else stored.state
         if stored is not None and old is not None:
-            interim = self._without_restarted(key, replicas, old, stored.mzxid)
+            emptied = replaced_replicas(old, stored.mzxid, self.cluster.replacements)
+            interim = self._without_restarted(key, replicas, old, stored.mzxid, emptied)
             if interim is not old:
-                return Decision(key, old, interim), False
+                return Decision(key, old, interim, emptied), False
         preferred = self._rebalance or key in self.preferred
         new = decide_state(replicas, old, self.cluster, self._term.epoch, preferred=preferred)
         return None if new is None or new is old else Decision(key, old, new), True
 
     def _without_restarted(
-        self, key: TopicPartition, replicas: Replicas, state: PartitionState, mzxid: int
+        self, key: TopicPartition, replicas: Replicas, state: PartitionState, mzxid: int, emptied: set[int]
     ) -> PartitionState:
         if not (restarted := self._restarted(key, state, mzxid)):
             return state
@@ -227,7 +240,7 @@ class LeaderElector:
             # restarted after the state was written, and may be empty.
             restarted = restarted_replicas(state, mzxid, self.cluster.epochs) or restarted
         # No unclean election is needed: if the broker was the only one in sync, it is already back.
-        return after_failure(replicas, state, live - restarted, self._term.epoch)
+        return after_data_loss(replicas, state, emptied, live - restarted, self._term.epoch)
 
     # -- writing ------------------------------------------------------------------------------------
 
@@ -237,14 +250,14 @@ class LeaderElector:
         cache, transaction = self._cache, self._term.transaction()
         updates = [decision for decision in decisions if decision.old is not None]
         creations = [decision for decision in decisions if decision.old is None]
-        for key, _, new in updates:
+        for key, _, new, _ in updates:
             transaction.set(
                 cache.chroot + state_path(*key), encode_state(new), version=cache.states[key].version
             )
         await self._add_creations(transaction, creations)
         self.registrations.check_unchanged(transaction)
         results = await transaction.commit()
-        for (key, _, new), stat in zip(updates, results, strict=False):
+        for (key, _, new, _), stat in zip(updates, results, strict=False):
             assert isinstance(stat, Stat)
             cache.store(key, new, stat)
         cache.invalidate_states(decision.key for decision in creations)  # a create returns no Stat
@@ -257,7 +270,7 @@ class LeaderElector:
         for path, node in zip(parents, await get_many(self._cache.zk, parents), strict=True):
             if node is None:
                 transaction.create(path)
-        for key, _, new in creations:
+        for key, _, new, _ in creations:
             transaction.create(chroot + state_path(*key), encode_state(new))
 
     def _retry_later(self, keys: Sequence[TopicPartition], decisions: Sequence[Decision]) -> None:
@@ -344,7 +357,9 @@ async def elect_leaders(
         term.ensure()
         with Retry(*CONFLICTS, new_session=False):  # suppresses conflicts and lost replies
             registrations = await read_all_registrations(zk, chroot)
-            elector.set_cluster(replace(cluster, epochs=registrations.epochs), registrations)
+            replacements = await read_replacements(zk, chroot)
+            cluster = replace(cluster, epochs=registrations.epochs, replacements=replacements)
+            elector.set_cluster(cluster, registrations)
             while True:
                 elector.enqueue(await cache.refresh())
                 if not elector.has_work:

@@ -3,7 +3,8 @@
 `partition_leaders` writes the results. The *ISR* is a partition's set of in-sync replicas.
 
 - A leader is always live. It is also in the ISR, unless the caller allows an *unclean* election.
-- The ISR never loses its last member, because only the replica that was last in sync can lead again.
+- The ISR never loses its last member, because only the replica that was last in sync can lead again. The
+  exception is a member whose disk has been replaced.
 - Every change increases the leader epoch by one, except that a leader's own change to its ISR (`with_isr`)
   does not, as in Kafka. If nothing changes, a function returns the same state object.
 """
@@ -217,6 +218,11 @@ def first_eligible(
     return next((broker for broker in replicas if broker in live), None)
 
 
+def oldest_disk_first(replicas: Replicas, replacements: Mapping[int, int]) -> Replicas:
+    """Return the replicas in the order for an unclean election."""
+    return tuple(sorted(replicas, key=lambda broker: replacements.get(broker, 0)))
+
+
 def first_state(replicas: Replicas, live: Collection[int], controller_epoch: int) -> PartitionState | None:
     """A new partition's state: all live replicas are in sync, and the first leads. None if none is live."""
     isr = tuple(broker for broker in replicas if broker in live)
@@ -291,6 +297,8 @@ class ClusterState:
     """The epoch of each broker, which is the czxid of its registration."""
     assume_in_sync: bool = False
     """Whether the brokers have no data, so that any live replica can lead."""
+    replacements: Mapping[int, int] = field(default_factory=dict)
+    """The zxid at which each broker last registered with another disk, if it ever has."""
 
     @cached_property
     def staying(self) -> frozenset[int]:
@@ -301,6 +309,24 @@ class ClusterState:
 def restarted_replicas(state: PartitionState, mzxid: int, epochs: Mapping[int, int]) -> set[int]:
     """Return the in-sync replicas that have registered again since the state was written at `mzxid`."""
     return {broker for broker in state.isr if epochs.get(broker, 0) > mzxid}
+
+
+def replaced_replicas(state: PartitionState, mzxid: int, replacements: Mapping[int, int]) -> set[int]:
+    """Return the in-sync replicas whose disk has been replaced since the state was written at `mzxid`."""
+    return {broker for broker in state.isr if replacements.get(broker, 0) > mzxid}
+
+
+def after_data_loss(
+    replicas: Replicas,
+    state: PartitionState,
+    emptied: Collection[int],
+    live: Collection[int],
+    controller_epoch: int,
+) -> PartitionState:
+    """Like `after_failure`, but the brokers in `emptied` first leave the ISR, even if nobody remains."""
+    intact = replace(state, isr=tuple(broker for broker in state.isr if broker not in emptied))
+    new = after_failure(replicas, intact, set(live).difference(emptied), controller_epoch)
+    return _next_state(state, new.leader, new.isr, controller_epoch)
 
 
 def decide_state(
@@ -323,7 +349,9 @@ def decide_state(
             replicas, live, controller_epoch
         )
     any_may_lead = cluster.unclean or cluster.assume_in_sync
-    new = after_failure(replicas, state, live, controller_epoch, unclean=any_may_lead)
+    needs_unclean_election = any_may_lead and not any(broker in live for broker in state.isr)
+    candidates = oldest_disk_first(replicas, cluster.replacements) if needs_unclean_election else replicas
+    new = after_failure(candidates, state, live, controller_epoch, unclean=any_may_lead)
     if caught_up := [broker for broker in replicas if broker in cluster.caught_up and broker in staying]:
         new = after_return(replicas, new, caught_up, controller_epoch)
     if preferred:

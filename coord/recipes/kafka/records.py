@@ -27,6 +27,7 @@ from coord.recipes.base.names import key_text
 from coord.recipes.errors import BadRecord
 
 BROKERS: Final = "/brokers/ids"
+DISKS: Final = "/brokers/disks"
 SEQUENCE_ID: Final = "/brokers/seqid"
 TOPICS: Final = "/brokers/topics"
 CLUSTER_ID: Final = "/cluster/id"
@@ -133,6 +134,10 @@ def check_broker(info: BrokerInfo) -> None:
 
 def broker_path(broker_id: int) -> str:
     return f"{BROKERS}/{key_text(broker_id)}"
+
+
+def disk_path(broker_id: int) -> str:
+    return f"{DISKS}/{key_text(broker_id)}"
 
 
 def topic_path(topic: str) -> str:
@@ -358,6 +363,15 @@ def decode_cluster_id(data: bytes) -> str:
         if "version" not in record or not isinstance(cluster_id := record["id"], str) or not cluster_id:
             raise ValueError("expected a version, and an ID that is a string")
         return cluster_id
+
+
+def encode_disk(disk_id: str) -> bytes:
+    return encode_record({"version": 1, "disk_id": disk_id})
+
+
+def decode_disk(where: str, data: bytes) -> str:
+    with parse_record(data, where, "disk record") as record:
+        return str(record["disk_id"])
 
 
 def encode_errors(errors: Mapping[str, str]) -> bytes:

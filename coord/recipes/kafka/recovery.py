@@ -19,6 +19,7 @@ from coord.internal.thread_group import computations
 from coord.recipes.kafka import batches, records, views
 from coord.recipes.kafka.cluster_id import read_cluster_id, write_cluster_id
 from coord.recipes.kafka.damage import decode_or_reason, read_znodes
+from coord.recipes.kafka.disks import list_disks
 from coord.recipes.kafka.inventories import NO_EPOCH, Inventory, parse_inventory
 from coord.recipes.kafka.records import TopicPartition
 from coord.recipes.kafka.recovery_plans import Metadata, RecoveryPlan, plan_recovery
@@ -181,7 +182,15 @@ class _Attempt:
             with limit.attempt(len(batch)):
                 await self._commit(batch, registrations_version)
             start += len(batch)
+        await self._forget_disks(registrations_version)
         await write_cluster_id(self._zk, self._chroot, plan.cluster_id, replace=False)
+
+    async def _forget_disks(self, registrations_version: int) -> None:
+        """A restored ID may be older than the disk whose inventory has just made its broker a leader."""
+        for broker in await list_disks(self._zk, self._chroot):
+            async with self._zk.transaction() as transaction:
+                transaction.check(self._chroot + records.BROKERS, registrations_version)
+                transaction.delete(self._chroot + records.disk_path(broker))
 
     def _state_writes(self, plan: RecoveryPlan) -> Iterator[_Write]:
         existing = set(self._versions)

@@ -53,8 +53,8 @@ class ClusterReport:
     deleting: frozenset[str]
     """The topics that are marked for deletion."""
     problems: list[tuple[str, str]]
-    """The damaged records and the controller's errors. Each entry is the name of a topic, a partition or a
-    request, and what is wrong with it."""
+    """The damaged records, the controller's errors, and the partitions that a replaced disk keeps offline.
+    Each entry is the name of a topic, a partition or a request, and what is wrong with it."""
 
     @property
     def offline(self) -> list[TopicPartition]:
@@ -109,6 +109,17 @@ def _obstacle(origin: Replicas, target: Replicas, state: PartitionState | None, 
     if state is None or state.leader not in live:
         return "a leader"
     return f"{name_brokers(behind)} to catch up" if behind else "the controller to end the move"
+
+
+def explain_lost_disk(key: TopicPartition, isr: Replicas, replaced: Collection[int]) -> str:
+    """Say why a partition without a registered in-sync replica is offline, and what to do. `replaced` has
+    its registered replicas whose disks have been replaced."""
+    election = f"elect the most complete replica with `coord topics elect {key} --broker ID`"
+    disk = f"the disk of {name_brokers(replaced)}" if replaced else "a disk"
+    reason = f"it is offline because {disk} has been replaced"
+    if not isr:
+        return f"{reason}, and no in-sync replica is left: {election}"
+    return f"{reason}, and no in-sync replica is registered: start {name_brokers(isr)}, or {election}"
 
 
 def name_brokers(brokers: Iterable[int]) -> str:

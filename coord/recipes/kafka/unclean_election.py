@@ -15,6 +15,8 @@ from coord import BadVersion, Client, Node, NodeExists, NoNode, Transaction
 from coord.client.compound_operations import get_many
 from coord.internal.retry import Retry
 from coord.recipes.kafka import views
+from coord.recipes.kafka.disks import read_replacements
+from coord.recipes.kafka.partition_rules import oldest_disk_first
 from coord.recipes.kafka.records import (
     CONTROLLER_EPOCH,
     TOPICS,
@@ -110,9 +112,9 @@ async def elect(zk: Client, chroot: str, election: UncleanElection) -> Partition
                 break
             state = None if stored is None else views.decode_or_none(decode_state, *which, stored.data)
             if not (retry.maybe_applied and sent is not None and _follows_from(state, sent)):
-                leader, leader_epoch = election.decide(
-                    record.replicas.get(which.partition, ()), state, registrations.epochs
-                )
+                replicas = record.replicas.get(which.partition, ())
+                candidates = oldest_disk_first(replicas, await read_replacements(zk, chroot, replicas))
+                leader, leader_epoch = election.decide(candidates, state, registrations.epochs)
                 controller_epoch = 0 if epoch is None else decode_epoch(epoch.data)
                 sent = PartitionState(leader, leader_epoch, controller_epoch, (leader,))
                 transaction = zk.transaction()

@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import json
 import random
+import shutil
 import signal
 import subprocess
 import sys
@@ -154,6 +155,12 @@ class Cluster:
         (path,) = self.directory.glob(f"{broker}/*/log")
         return path
 
+    async def wait_registered(self):
+        async def are_registered():
+            return (await aio.BrokerRegistry(self.zk).brokers()).keys() == self.processes.keys()
+
+        await until(are_registered, f"the registrations {sorted(self.processes)}", interval=0.05)
+
     async def wait_in_sync(self):
         """Wait until exactly the running brokers are in sync and the first one leads."""
 
@@ -198,7 +205,7 @@ async def running_cluster(directory):
             try:
                 for broker in BROKERS:
                     cluster.start(broker)
-                await until(lambda: len(list(directory.glob("*/broker.json"))) == 3, "three registrations")
+                await cluster.wait_registered()
                 await cluster.topics.create("orders", {0: BROKERS})
                 await cluster.wait_in_sync()
                 yield cluster
@@ -230,6 +237,31 @@ def test_no_acknowledged_write_is_lost_when_each_broker_is_killed_in_turn(tmp_pa
             for producer in producers:
                 producer.cancel()
             await cluster.check_writes()
+            await cluster.wait_for_equal_files()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.slow
+def test_the_last_in_sync_replica_returns_with_an_empty_directory(tmp_path):
+    async def scenario():
+        async def has_empty_isr():
+            return not (await cluster.topics.state(ORDERS)).isr
+
+        async with running_cluster(tmp_path) as cluster:
+            await cluster.append("apple")
+            for victim in (1, 2):
+                cluster.kill(victim)
+                await cluster.wait_in_sync()
+            cluster.kill(3)
+            shutil.rmtree(tmp_path / "3")
+            for broker in BROKERS:
+                cluster.start(broker)
+            await until(has_empty_isr, "an empty ISR", interval=0.05)
+            await cluster.wait_registered()
+            await cluster.topics.elect_unclean(ORDERS)
+            await cluster.wait_in_sync()
+            assert await cluster.check_writes() == ["apple"]
             await cluster.wait_for_equal_files()
 
     asyncio.run(scenario())

@@ -8,6 +8,7 @@ Synopsis::
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --first 7 --seeds 1 --trace
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --bug no-caught-up
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --metadata
+    PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --disks
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import sys
 from collections import Counter
 
 from demos._runner import CheckFailed
+from tests.robustness.replicated_log.disk_model import DiskRun, UnprotectedRun
 from tests.robustness.replicated_log.metadata_model import MetadataRun
 from tests.robustness.replicated_log.model import ModelRun, Program
 from tests.robustness.replicated_log.planted_bugs import BUGS, CLEANUP_BUGS, program_with
@@ -30,7 +32,17 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=100, help="the number of seeds (default 100)")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default 0)")
     parser.add_argument("--bug", choices=BUGS | CLEANUP_BUGS, help="plant this bug in the brokers")
-    parser.add_argument("--metadata", action="store_true", help="lose, restore and damage the metadata")
+    models = parser.add_mutually_exclusive_group()
+    for option, run_class, description in [
+        ("--metadata", MetadataRun, "lose, restore and damage the metadata"),
+        ("--disks", DiskRun, "replace disks"),
+        (
+            "--unnamed-disks",
+            UnprotectedRun,
+            "replace the disks of brokers without disk IDs, which loses messages",
+        ),
+    ]:
+        models.add_argument(option, dest="run_class", action="store_const", const=run_class, help=description)
     parser.add_argument(
         "--limit", type=int, default=ModelRun.request_bytes_max, help="the server's jute.maxbuffer, in bytes"
     )
@@ -41,7 +53,7 @@ def main() -> int:
     )
     logging.getLogger("recipes").setLevel(logging.INFO)
     program = program_with(options.bug) if options.bug else Program()
-    run_class = MetadataRun if options.metadata else ModelRun
+    run_class = options.run_class or ModelRun
     counts = Counter()
     for seed in range(options.first, options.first + options.seeds):
         run = run_class(seed, program, print) if options.trace else run_class(seed, program)

@@ -23,6 +23,7 @@ ROOT = Path(__file__).parents[3]
 FAULTS = ("kills", "quick restarts", "pauses", "controller changes", "reassignments", "outdated views")
 METADATA_FAULTS = ("empty servers", "restores", "damaged records", "lost states", "drained brokers")
 RECOVERIES = ("recoveries with a backup", "recoveries without a backup", "crashes before a truncation")
+DISK_FAULTS = ("replaced last disks", "replaced other disks", "further restarts", "elections by the operator")
 REGISTRY_BUGS = ("no-caught-up",)
 
 
@@ -91,6 +92,21 @@ def test_faults_in_the_metadata_discard_the_right_replicas(first):
 def test_a_planted_bug_in_the_cleanup_is_found(bug, finding):
     run = run_model("--metadata", f"--bug={bug}", "--seeds=10")
     assert re.match(rf"seed \d+: broker \d has {finding} ", run.stdout), run.stdout + run.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 4 * extent(1), 4))
+def test_a_replaced_disk_loses_no_message_that_another_disk_has(first):
+    def run_batch(number):
+        return counts_of("--disks", f"--first={first + 4 * number}", "--seeds=4")
+
+    run_until_seen(["checked messages", *DISK_FAULTS], run_batch, at_most=10)
+
+
+@pytest.mark.slow
+def test_without_disk_ids_a_replaced_disk_loses_messages():
+    run = run_model("--unnamed-disks", "--seeds=30")
+    assert re.match(r"seed \d+: orders-\d on broker \d has lost ", run.stdout), run.stdout + run.stderr
 
 
 @pytest.mark.parametrize("bug", BUGS | CLEANUP_BUGS)

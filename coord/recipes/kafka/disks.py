@@ -1,0 +1,72 @@
+"""The IDs of the brokers' disks, by which the controller notices a broker that has lost its data.
+
+A record is overwritten only by a registration with another ID. If its znode's version is above 0, its mzxid
+is therefore the moment of the last *replacement*. docs/design/broker_data_safety.md has the rules.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from coord import Client, NoAuth, Node, NoNode, Transaction
+from coord.client.compound_operations import read_or_watch
+from coord.recipes.kafka.damage import read_znodes
+from coord.recipes.kafka.records import DISKS, decode_disk, disk_path, encode_disk
+
+logger = logging.getLogger("recipes")
+
+DISK_ID_CHARACTERS_MAX: Final = 1000
+
+_UNREADABLE: Final = "cannot read %s, so a broker that has lost its disk can be elected: correct the ACL"
+
+
+def check_disk_id(disk_id: object) -> None:
+    """Outer spaces are refused, because a stray newline from a file would look like another disk."""
+    is_text = isinstance(disk_id, str) and disk_id == disk_id.strip()
+    if not is_text or not 0 < len(str(disk_id)) <= DISK_ID_CHARACTERS_MAX:
+        raise ValueError(
+            f"expected a disk ID of 1 to {DISK_ID_CHARACTERS_MAX} characters without outer spaces, got "
+            f"{disk_id!r:.100}: pass a string such as str(uuid.uuid4()), and store it with the broker's data"
+        )
+
+
+async def add_disk_id(zk: Client, chroot: str, transaction: Transaction, broker: int, disk_id: str) -> None:
+    """Make a registration's `transaction` record the broker's disk. Raises `NoAuth` and `BadRecord`."""
+    path = chroot + disk_path(broker)
+    try:
+        data, stat = await zk.get(path, linearizable=True)
+    except NoNode:
+        await zk.ensure_path(chroot + DISKS)
+        transaction.create(path, encode_disk(disk_id))
+        return
+    if decode_disk(path, data) == disk_id:
+        transaction.check(path, stat.version)
+    else:
+        transaction.set(path, encode_disk(disk_id), version=stat.version)
+
+
+async def list_disks(zk: Client, chroot: str) -> list[int]:
+    """The brokers that have a record."""
+    names = await read_or_watch(zk, zk.children, chroot + DISKS, None) or []
+    return [int(name) for name in names if name.isdecimal()]
+
+
+async def read_replacements(zk: Client, chroot: str, brokers: Iterable[int] | None = None) -> dict[int, int]:
+    """Return the zxid of the last replacement for those `brokers`, or of all brokers, that have had one."""
+    if brokers is None:
+        with suppress(NoAuth):
+            return await read_replacements(zk, chroot, await list_disks(zk, chroot))
+        logger.warning(_UNREADABLE, chroot + DISKS)
+        return {}
+    paths = {broker: chroot + disk_path(broker) for broker in brokers}
+    nodes = await read_znodes(zk, list(paths.values())) if paths else []
+    replacements = {}
+    for broker, node in zip(paths, nodes, strict=True):
+        if isinstance(node, NoAuth):
+            logger.warning(_UNREADABLE, paths[broker])
+        elif isinstance(node, Node) and node.stat.version > 0:
+            replacements[broker] = node.stat.mzxid
+    return replacements

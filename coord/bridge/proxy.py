@@ -5,7 +5,7 @@ them, and a `Side` supplies the parts that differ between threads and asyncio. M
 follows:
 
 - A coroutine method becomes a blocking or awaitable call.
-- A synchronous method or a property is evaluated in the trio thread.
+- A synchronous method or a property is evaluated in the trio thread, unless it is marked as thread-safe.
 - A context manager or an async iterator becomes one that the side can use.
 - A result is wrapped in a proxy if it lives in the trio thread, as a client, a watch or a *grant* (the handle
   of a held lock or leadership) does. Plain values are returned unchanged. Arguments are unwrapped,
@@ -54,7 +54,12 @@ from coord.bridge.rebinding import (
 from coord.errors import NOT_PICKLABLE, ClientClosed
 from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.fork_check import detect_fork
-from coord.internal.proxy_markers import async_callbacks_of, has_thread_safe_constructor, internal_members_of
+from coord.internal.proxy_markers import (
+    async_callbacks_of,
+    has_thread_safe_constructor,
+    internal_members_of,
+    is_thread_safe,
+)
 from coord.internal.usage_hints import invalid_watch_error
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.fence import FencedTransaction
@@ -420,7 +425,7 @@ class ProxyFactory:
     def _add_member(self, members: dict[str, Any], name: str, member: Any) -> None:
         if isinstance(member, property):
             members[name] = property(
-                _property_getter(name), doc=_translated_docstring(member.__doc__, self.side)
+                _property_getter(name, member), doc=_translated_docstring(member.__doc__, self.side)
             )
         elif inspect.iscoroutinefunction(member):
             method = self.side.wrap_async_method(member.__name__, member)
@@ -549,10 +554,15 @@ def _public_members(original: type) -> Iterator[tuple[str, Any]]:
             skipped.add(name)  # a member of a subclass overrides those of its bases
 
 
-def _property_getter(name: str) -> Callable[[Proxy], Any]:
+def _property_getter(name: str, original: property) -> Callable[[Proxy], Any]:
+    suits_any_thread = is_thread_safe(original.fget)
+
     def read(self: Proxy) -> Any:
         self._follow_fork()
-        value = self._factory.call_in_trio(self._portal, getattr, self._real, name)
+        if suits_any_thread and not self._portal.is_forked:
+            value = getattr(self._real, name)
+        else:
+            value = self._factory.call_in_trio(self._portal, getattr, self._real, name)
         return self._factory.wrap(self._portal, value)
 
     return read
@@ -560,6 +570,7 @@ def _property_getter(name: str) -> Callable[[Proxy], Any]:
 
 def _wrap_sync_method(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
     closes = is_close_method(original)
+    suits_any_thread = original in CALLER_THREAD_METHODS or is_thread_safe(original)
 
     def method(self: Proxy, *args: Any, **kwargs: Any) -> Any:
         self._check_usable()
@@ -572,7 +583,7 @@ def _wrap_sync_method(name: str, original: Callable[..., Any]) -> Callable[..., 
             return unread
         real_args, real_kwargs = self._factory.unwrap_arguments(self._portal, original, args, kwargs)
         call = functools.partial(getattr(self._real, name), *real_args, **real_kwargs)
-        in_caller_thread = original in CALLER_THREAD_METHODS and not self._portal.is_forked
+        in_caller_thread = suits_any_thread and not self._portal.is_forked
         result = call() if in_caller_thread else self._factory.call_in_trio(self._portal, call)
         return None if result is None else self._factory.wrap(self._portal, result)
 

@@ -58,6 +58,19 @@ def async_callbacks_of(method: object) -> frozenset[str]:
     return getattr(method, "_async_callbacks", frozenset())
 
 
+def thread_safe(method: F) -> F:
+    """Mark a synchronous method, or the getter of a property, that any thread may call.
+
+    The bridge runs it in the caller's thread, so that an event loop does not wait for a busy trio thread.
+    """
+    vars(method)["_thread_safe"] = True
+    return method
+
+
+def is_thread_safe(method: object) -> bool:
+    return hasattr(method, "_thread_safe")
+
+
 def internal_members(*names: str) -> Callable[[C], C]:
     """Mark the methods, properties and attributes of a class that are public only for other modules of coord.
 

@@ -1,11 +1,16 @@
 """`FollowerTracker`: adds the waits, the clock and the ISR writes to `kafka.replica_progress`.
 
 `PartitionGrant.track_followers` creates the tracker. docs/design/follower_tracking.md defines its guarantees.
+
+- The reports and the properties run in the caller's thread. Every change of the core takes a lock.
+- Only the trio thread starts a write, sets the timer and wakes the waits. A report from another thread
+  schedules that work, and does not wait for it.
 """
 
 from __future__ import annotations
 
 import heapq
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -14,7 +19,8 @@ from typing import Final
 import trio
 
 from coord import Client, SessionExpired, States
-from coord.internal.proxy_markers import internal_members
+from coord.internal.proxy_markers import internal_members, thread_safe
+from coord.internal.signal_safe import call_locked, current_scheduler
 from coord.internal.tasks import background_task
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.grant import Grant
@@ -114,33 +120,41 @@ class FollowerTracker:
         self._timer = trio.CancelScope()
         self._proposal_sender, self._proposals = trio.open_memory_channel[IsrProposal](1)
         self._has_ended = False
+        self._lock = threading.RLock()
+        self._clock = trio.lowlevel.current_clock()
+        self._trio_thread = threading.get_ident()
+        self._schedule = current_scheduler()
+        self._is_update_scheduled = False
 
     def __repr__(self) -> str:
         return f"<FollowerTracker {self._partition} isr={self.isr} high_watermark={self.high_watermark}>"
 
     @property
+    @thread_safe
     def followers(self) -> dict[int, Broker]:
         """The other replicas that are registered, by id. It may be empty at first."""
         return dict(self._followers)
 
     @property
+    @thread_safe
     def high_watermark(self) -> int:
         """The length that all in-sync replicas are known to have. It starts at 0, and never decreases."""
         return self._progress.high_watermark
 
     @property
+    @thread_safe
     def isr(self) -> tuple[int, ...]:
         """The stored in-sync replicas, including the leader."""
         return self._progress.isr
 
+    @thread_safe
     def report_length(self, length: int) -> None:
         """Report the length of the leader's log, after the new entries are stored and before a follower can
         get them. The greatest length counts."""
         check_int("length", length, 0, LONG_MAX)
-        if self._is_active:
-            self._progress.report_length(length)
-            self._advance()
+        self._update(lambda _: self._progress.report_length(length))
 
+    @thread_safe
     def report_follower(self, broker_id: int, length: int, *, broker_epoch: int, leader_epoch: int) -> None:
         """Report the length of a follower's log. Only a report makes a follower join, so keep reporting those
         outside `isr`, even in an idle partition.
@@ -153,12 +167,11 @@ class FollowerTracker:
         check_int("length", length, 0, LONG_MAX)
         check_int("broker_epoch", broker_epoch, 0, LONG_MAX)
         check_int("leader_epoch", leader_epoch, -1)
-        if self._is_active:
-            now = trio.current_time()
-            self._progress.report_follower(
+        self._update(
+            lambda now: self._progress.report_follower(
                 broker_id, length, broker_epoch=broker_epoch, leader_epoch=leader_epoch, now=now
             )
-            self._advance()
+        )
 
     async def wait_followers(self, known: Mapping[int, Broker]) -> dict[int, Broker]:
         """Return `followers` as soon as it differs from `known`. A restart changes a follower's entry."""
@@ -208,10 +221,25 @@ class FollowerTracker:
         if self._has_ended:
             raise self._grant.loss("the block of its follower tracker has ended")
 
-    def _advance(self) -> None:
-        """Act on the current state: start a write, set the timer, and wake the waits that have ended."""
-        now = trio.current_time()
+    def _update(self, change: Callable[[float], None] = lambda _: None) -> None:
+        """Call `change` with the current time, and act on the new state. Any thread may call this."""
+        call_locked(self._lock, self._update_locked, change)
+
+    def _update_locked(self, change: Callable[[float], None]) -> None:
+        if not self._is_active:
+            return
+        now = self._clock.current_time()
+        change(now)
         self._progress.advance(now)
+        if threading.get_ident() == self._trio_thread:
+            self._is_update_scheduled = False
+            self._act(now)
+        elif not self._is_update_scheduled:
+            self._schedule(self._update)
+            self._is_update_scheduled = True  # last, so that the next report repeats an interrupted call
+
+    def _act(self, now: float) -> None:
+        """Start a write, set the timer, and wake the waits that have ended."""
         if (proposal := self._progress.begin_change(now)) is not None:
             self._proposal_sender.send_nowait(proposal)
         self._timer.deadline = self._progress.next_deadline(now)
@@ -249,8 +277,7 @@ class FollowerTracker:
         if followers != self._followers:
             self._followers = followers
             self._wake_follower_waits()
-        self._progress.set_replicas(replicas, self._broker_watch.epochs)
-        self._advance()
+        self._update(lambda _: self._progress.set_replicas(replicas, self._broker_watch.epochs))
 
     def wake_all(self) -> None:
         """Make every wait check whether the grant or the block has ended."""
@@ -271,7 +298,7 @@ class FollowerTracker:
     async def _enforce_deadlines(self) -> None:
         while self._is_active:
             self._timer = trio.CancelScope()
-            self._advance()
+            self._update()
             with self._timer:
                 await trio.sleep_forever()
 
@@ -283,6 +310,4 @@ class FollowerTracker:
                     state = await self._write_isr(proposal.add, proposal.remove, lagging)
                 except SessionExpired as error:
                     raise self._grant._mark_lost("its session has ended") from error
-                if self._is_active:
-                    self._progress.finish_change(state.isr, trio.current_time())
-                    self._advance()
+                self._update(partial(self._progress.finish_change, state.isr))

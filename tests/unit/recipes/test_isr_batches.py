@@ -94,8 +94,7 @@ async def test_a_rejoin_takes_fewer_requests_than_it_has_partitions(zk, hosts, c
             await tracker.wait_followers({})
             await trio.sleep(seconds * grant.partition.partition / count)
             tracker.report_follower(2, 0, broker_epoch=follower.epoch, leader_epoch=0)
-            while tracker.isr != (1, 2):
-                await trio.sleep(0.2)
+            await until(lambda: tracker.isr == (1, 2), interval=0.2)
 
     keys = partitions_of(count, topics)
     async with behind_proxy(hosts) as (proxy, own), granted(zk, own, keys) as grants:

@@ -1,12 +1,19 @@
-"""How a tracker's waits end in a thread. `scenarios.follower_tracking` covers its ordinary use."""
+"""A tracker's reports and waits outside trio. `scenarios.follower_tracking` covers its ordinary use."""
 
 from __future__ import annotations
 
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import pairwise
+
 import pytest
 
+from coord import aio
 from coord.blocking import BrokerInfo, BrokerRegistry, LeadershipLost, Topics
 from coord.recipes.kafka.records import state_path
-from tests.support.waiting import wait_until
+from tests.support.waiting import until, wait_until
 
 
 @pytest.fixture
@@ -18,6 +25,122 @@ def run_leader(service):
         topics.create("orders", {0: [1, 2]})
         registry.run_controller(1, lambda term: topics.settle(term, [1, 2]))
         yield lambda fn: registry.run_leader(me, lambda _, grant: fn(grant))
+
+
+class Done(Exception):
+    """Ends `run_leader`."""
+
+
+@contextmanager
+def busy(portal):
+    """Keep the trio thread busy during the block. Fails if the block has waited for that thread."""
+    is_busy = threading.Event()
+    may_continue = threading.Event()
+    timeouts = []
+
+    def occupy():
+        is_busy.set()
+        if not may_continue.wait(10):
+            timeouts.append("the block has waited for the trio thread")
+
+    portal.post(occupy)
+    assert is_busy.wait(10)
+    try:
+        yield
+    finally:
+        may_continue.set()
+    assert timeouts == []
+
+
+def report_while_busy(portal, tracker, follower):
+    with busy(portal):
+        tracker.report_length(5)
+        with pytest.raises(ValueError, match="at most the leader's, 5, got 6"):
+            tracker.report_follower(2, 6, broker_epoch=follower.epoch, leader_epoch=0)
+        tracker.report_follower(2, 4, broker_epoch=follower.epoch, leader_epoch=0)
+        assert (tracker.high_watermark, tracker.isr, tracker.followers) == (4, (1, 2), {2: follower})
+
+
+def lead_in_asyncio(world, lead):
+    """Like `run_leader`, for an async function that raises `Done`."""
+
+    async def main():
+        async with aio.connect(world.hosts) as zk:
+            registry = aio.BrokerRegistry(zk)
+            topics = aio.Topics(zk)
+
+            async def settle(term):
+                await topics.settle(term, [1, 2])
+
+            async with registry.register(BrokerInfo(1)) as me, registry.register(BrokerInfo(2)):
+                await topics.create("orders", {0: [1, 2]})
+                await registry.run_controller(1, settle)
+                await asyncio.wait_for(registry.run_leader(me, lead), 60)
+
+    with pytest.raises(Done):
+        asyncio.run(main())
+
+
+def test_many_waits_that_end_together_leave_the_event_loop_to_other_tasks(world):
+    async def lead(_, grant):
+        async with grant.track_followers(500) as tracker:
+            follower = (await tracker.wait_followers({}))[2]
+            writes = [asyncio.create_task(tracker.wait_replicated(length)) for length in range(1, 501)]
+            await until(lambda: len(tracker._real._length_waits._events) == 500)
+            calls_before = len(world.portal._task_calls) - 500
+            tracker.report_follower(2, 500, broker_epoch=follower.epoch, leader_epoch=0)
+            wait_until(lambda: len(world.portal._task_calls) <= calls_before)  # blocks the event loop
+            for _ in range(20):
+                await asyncio.sleep(0)
+                counts.append(sum(write.done() for write in writes))
+        raise Done
+
+    counts = [0]
+    lead_in_asyncio(world, lead)
+    assert counts[-1] == 500
+    assert max(later - earlier for earlier, later in pairwise(counts)) <= 200
+
+
+def test_reports_and_properties_do_not_block_the_event_loop(world):
+    async def lead(_, grant):
+        async with grant.track_followers(1) as tracker:
+            followers = await tracker.wait_followers({})
+            earlier_write = asyncio.create_task(tracker.wait_replicated(1))
+            await until(lambda: tracker._real._length_waits._events)
+            report_while_busy(world.portal, tracker, followers[2])
+            await earlier_write
+            await tracker.wait_replicated(4)
+        raise Done
+
+    lead_in_asyncio(world, lead)
+
+
+def test_reports_and_properties_do_not_block_a_thread(world, run_leader):
+    def lead(grant):
+        with grant.track_followers(1) as tracker:
+            report_while_busy(world.portal, tracker, tracker.wait_followers({})[2])
+            tracker.wait_replicated(4)
+        raise Done
+
+    with pytest.raises(Done):
+        run_leader(lead)
+
+
+def test_every_write_of_concurrent_threads_is_acknowledged(run_leader):
+    def lead(grant):
+        def write(length):
+            tracker.report_length(length)
+            tracker.report_follower(2, length, broker_epoch=follower.epoch, leader_epoch=0)
+            assert tracker.high_watermark >= length
+            tracker.wait_replicated(length, timeout=30)
+
+        with grant.track_followers(0) as tracker, ThreadPoolExecutor(4) as pool:
+            follower = tracker.wait_followers({})[2]
+            list(pool.map(write, range(1, 500)))
+        raise Done
+
+    with pytest.raises(Done):
+        run_leader(lead)
 
 
 def test_a_request_to_stop_ends_the_wait_for_followers_but_not_a_write(service, run_leader):

@@ -230,7 +230,8 @@ class ReplicaProgress:
 
     def lagging_in(self, proposal: IsrProposal) -> frozenset[int]:
         """Return the followers that the write removes although they have not restarted."""
-        return frozenset(one for one in proposal.remove if not self._has_restarted(self._followers[one]))
+        removed = [self._followers[broker_id] for broker_id in proposal.remove]
+        return frozenset(follower.id for follower in removed if not self._has_restarted(follower))
 
     def finish_change(self, isr: tuple[int, ...], now: float) -> None:
         """Record the stored ISR that the write has returned."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 
 import pytest
@@ -12,6 +12,7 @@ import trio
 import coord
 from coord import ACL, OPEN_ACL, Id, Perms
 from coord.internal.tasks import gather
+from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.records import (
     ISR_CHANGES,
     TOPICS,
@@ -140,7 +141,7 @@ async def test_a_lost_partition_is_left_out(zk, hosts, delayed, event):
     async with behind_proxy(hosts) as (proxy, own), granted(zk, own, keys, (1, 2)) as grants:
         held = proxy.hold(delayed)
         async with changing(grants, remove=[2]) as results:
-            await held.wait()
+            await until(held.is_set)
             if event == "new epoch":
                 await elect(zk, 1, 1, partition=keys[1])
             else:
@@ -164,11 +165,25 @@ async def test_a_follower_that_has_stopped_is_not_added(zk, hosts, delayed, has_
                 held = proxy.hold(delayed)
                 for grant in grants:
                     nursery.start_soon(partial(change, grant, add={2: second.epoch, 3: third.epoch}))
-                await held.wait()
-            async with broker(zk, 2 if has_returned else 4):
+                await until(held.is_set)
+            async with broker(zk, 2) if has_returned else nullcontext():
                 proxy.let_pass()
                 await until(lambda: not nursery.child_tasks)
         assert await stored_isrs(zk, keys) == [(1, 3)] * 3
+
+
+async def test_a_recreated_state_is_recognized_before_the_topic_cache_has_read_it(zk, hosts):
+    (key,) = keys = partitions_of(1)
+    removal = IsrChange(key, 1, 0, frozenset(), frozenset([2]), {})
+    async with behind_proxy(hosts) as (proxy, own), granted(zk, own, keys, (1, 2)) as (grant,):
+        proxy.hold(Op.MULTI_READ)
+        await zk.delete(state_path(*key))
+        await elect(zk, 1, 0, partition=key)
+        assert not grant.lost
+        with pytest.raises(LeadershipLost, match="deleted"):
+            await IsrWriter(zk, "").apply(removal, grant)
+        proxy.let_pass()
+        assert await stored_isrs(zk, keys) == [(1, 2)]
 
 
 async def test_each_partition_has_its_own_replicas(zk):
@@ -249,7 +264,7 @@ async def test_an_invalid_record_stops_only_the_changes_of_its_topic(zk, hosts):
     ):
         held = proxy.hold(Op.GET_CHILDREN)  # the last read before the records
         async with changing(grants, add={2: follower.epoch}) as results:
-            await held.wait()
+            await until(held.is_set)
             await zk.set(topic_path("t1"), b"{")
             proxy.let_pass()
         assert results == [(1, 2), "lost", (1, 2)]
@@ -279,7 +294,7 @@ async def test_a_cancelled_change_is_not_written_and_stops_no_other(zk, hosts, c
             await trio.lowlevel.checkpoint()
             nursery.start_soon(shrink, 1)
             nursery.start_soon(shrink, 2)
-            await held.wait()
+            await until(held.is_set)
             scopes[cancelled].cancel()
             await trio.sleep(0.1)
             proxy.let_pass()
@@ -296,7 +311,7 @@ async def test_an_expiry_ends_every_change(zk, hosts):
         held = proxy.hold(Op.SYNC)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(gather, shrink, grants)
-            await held.wait()
+            await until(held.is_set)
             await end_session(hosts, own)
             proxy.cut()
         assert await stored_isrs(zk, keys) == [(1, 2)] * 3

@@ -141,8 +141,8 @@ class TopicOperations(ABC):
         self, partition: TopicPartition, broker: int | None = None, *, leader_epoch: int | None = None
     ) -> PartitionState:
         """Make an out-of-sync replica the leader of an offline partition, and return the new state. **The
-        writes that this replica lacks are lost.** `broker` defaults to the first registered replica, or to the
-        one with the oldest disk if any has been replaced.
+        writes that this replica lacks are lost.** `broker` defaults to the first registered replica, or to
+        the one with the oldest disk if any has been replaced.
 
         With `leader_epoch`, `broker` leads in that epoch, even if the partition has a leader or has lost its
         state. The broker need not be registered, and becomes a replica if it is none. Use this after a

@@ -89,7 +89,9 @@ def isr_lines(caplog):
     ("count", "topics", "seconds"),
     [pytest.param(600, 1, 0, marks=pytest.mark.slow), (1, 100, 0), (200, 1, 0.5)],
 )
-async def test_a_rejoin_takes_fewer_requests_than_it_has_partitions(zk, hosts, count, topics, seconds):
+async def test_a_rejoin_takes_fewer_requests_than_it_has_partitions(
+    zk, hosts, autojump_clock, count, topics, seconds
+):
     async def rejoin(grant):
         async with grant.track_followers(0) as tracker:
             await tracker.wait_followers({})
@@ -112,7 +114,7 @@ async def test_a_rejoin_takes_fewer_requests_than_it_has_partitions(zk, hosts, c
     assert sorted(notified) == sorted(keys)
 
 
-async def test_successive_calls_of_change_isr_do_not_wait_for_a_batch(zk):
+async def test_successive_calls_of_change_isr_do_not_wait_for_a_batch(zk, autojump_clock):
     async with granted(zk, zk, partitions_of(20), (1, 2)) as grants:
         began = trio.current_time()
         for grant in grants:
@@ -329,7 +331,7 @@ async def test_a_batch_whose_reply_is_lost_is_written_and_logged_once(zk, hosts,
 # -- the log --------------------------------------------------------------------------------------------
 
 
-async def test_the_log_has_one_line_for_each_batch_and_reason(zk, caplog):
+async def test_the_log_has_one_line_for_each_batch_and_reason(zk, caplog, autojump_clock):
     async def track(grant):
         async with grant.track_followers(1, max_lag=5) as tracker:
             while True:

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
-from typing import Any, Final
+from typing import Any
 from weakref import WeakKeyDictionary, ref
 
 import trio
@@ -26,13 +26,9 @@ from coord.bridge import fast_path
 from coord.bridge.fast_path import DirectReader, FastCall, FastOperation, NextEvent
 from coord.bridge.portal import Portal
 
-RESUMPTIONS_PER_ITERATION: Final = 50
-"""If thousands of calls end together, the event loop serves its sockets and timers between their tasks."""
-
 
 class Mailbox:
-    """A queue of functions that other threads schedule in an event loop. One wakeup runs all of them, except
-    that those of `put_resumption` are spread over several iterations of the loop.
+    """A queue of functions that other threads schedule in an event loop. One wakeup runs all of them.
 
     The mailbox also owns the loop's `DirectReader`, through which the loop reads a reply from the socket
     itself instead of waiting for the trio thread.
@@ -45,7 +41,6 @@ class Mailbox:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = ref(loop)
         self._calls: deque[Callable[[], object]] = deque()
-        self._resumptions: deque[Callable[[], object]] = deque()
         self._woken = False
         waiters: set[asyncio.Future[None]] = set()
         self._waiters = ref(waiters)
@@ -76,20 +71,10 @@ class Mailbox:
 
     def put(self, fn: Callable[[], object]) -> bool:
         """Schedule `fn` in the loop. Thread-safe. Returns False if the loop is closed."""
-        return self._append(self._calls, fn)
-
-    def put_resumption(self, fn: Callable[[], object]) -> bool:
-        """Like `put`, for a function that resumes a task. It never delays the news of a lost grant."""
-        return self._append(self._resumptions, fn)
-
-    def _append(self, queue: deque[Callable[[], object]], fn: Callable[[], object]) -> bool:
         loop = self._loop()
         if loop is None or loop.is_closed():
             return False
-        queue.append(fn)
-        return self._wake(loop)
-
-    def _wake(self, loop: asyncio.AbstractEventLoop) -> bool:
+        self._calls.append(fn)
         if not self._woken:
             self._woken = True
             try:
@@ -102,10 +87,6 @@ class Mailbox:
         self._woken = False
         while self._calls:
             self._calls.popleft()()
-        for _ in range(min(len(self._resumptions), RESUMPTIONS_PER_ITERATION)):
-            self._resumptions.popleft()()
-        if self._resumptions:
-            self._wake(asyncio.get_running_loop())
 
 
 _mailboxes: WeakKeyDictionary[asyncio.AbstractEventLoop, Mailbox] = WeakKeyDictionary()

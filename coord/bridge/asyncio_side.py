@@ -123,7 +123,7 @@ def _waker(mailbox: Mailbox, waiter: asyncio.Future[None]) -> Callable[[object],
         if alive is not None and not alive.done():
             alive.set_result(None)
 
-    return lambda _: mailbox.put_resumption(wake)
+    return lambda _: mailbox.put(wake)
 
 
 async def call(

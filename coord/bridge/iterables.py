@@ -13,6 +13,7 @@ import os
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import contextmanager
+from functools import lru_cache
 from types import GeneratorType
 from typing import Any, Final
 
@@ -81,8 +82,13 @@ async def fetch_query_sets(args: Sequence[Any], kwargs: dict[str, Any]) -> None:
 
 def positional_names(fn: Callable[..., Any]) -> Iterator[str]:
     """Yield the names of the parameters of `fn` except for `self`, and then empty names without end."""
-    yield from (name for name in inspect.signature(fn).parameters if name != "self")
-    yield from itertools.repeat("")
+    return itertools.chain(_parameter_names(fn), itertools.repeat(""))
+
+
+@lru_cache(maxsize=1024)
+def _parameter_names(fn: Callable[..., Any]) -> tuple[str, ...]:
+    """Inspecting a signature takes a third of the time that a call spends in the caller's thread."""
+    return tuple(name for name in inspect.signature(fn).parameters if name != "self")
 
 
 def _may_be_lazy(value: object) -> bool:

@@ -5,12 +5,15 @@
 - The reports and the properties run in the caller's thread. Every change of the core takes a lock.
 - Only the trio thread starts a write, sets the timer and wakes the waits. A report from another thread
   schedules that work, and does not wait for it.
+- The trio thread never waits long for the lock, because a signal handler that has interrupted a report may be
+  waiting for the trio thread.
 """
 
 from __future__ import annotations
 
 import heapq
 import threading
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -30,6 +33,9 @@ from coord.recipes.kafka.replica_progress import IsrProposal, ReplicaProgress
 from coord.recipes.kafka.views import Broker, read_brokers
 
 LONG_MAX: Final = 2**63 - 1
+
+LOCK_SECONDS: Final = 0.02
+"""How long the trio thread waits for a tracker's lock, and then does other work until its next try."""
 
 
 WriteIsr = Callable[[Mapping[int, int], Collection[int], frozenset[int]], Awaitable[PartitionState]]
@@ -125,6 +131,7 @@ class FollowerTracker:
         self._trio_thread = threading.get_ident()
         self._schedule = current_scheduler()
         self._is_update_scheduled = False
+        self._pending_changes: deque[Callable[[float], None]] = deque()  # those of the trio thread
 
     def __repr__(self) -> str:
         return f"<FollowerTracker {self._partition} isr={self.isr} high_watermark={self.high_watermark}>"
@@ -223,20 +230,38 @@ class FollowerTracker:
 
     def _update(self, change: Callable[[float], None] = lambda _: None) -> None:
         """Call `change` with the current time, and act on the new state. Any thread may call this."""
-        call_locked(self._lock, self._update_locked, change)
+        if threading.get_ident() != self._trio_thread:
+            call_locked(self._lock, self._update_from_thread, change)
+            return
+        self._pending_changes.append(change)
+        if not self._lock.acquire(timeout=LOCK_SECONDS):
+            self._timer.deadline = min(self._timer.deadline, self._clock.current_time() + LOCK_SECONDS)
+            return
+        try:
+            self._update_from_trio()
+        finally:
+            self._lock.release()
 
-    def _update_locked(self, change: Callable[[float], None]) -> None:
+    def _update_from_thread(self, change: Callable[[float], None]) -> None:
         if not self._is_active:
             return
         now = self._clock.current_time()
         change(now)
         self._progress.advance(now)
-        if threading.get_ident() == self._trio_thread:
-            self._is_update_scheduled = False
-            self._act(now)
-        elif not self._is_update_scheduled:
+        if not self._is_update_scheduled:
             self._schedule(self._update)
             self._is_update_scheduled = True  # last, so that the next report repeats an interrupted call
+
+    def _update_from_trio(self) -> None:
+        if not self._is_active:
+            self._pending_changes.clear()
+            return
+        now = self._clock.current_time()
+        while self._pending_changes:
+            self._pending_changes.popleft()(now)
+            self._progress.advance(now)
+        self._is_update_scheduled = False
+        self._act(now)
 
     def _act(self, now: float) -> None:
         """Start a write, set the timer, and wake the waits that have ended."""

@@ -18,8 +18,10 @@ BACKOFF_SECONDS_MIN: Final = 1.0
 BACKOFF_SECONDS_MAX: Final = 30.0
 
 KEEPING_UP_SECONDS: Final = 1.0
-"""Outside the maximal ISR, a report that misses a target of this age renews it. Kafka renews it at every
-fetch, which would exclude a follower that always has several requests in flight."""
+"""A follower outside the maximal ISR is close to the leader if it reaches a target within this time."""
+
+STEADY_TOLERANCE: Final = 0.1
+"""Its lag is steady if the times that it needs for two targets in a row differ by at most this fraction."""
 
 
 class IsrProposal(NamedTuple):
@@ -34,6 +36,8 @@ class _Target(NamedTuple):
     length: int
     set_at: float
     deadline: float
+    was_missed: bool = False
+    """Whether a report has fallen short of it."""
 
 
 @dataclass(slots=True)
@@ -49,7 +53,11 @@ class _Follower:
     has_reported: bool = False
     target: _Target | None = None
     is_keeping_up: bool = False
-    """Whether it has reached its previous target in time."""
+    """Whether it is close to the leader, or has a steady lag. This matters outside the maximal ISR."""
+    lag_seconds: float = math.inf
+    """The time that it needed for its previous target."""
+    patience_seconds: float = KEEPING_UP_SECONDS
+    """It stops keeping up if a report misses a target of this age."""
     backoff_seconds: float = 0.0
     backoff_until: float = -math.inf
 
@@ -65,8 +73,26 @@ class _Follower:
         self.length = 0
         self.has_reported = False
         self.is_keeping_up = False
+        self.lag_seconds = math.inf
         if not self.is_member:
             self.target = None
+
+    def reach(self, target: _Target, now: float) -> None:
+        """A follower that is copying a backlog reaches each target sooner than the last one. One with a
+        steady lag never gets closer, so it can join only if the high watermark waits for it."""
+        lag = now - target.set_at
+        is_close = lag <= KEEPING_UP_SECONDS or not target.was_missed
+        is_steady = math.isclose(lag, self.lag_seconds, rel_tol=STEADY_TOLERANCE)
+        self.is_keeping_up = now < target.deadline and (is_close or is_steady)
+        self.patience_seconds = KEEPING_UP_SECONDS + (lag if is_steady else 0)
+        self.lag_seconds = lag
+        self.target = None
+
+    def miss(self, target: _Target, now: float) -> None:
+        has_expired = now >= target.deadline
+        if has_expired or now >= target.set_at + self.patience_seconds:
+            self.is_keeping_up = False
+        self.target = None if has_expired else target._replace(was_missed=True)
 
     def note_epoch(self, broker_epoch: int) -> None:
         if broker_epoch > self.broker_epoch:
@@ -188,15 +214,12 @@ class ReplicaProgress:
             follower.entry_epoch = broker_epoch
 
     def _check_target(self, follower: _Follower, now: float) -> None:
-        """Clear the target if a report has reached it, or if it is outdated outside the maximal ISR."""
+        """A member keeps a target until it reaches it, so that rule 3 applies."""
         target = follower.target
-        if target is None:
-            return
-        is_reached = follower.length >= target.length
-        is_outdated = now >= min(target.deadline, target.set_at + KEEPING_UP_SECONDS)
-        if is_reached or (is_outdated and not follower.is_member):
-            follower.is_keeping_up = is_reached and now < target.deadline
-            follower.target = None
+        if target is not None and follower.length >= target.length:
+            follower.reach(target, now)
+        elif target is not None and not follower.is_member:
+            follower.miss(target, now)
 
     # -- outputs ------------------------------------------------------------------------------------
 

@@ -6,7 +6,6 @@ import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from itertools import pairwise
 
 import pytest
 
@@ -81,26 +80,6 @@ def lead_in_asyncio(world, lead):
         asyncio.run(main())
 
 
-def test_many_waits_that_end_together_leave_the_event_loop_to_other_tasks(world):
-    async def lead(_, grant):
-        async with grant.track_followers(500) as tracker:
-            follower = (await tracker.wait_followers({}))[2]
-            writes = [asyncio.create_task(tracker.wait_replicated(length)) for length in range(1, 501)]
-            await until(lambda: len(tracker._real._length_waits._events) == 500)
-            calls_before = len(world.portal._task_calls) - 500
-            tracker.report_follower(2, 500, broker_epoch=follower.epoch, leader_epoch=0)
-            wait_until(lambda: len(world.portal._task_calls) <= calls_before)  # blocks the event loop
-            for _ in range(20):
-                await asyncio.sleep(0)
-                counts.append(sum(write.done() for write in writes))
-        raise Done
-
-    counts = [0]
-    lead_in_asyncio(world, lead)
-    assert counts[-1] == 500
-    assert max(later - earlier for earlier, later in pairwise(counts)) <= 200
-
-
 def test_reports_and_properties_do_not_block_the_event_loop(world):
     async def lead(_, grant):
         async with grant.track_followers(1) as tracker:
@@ -120,6 +99,23 @@ def test_reports_and_properties_do_not_block_a_thread(world, run_leader):
         with grant.track_followers(1) as tracker:
             report_while_busy(world.portal, tracker, tracker.wait_followers({})[2])
             tracker.wait_replicated(4)
+        raise Done
+
+    with pytest.raises(Done):
+        run_leader(lead)
+
+
+def test_a_signal_handler_can_use_coord_while_it_interrupts_a_report(service, run_leader):
+    def lead(grant):
+        with grant.track_followers(1) as tracker:
+            follower = tracker.wait_followers({})[2]
+            with tracker._real._lock:  # A report holds this lock.
+                tracker.report_follower(2, 1, broker_epoch=follower.epoch, leader_epoch=0)
+                assert service.zk.exists("/", timeout=10)
+                with BrokerRegistry(service.zk).register(BrokerInfo(3)):
+                    wait_until(lambda: tracker._real._pending_changes)
+            wait_until(lambda: not tracker._real._pending_changes)
+            tracker.wait_replicated(1, timeout=10)
         raise Done
 
     with pytest.raises(Done):

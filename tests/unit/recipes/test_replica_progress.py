@@ -146,7 +146,24 @@ def test_a_follower_with_a_backlog_delays_no_write_until_it_is_close(absence):
     assert max(delayed) <= 11
 
 
-@pytest.mark.parametrize(("interval", "in_flight"), [(0.01, 1), (0.01, 20), (0.3, 3), (4, 1)])
+@pytest.mark.parametrize("speed", [0.5, 1.3, 3])
+def test_a_follower_that_is_seconds_behind_and_not_steady_delays_no_write(speed):
+    partition = Partition(isr=(1,))
+    for step in range(400):
+        length = 60 + step
+        copied = int(speed * step)
+        if length - copied <= 15:
+            break
+        partition.append(length)
+        partition.report(2, copied)
+        assert partition.high_watermark == length
+        partition.wait(0.1)
+
+
+@pytest.mark.parametrize(
+    ("interval", "in_flight"),
+    [(0.01, 1), (0.01, 20), (0.3, 3), (4, 1), (0.1, 12), (1, 2), (0.1, 20), (0.5, 6)],
+)
 def test_a_follower_that_keeps_up_joins_under_constant_writes(interval, in_flight):
     partition = Partition(isr=(1,))
     for length in range(100, 300):

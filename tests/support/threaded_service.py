@@ -69,6 +69,7 @@ class Service:
         self.has_moved = threading.Event()
         self._in_thread = in_thread
         self._caplog = caplog
+        self._successors = []
 
     def run(self, fn, operate=None, *, kind="Election.stop", recipe=None, raises=None, **options):
         """Run `fn` until a request of this `kind` has ended it, and return how it ended."""
@@ -81,7 +82,7 @@ class Service:
         raises = raises or ERRORS_OF_RUN.get(kind)
         with pytest.raises(raises) if raises else nullcontext():
             assert recipe(partial(self._call, fn), **options) is None
-        wait_until(lambda: not operator.is_alive())
+        wait_until(lambda: not any(thread.is_alive() for thread in (operator, *self._successors)))
         return self.outcome
 
     def run_partitioner(self, fn, **options):
@@ -120,7 +121,8 @@ class Service:
         elif self.kind == "timeout":
             self.pass_time(RUN_TIMEOUT)
         elif self.kind == "move":
-            self._in_thread(lambda: self.successor.run(lambda *_: self.has_moved.set()))
+            run = partial(self.successor.run, lambda *_: self.has_moved.set())
+            self._successors.append(self._in_thread(run))
         elif self.kind == "Partitioner.stop":
             self.partitioner.stop()
         elif self.kind == "Queue.stop":

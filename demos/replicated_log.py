@@ -441,7 +441,7 @@ class LogBroker:
 async def run_broker(zk: aio.Client, broker_id: int, root: Path) -> None:
     """Serve the replicas in `root` until SIGTERM, and then hand the partitions over to other brokers."""
     registry = aio.BrokerRegistry(zk)
-    stored = claim_directory(root, broker_id)
+    cluster_id = claim_directory(root, broker_id)
     accepted = asyncio.Queue[Connection]()
     server = await asyncio.start_server(
         lambda *streams: accepted.put_nowait(Connection(*streams)), HOST, 0, limit=LINE_BYTES_MAX
@@ -454,8 +454,8 @@ async def run_broker(zk: aio.Client, broker_id: int, root: Path) -> None:
                 connections.create_task(broker.serve(await accepted.get()))
 
     with closing(server):
-        async with registry.register(info, cluster_id=stored["cluster_id"], disk_id=stored["disk_id"]) as me:
-            store_json(root / "broker.json", stored | {"cluster_id": me.cluster_id})
+        async with registry.register(info, cluster_id=cluster_id, disk_id=load_disk_id(root)) as me:
+            store_json(root / "broker.json", {"broker_id": broker_id, "cluster_id": me.cluster_id})
             broker = LogBroker(root, me)
             stop = asyncio.Event()
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
@@ -474,8 +474,8 @@ async def run_broker(zk: aio.Client, broker_id: int, root: Path) -> None:
                     task.cancel()
 
 
-def claim_directory(root: Path, broker_id: int) -> Json:
-    """Lock a broker's directory until the process ends, and return the IDs that it stores."""
+def claim_directory(root: Path, broker_id: int) -> str | None:
+    """Lock a broker's directory until the process ends, and return the ID of its cluster, if it has one."""
     root.mkdir(parents=True, exist_ok=True)
     sync_directory(root.parent)
     try:
@@ -483,13 +483,21 @@ def claim_directory(root: Path, broker_id: int) -> Json:
     except BlockingIOError:
         raise ValueError(f"another broker is using {root}: stop it, or choose another directory") from None
     path = root / "broker.json"
-    stored: Json = {"broker_id": broker_id, "cluster_id": None, "disk_id": str(uuid.uuid4())}
-    if path.exists():
-        stored |= json.loads(path.read_text())
+    if not path.exists():
+        return None
+    stored = json.loads(path.read_text())
     if stored["broker_id"] != broker_id:
         raise ValueError(f"{root} belongs to broker {stored['broker_id']}, not {broker_id}: use that ID")
-    store_json(path, stored)  # before the registration, or the next start would look like another disk
-    return stored
+    cluster_id: str | None = stored["cluster_id"]
+    return cluster_id
+
+
+def load_disk_id(root: Path) -> str:
+    """Return the ID of the directory. An empty one gets a new ID, so that its broker is not elected."""
+    path = root / "disk.json"
+    if not path.exists():
+        store_json(path, {"disk_id": str(uuid.uuid4())})
+    return str(json.loads(path.read_text())["disk_id"])
 
 
 # -- the producer and the reader ---------------------------------------------------------------------

@@ -233,7 +233,12 @@ def plan(
 
 
 @topics.command()
-@click.option("--broker", type=NUMBER, metavar="ID", help="New leader.  [default: the first live replica]")
+@click.option(
+    "--broker",
+    type=NUMBER,
+    metavar="ID",
+    help="New leader.  [default: the live replica with the oldest disk, or else the first]",
+)
 @click.option(
     "--leader-epoch",
     type=NUMBER,

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import Final
 
-from coord import Client, NoAuth, Node, NoNode, Transaction
+from coord import Client, NoAuth, Node, NoNode, Stat, Transaction
 from coord.client.compound_operations import read_or_watch
 from coord.recipes.kafka.damage import read_znodes
 from coord.recipes.kafka.records import DISKS, decode_disk, disk_path, encode_disk
@@ -56,17 +55,22 @@ async def list_disks(zk: Client, chroot: str) -> list[int]:
 
 async def read_replacements(zk: Client, chroot: str, brokers: Iterable[int] | None = None) -> dict[int, int]:
     """Return the zxid of the last replacement for those `brokers`, or of all brokers, that have had one."""
-    if brokers is None:
-        with suppress(NoAuth):
-            return await read_replacements(zk, chroot, await list_disks(zk, chroot))
+    try:
+        ids = await list_disks(zk, chroot) if brokers is None else brokers
+    except NoAuth:
         logger.warning(_UNREADABLE, chroot + DISKS)
         return {}
+    return {broker: stat.mzxid for broker, stat in (await read_replaced_records(zk, chroot, ids)).items()}
+
+
+async def read_replaced_records(zk: Client, chroot: str, brokers: Iterable[int]) -> dict[int, Stat]:
+    """Return the `Stat` of the record for those `brokers` whose disk has been replaced."""
     paths = {broker: chroot + disk_path(broker) for broker in brokers}
     nodes = await read_znodes(zk, list(paths.values())) if paths else []
-    replacements = {}
+    stats = {}
     for broker, node in zip(paths, nodes, strict=True):
         if isinstance(node, NoAuth):
             logger.warning(_UNREADABLE, paths[broker])
         elif isinstance(node, Node) and node.stat.version > 0:
-            replacements[broker] = node.stat.mzxid
-    return replacements
+            stats[broker] = node.stat
+    return stats

@@ -19,7 +19,7 @@ from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import views
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.damage import read_znodes
-from coord.recipes.kafka.disks import read_replacements
+from coord.recipes.kafka.disks import read_replaced_records
 from coord.recipes.kafka.partition_rules import origin_of
 from coord.recipes.kafka.records import (
     BROKERS,
@@ -109,17 +109,17 @@ class Inspector:
     async def _lost_disks(
         self, partitions: Mapping[TopicPartition, PartitionReport], live: frozenset[int]
     ) -> list[tuple[str, str]]:
-        """The problems of the partitions that stay offline because a disk has been replaced."""
+        """The problems of the offline partitions that a replaced disk may explain."""
         offline = {
             key: report.state.isr
             for key, report in partitions.items()
             if report.is_offline and report.state is not None and live.isdisjoint(report.state.isr)
         }
         brokers = live.intersection(broker for key in offline for broker in partitions[key].replicas)
-        replacements = await read_replacements(self._zk, self._chroot, brokers)
+        stats = await read_replaced_records(self._zk, self._chroot, brokers)
         problems = []
         for key, isr in offline.items():
-            replaced = [broker for broker in partitions[key].replicas if broker in replacements]
+            replaced = {broker: stats[broker].mtime for broker in partitions[key].replicas if broker in stats}
             if replaced or not isr:
                 problems.append((str(key), explain_lost_disk(key, isr, replaced)))
         return problems

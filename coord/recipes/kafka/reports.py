@@ -6,9 +6,10 @@ The command line, the console and the controller's metrics share these definitio
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
+from coord.internal.formatting import local_time
 from coord.recipes.kafka.partition_rules import (
     is_reassigning,
     origin_of,
@@ -53,7 +54,7 @@ class ClusterReport:
     deleting: frozenset[str]
     """The topics that are marked for deletion."""
     problems: list[tuple[str, str]]
-    """The damaged records, the controller's errors, and the partitions that a replaced disk keeps offline.
+    """The damaged records, the controller's errors, and the offline partitions with a replaced disk.
     Each entry is the name of a topic, a partition or a request, and what is wrong with it."""
 
     @property
@@ -111,15 +112,17 @@ def _obstacle(origin: Replicas, target: Replicas, state: PartitionState | None, 
     return f"{name_brokers(behind)} to catch up" if behind else "the controller to end the move"
 
 
-def explain_lost_disk(key: TopicPartition, isr: Replicas, replaced: Collection[int]) -> str:
+def explain_lost_disk(key: TopicPartition, isr: Replicas, replaced: Mapping[int, int]) -> str:
     """Say why a partition without a registered in-sync replica is offline, and what to do. `replaced` has
-    its registered replicas whose disks have been replaced."""
-    election = f"elect the most complete replica with `coord topics elect {key} --broker ID`"
-    disk = f"the disk of {name_brokers(replaced)}" if replaced else "a disk"
-    reason = f"it is offline because {disk} has been replaced"
-    if not isr:
-        return f"{reason}, and no in-sync replica is left: {election}"
-    return f"{reason}, and no in-sync replica is registered: start {name_brokers(isr)}, or {election}"
+    the Unix time in milliseconds at which each registered replica last got another disk, if it ever has."""
+    remedy = f"elect the most complete replica with `coord topics elect {key} --broker ID`"
+    if isr:
+        reason = "no in-sync replica is registered"
+        remedy = f"start {name_brokers(isr)}, or {remedy}"
+    else:
+        reason = "the disk of its last in-sync replica has been replaced"
+    dates = [f"; broker {broker} got another disk at {local_time(ms)}" for broker, ms in replaced.items()]
+    return f"it is offline because {reason}: {remedy}{''.join(dates)}"
 
 
 def name_brokers(brokers: Iterable[int]) -> str:

@@ -69,7 +69,8 @@ async def test_the_last_in_sync_replica_waits_for_an_operator(zk: Client, caplog
         assert "broker 3 has returned with another disk" in caplog.text
         ((subject, problem),) = (await topics.describe()).problems
         assert subject == "orders-0"
-        assert "the disk of broker 3 has been replaced, and no in-sync replica is left" in problem
+        assert "because the disk of its last in-sync replica has been replaced" in problem
+        assert "broker 3 got another disk at " in problem
         assert "coord topics elect orders-0" in problem
     async with broker(zk, 1, disk_id="first"), broker(zk, 3, disk_id="second"):
         assert await settle(zk) == (NO_LEADER, ())
@@ -92,7 +93,8 @@ async def test_the_partition_waits_for_another_member_of_the_isr(zk: Client) -> 
     async with broker(zk, 3, disk_id="second"), controlled(zk):
         await until_state(topics, NO_LEADER, (1, 2))
         ((_, problem),) = (await topics.describe()).problems
-        assert "start brokers 1, 2, or elect" in problem
+        assert "because no in-sync replica is registered: start brokers 1, 2, or elect" in problem
+        assert "broker 3 got another disk at " in problem
         async with broker(zk, 2, disk_id="first"):
             await until_state(topics, 2, (2,))
 

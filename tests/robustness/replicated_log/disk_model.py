@@ -69,7 +69,7 @@ class DiskCluster(Cluster):
         """The premise of the other model does not hold here, so only the final logs are checked."""
 
     def unexcused(self, partition: TopicPartition, messages: list[Acknowledgement]) -> list[Acknowledgement]:
-        return [one for one in messages if (partition, one.offset, one.message) not in self._destroyed]
+        return [ack for ack in messages if (partition, ack.offset, ack.message) not in self._destroyed]
 
     # -- faults -----------------------------------------------------------------------------------------
 

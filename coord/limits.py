@@ -119,6 +119,10 @@ EPHEMERALS_PER_SESSION_MAX = 200_000
 """Ephemeral znodes of one session. One entry deletes them all when the session ends. Clients then get no
 reply for a second or two, but heartbeats between members continue."""
 
+MISSED_CHANGES_MAX = 10_000
+MISSED_PATHS_BYTES_MAX = 1024 * 1024
+"""A cache rereads its subtree if it has missed more changes, or their paths are longer in total."""
+
 WATCHES_BYTES_MAX = 1024 * 1024 * 1024
 WATCH_BYTES = 200
 """The memory for one connection's watches, and the overhead of each watch besides its path. This allows five

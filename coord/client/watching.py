@@ -26,6 +26,7 @@ Synopsis::
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -40,6 +41,7 @@ from coord.client.connection.transport import RECEIVE_BYTES
 from coord.client.protocol.calls import Call
 from coord.client.protocol.missing_operations import unsupported_error
 from coord.client.protocol.requests import Chroot
+from coord.client.protocol.watch_position import WatchPosition
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import BadArguments, SessionExpired, Unimplemented
 from coord.internal.proxy_markers import internal_members
@@ -53,6 +55,9 @@ from coord.wire.records import (
     Stat,
     WatcherEvent,
 )
+from coord.wire.resumption import MissedChanges
+
+logger = logging.getLogger("coord.client")
 
 E = TypeVar("E")
 T = TypeVar("T")
@@ -365,6 +370,7 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         self._path = path
         self._kind = WatchKind.RECURSIVE if recursive else WatchKind.PERSISTENT
         self._events: EventQueue[WatchEvent | Resynced] = EventQueue()
+        self._position: WatchPosition | None = None  # only for a cache
         self._entered = False
         self._has_ended = False  # the client was closed, or a server could not restore the watch
         self._closed = False
@@ -384,7 +390,11 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         self._connector.watches.add(self._kind, path, self)
         self._connector.watches.unconfirmed.add(self)
         try:
-            await self._send_add_watch(path)
+            if self._position is None:
+                await self._send_add_watch(path)
+            else:
+                self._connector.watches.positions[self] = self._position
+                await self._request_missed(self._position)
         except Unimplemented:
             self._connector.watches.drop(self)  # the server has no watch to remove
             raise
@@ -396,20 +406,35 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         self._entered = True
         return self
 
-    async def _send_add_watch(self, path: str) -> None:
+    async def _send_add_watch(self, path: str, extra_fields: bytes = b"") -> bytes:
         mode = (
             AddWatchMode.PERSISTENT_RECURSIVE
             if self._kind is WatchKind.RECURSIVE
             else AddWatchMode.PERSISTENT
         )
-        body = AddWatchRequest(path, mode).encode()
+        body = AddWatchRequest(path, mode).encode() + extra_fields
         while True:
             call = Call(Op.ADD_WATCH, body, path=self._path, operation="addWatch", repeatable=True)
             try:
-                await self._connector.request(call)
+                return await self._connector.request(call)
             except SessionExpired:
                 continue
-            return
+
+    async def _request_missed(self, position: WatchPosition) -> MissedChanges:
+        """There is no checkpoint after the gap has been closed, so a cancellation cannot lose the result."""
+        while True:
+            since = position.begin_request()
+            reply = b""
+            try:
+                # On Apache ZooKeeper before 3.9, another addWatch could replace one of the client's watches.
+                if position.is_supported or not self._entered or is_on_coord_server(self):
+                    reply = await self._send_add_watch(position.path, since.encode())
+                missed = position.finish_request(reply)
+            except BaseException:
+                position.abandon_request()
+                raise
+            if missed is not None:
+                return missed
 
     async def receive(self) -> WatchEvent | Resynced:
         """Return the next event, or `Resynced` if some may have been missed. Raises `ClientClosed` when the
@@ -460,6 +485,8 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
         if len(self._events) >= EVENTS_MAX:
             self._events.clear()
             self._events.put(Resynced())
+            if self._position is not None:
+                self._position.note_doubt("too many events were waiting")
         self._events.put(_with_client_path(self._chroot, event))
 
     def session_ended(self) -> None:
@@ -479,3 +506,28 @@ def wake_watch(watch: Watch) -> None:
 def is_on_coord_server(events: Events) -> bool:
     """Whether the watch is known to be on a coord server, where no other watch can replace it."""
     return events._connector.is_coord_server
+
+
+def resumable(events: Events) -> Events:
+    """Prepare a recursive watch for `missed_events`, before it is entered, and return it."""
+    events._position = WatchPosition(events._chroot.to_server_path(events._path))
+    return events
+
+
+async def missed_events(events: Events) -> list[WatchEvent] | None:
+    """Return an event for each znode that may have changed before the last `Resynced`, in any order and
+    without zxids. Return None if that is unknown, so that the caller must read everything again."""
+    position = events._position
+    assert position is not None
+    if not position.needs_request:  # an earlier call has covered this `Resynced`, too
+        return []
+    missed = await events._request_missed(position)
+    if missed.doubt:
+        logger.info("reading all znodes below %s again, because %s", events._path, missed.doubt)
+        return None
+    groups = {EventType.DELETED: missed.deleted, EventType.DATA_CHANGED: missed.written}
+    return [
+        _with_client_path(events._chroot, WatchEvent(type_, path))
+        for type_, paths in groups.items()
+        for path in paths
+    ]

@@ -201,6 +201,7 @@ KEYS: Mapping[str, Key] = {
     "audit.file": Key("audit_file", lambda text: Path(non_empty("a file")(text))),
     "extendedTypesEnabled": Key("extended_types_enabled", java_switch, "zookeeper.extendedTypesEnabled"),
     "slowRequestMs": Key("slow_request_ms", count),
+    "watchHistorySizeInKb": Key("watch_history_size_kb", count),
     "enforceQuota": Key(
         "enforce_quota",
         java_switch,

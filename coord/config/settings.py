@@ -173,6 +173,8 @@ class Config:
     """Whether TTL znodes can be created."""
     slow_request_ms: int = SLOW_REQUEST_MS
     """Requests that take this long are logged. 0 disables that log."""
+    watch_history_size_kb: int = 8192
+    """The memory for recent changes, from which a reconnected cache learns what it has missed."""
     enforce_quota: bool = False
     """Whether requests that exceed a hard quota are rejected."""
     four_letter_whitelist: frozenset[str] = frozenset({"srvr"})

@@ -52,6 +52,7 @@ from coord.replica.clients.connection import Connection
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.clients.handshake import Handshakes
 from coord.replica.clients.request_router import RequestRouter
+from coord.replica.clients.resumption import SILENT_OPS, ChangeRecorder
 from coord.replica.clients.session_tracker import assign_session_ids
 from coord.replica.clients.syncs import Syncs
 from coord.replica.clients.unreplicated_sessions import LocalSessions, ReadOnlyMode
@@ -151,6 +152,7 @@ class Replica:
         self.scheduler = context.scheduler
         self._slow_requests = context.slow_requests
         self._names = context.names
+        self._recorder = ChangeRecorder(context, (secret, boot))
         self._proposed: dict[int, Batch] = {}  # by first zxid, until it is passed to the disk
         self._unapplied: deque[Batch] = deque(history)
         self.batches_to_count: list[Batch] = []  # applied, but not in the statistics yet
@@ -384,6 +386,7 @@ class Replica:
         """Record that each `WriteBatch` up to number `ticket` is durable, and any snapshot in it decoded."""
         if self._installing is not None and ticket >= self._installing.ticket:
             self.machine.replace_state(self._installing.restored)
+            self._recorder.restart()
             self._installing = None
             self.members.reload(self._unapplied)
         self.peer.persisted(ticket)
@@ -443,6 +446,7 @@ class Replica:
             self.context.begin_long_entry()
             return False
         if pause == "the end":
+            self.context.recent.index(self.machine.zxid)
             self.log_rolling.applied(self.machine)
         if was_half_applied:
             long_entry_ended = self.context.end_long_entry()
@@ -461,6 +465,9 @@ class Replica:
         watches = self.watches
         applied = self.requests.pending.applied
         audit = self._audit
+        recent_changes = self.context.recent.pending
+        if zxid >> 32 != self.context.recent.epoch:
+            self._recorder.begin_epoch(zxid)
         for request in batch.requests:
             session_id, number, op, identities, body = request  # `number` includes the receiving member's id
             origin = applied(number)  # removes the pending request; None if it was not pending here
@@ -477,6 +484,10 @@ class Replica:
                     audit.applied(origin, request, err, reply, changes)
                 if watches.watchers:
                     fire_watches(watches, machine.tree, self.totals, changes, zxid)
+            if changes:
+                recent_changes += changes
+            elif op in SILENT_OPS and not err:
+                self._recorder.note_silent_change(op, body)
             if op == _CREATE_SESSION:
                 self._session_created(session_id, number, origin)
             else:

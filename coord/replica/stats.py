@@ -104,6 +104,8 @@ class ServerStats:
     large_requests_rejected: int = 0
     unsuccessful_handshake: int = 0
     tls_handshake_exceeded: int = 0
+    watch_resumptions: int = 0
+    watch_rereads: int = 0
     stale_sessions_expired: int = 0
     sessionless_connections_expired: int = 0
     node_created_watch_count: Distribution = field(default_factory=Distribution)

@@ -83,6 +83,8 @@ class Watches(Generic[W]):
         self.contenders: set[W] = set()
         """The watchers that have asked for their neighbors in a queue. Their events for deleted sequential
         znodes also list the ends of the queue."""
+        self.resuming: dict[W, None] = {}
+        """The watchers that have sent the position of a cache, as an ordered set. They also get notices."""
         self._count = 0
         self._recursive_paths = PathIndex()
         self._dropped: dict[W, _Paths] = {}  # their watches are still in the tables
@@ -127,6 +129,7 @@ class Watches(Generic[W]):
         """Cancel all watches of `watcher`. Return False if there are too many to remove at once. The caller
         must then call `run_step` until it is done, and the watcher must not add new watches."""
         self.contenders.discard(watcher)
+        self.resuming.pop(watcher, None)
         paths = self.watchers.pop(watcher, _NO_PATHS)
         if len(paths) <= CHEAP_COST_MAX:
             self._remove_dropped(watcher, paths, len(paths))
@@ -172,6 +175,15 @@ class Watches(Generic[W]):
         if not receivers or acl.anyone & _READ:
             return receivers
         return [watcher for watcher in receivers if acl.allows(_READ, watcher.identities)]
+
+    def resuming_above(self, path: str) -> list[tuple[str, W]]:
+        """Return the recursive watches of the `resuming` watchers that cover `path`, with their own paths."""
+        found: list[tuple[str, W]] = []
+        for watched in self._recursive_paths.covering(path) if self.resuming else ():
+            watchers: dict[W, None] = {}
+            _collect(watchers, self._tables[_RECURSIVE][watched])
+            found += [(watched, watcher) for watcher in watchers if watcher in self.resuming]
+        return found
 
     # -- monitoring ------------------------------------------------------------------------------------
 

@@ -4,8 +4,8 @@ docs/design/client.md ("Protocol extensions" and "Missing operations") has the d
 with coord and Apache ZooKeeper. With any other server, and until the server is identified, the session
 consults it before sending the first call in its queue:
 
-- The extra fields of a getChildren2 are never sent. The call waits for the *probe*, a sync that identifies a
-  coord server, and loses the fields if it is another server.
+- The extra fields of a getChildren2 or an addWatch are never sent. The call waits for the *probe*, a sync
+  that identifies a coord server, and loses the fields if it is another server.
 - On another server, the first request of each newer operation is a *trial*: no other request is in flight
   with it. If trials keep ending their connection, the operation is missing.
 
@@ -36,6 +36,7 @@ from coord.wire.records import (
     PathReply,
     PathRequest,
 )
+from coord.wire.resumption import standard_length
 
 FAILED_TRIALS_MAX: Final = 2
 """A single failure may be a coincidence, but each one can cost a session."""
@@ -75,13 +76,15 @@ def _kind_in_handshake(reply: ConnectReply) -> ServerKind:
 
 
 def _standard_length(call: Call) -> int:
-    """Return the length of a getChildren2's path and watch flag."""
+    """Return the length of a getChildren2's path and watch flag, or of an addWatch's path and mode."""
+    if call.op == Op.ADD_WATCH:
+        return standard_length(call.body)
     path_length: int = INT.unpack_from(call.body)[0]
     return INT.size + path_length + 1
 
 
 def _has_extra_fields(call: Call) -> bool:
-    return call.op == Op.GET_CHILDREN2 and len(call.body) > _standard_length(call)
+    return call.op in (Op.GET_CHILDREN2, Op.ADD_WATCH) and len(call.body) > _standard_length(call)
 
 
 def _is_listing_of_new_contender(call: Call) -> bool:
@@ -173,7 +176,7 @@ class RequestGate:
             self._queue.move_to_end(call, last=False)  # a lock waits for no probe
         if _has_extra_fields(call):
             call.body = call.body[: _standard_length(call)]
-        elif self.needs_trials and self._is_untried(call):
+        if self.needs_trials and self._is_untried(call):
             self._trial = call
         return call
 

@@ -8,6 +8,7 @@ from coord.client.protocol.calls import WatchFired
 from coord.client.protocol.watch_table import WatchEvent, WatchTable
 from coord.wire.fast_client import read_event, suffix_of_event
 from coord.wire.records import REPLY_HEADER_BYTES, EventType
+from coord.wire.resumption import NOTICE, Position
 
 _DELETED: Final = int(EventType.DELETED)
 _EVENT_TYPES: Final = {int(event_type): event_type for event_type in EventType}
@@ -17,7 +18,9 @@ def fire_watches(watches: WatchTable, frame: bytes, zxid: int) -> WatchFired | N
     """Fire the watches that the event in `frame` concerns. Return None if there are none."""
     type_code, path = read_event(frame, REPLY_HEADER_BYTES)
     if type_code not in _EVENT_TYPES:
-        return None  # this client sets no watch that has such events
+        if type_code == NOTICE:
+            _apply_notice(watches, path, suffix_of_event(frame, REPLY_HEADER_BYTES))
+        return None  # no receiver gets such events
     event = WatchEvent(_EVENT_TYPES[type_code], path, zxid)
     watchers = watches.fire(event)
     if not watchers:
@@ -26,3 +29,11 @@ def fire_watches(watches: WatchTable, frame: bytes, zxid: int) -> WatchFired | N
     has_siblings = type_code == _DELETED and zxid > 0
     siblings = suffix_of_event(frame, REPLY_HEADER_BYTES) if has_siblings else b""
     return WatchFired(event, watchers, siblings)
+
+
+def _apply_notice(watches: WatchTable, path: str, suffix: bytes) -> None:
+    for position in watches.positions.values():
+        if not path:
+            position.note_tag(Position.from_bytes(suffix))
+        elif path == position.path:
+            position.note_doubt("an ACL has changed")

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import Final, NamedTuple, Protocol
 
+from coord.client.protocol.watch_position import WatchPosition
 from coord.limits import SET_WATCHES_CHUNK_BYTES
 from coord.wire.paths import ancestors_of
 from coord.wire.records import EventType, SetWatches2Request, SetWatchesRequest, WatcherType
@@ -85,6 +86,8 @@ class WatchTable:
         server that lacks addWatch would close every new connection."""
         self._postponed: dict[str, list[WatchKind]] = {}
         """The unneeded watches that wait for the end of the reads in flight on their path."""
+        self.positions: dict[WatchReceiver, WatchPosition] = {}
+        """The positions of the receivers that can ask what they have missed."""
 
     @property
     def is_empty(self) -> bool:
@@ -110,6 +113,7 @@ class WatchTable:
 
     def drop(self, watcher: WatchReceiver) -> list[tuple[WatchKind, str]]:
         """Remove all watches of `watcher` from the table, and return those that no other receiver uses."""
+        self.positions.pop(watcher, None)
         watches = self._by_watcher.pop(watcher, {})
         for kind, path in watches:
             self._tables[kind][path].discard(watcher)
@@ -193,6 +197,8 @@ class WatchTable:
         limit. The older setWatches is used where it suffices, because some servers lack setWatches2."""
         self._unneeded.clear()  # they ended with the last connection
         self._postponed.clear()
+        for position in self.positions.values():
+            position.note_connection(relative_zxid)
         chunk: list[tuple[WatchKind, str]] = []
         size = 0
         for kind, path in self.registered():

@@ -119,6 +119,8 @@ _MEASURED: Final[Mapping[str, str]] = {
     "connection_drop_count": "connections that ended before their session was closed",
     "stale_sessions_expired": "sessions that expired while this member led",
     "sessionless_connections_expired": "connections that did not open a session in time",
+    "watch_resumptions": "reconnects after which a client's cache read only what had changed",
+    "watch_rereads": "reconnects after which a client's cache read its whole subtree again",
     "node_created_watch_count": "watchers notified of a znode's creation",
     "node_deleted_watch_count": "watchers notified of a znode's deletion",
     "node_changed_watch_count": "watchers notified of a change to a znode's data",

@@ -5,8 +5,9 @@ changes. A *walk* is a read of the whole tree.
 
 - One persistent recursive watch covers the tree. An event only says that a znode has changed, so the znode is
   then read once for all events that have arrived.
-- Events may be missed during a disconnect. Each reconnect therefore starts a walk, and `stale` is true until
-  it ends. A change that was undone in the meantime is never seen.
+- Events may be missed during a disconnect. After a reconnect, the cache reads the znodes that a coord server
+  reports as changed, or else starts a walk. `stale` is true until that ends.
+  A change that was undone in the meantime is never seen.
 - Applying the events in order reproduces the copy. If a reader's backlog exceeds its limit, the events are
   dropped, and the reader gets `Resynced` followed by the difference from the last state that it received.
 - Old Apache ZooKeeper servers may drop a watch silently, so `RereadTimer` schedules additional walks there.
@@ -58,7 +59,7 @@ from coord import (
 )
 from coord import Events as WatchEvents
 from coord.client.compound_operations import read_many
-from coord.client.watching import is_on_coord_server
+from coord.client.watching import is_on_coord_server, missed_events, resumable
 from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.proxy_markers import internal_members
 from coord.internal.retry import idempotent
@@ -232,7 +233,7 @@ class CachedTree(Mapping[str, Node]):
     @property
     def stale(self) -> bool:
         """Whether the copy may have missed changes. This is true without a connection, after a reconnect
-        until the tree has been reread, while the server has no quorum, and while the reread is refused."""
+        until the changes have been read, while the server has no quorum, and while the reread is refused."""
         return self._ended or self._behind or self._state.value is not SessionState.CONNECTED
 
     def snapshot(self) -> dict[str, Node]:
@@ -340,7 +341,8 @@ class _CacheUpdater:
         self._unread: dict[str, bool] = {}  # path -> whether it is part of a walk
         self._order: list[tuple[int, str]] = []  # a heap of the same paths, parents first
         self._unlisted: dict[str, _Listing] = {}  # znodes whose children have to be listed
-        self._walking: set[str] = set()  # paths that a walk has not finished yet
+        self._walking: set[str] = set()  # paths that a walk or a resumption has not finished yet
+        self._has_gap = False  # whether a `Resynced` has not been handled yet
         self._batch_factor = 1  # multiplies ZNODES_PER_REQUEST
         self._reread_timer = RereadTimer()
         self._rereading_since: float | None = None  # set during a walk that the timer started
@@ -351,10 +353,13 @@ class _CacheUpdater:
         self.complete = trio.Event()
 
     async def run(self) -> None:
-        async with self._zk.add_watch(self._tree.root, recursive=True) as events:
+        async with resumable(self._zk.add_watch(self._tree.root, recursive=True)) as events:
             self._schedule_read(self._tree.root, walk=True)
             while True:
                 self._drain(events)
+                if self._has_gap:
+                    await self._resume(events)
+                    continue
                 if not self._walking and self._copy._state.value in _CONNECTED:
                     self._refusal.clear()
                     self._copy.set_behind(False)
@@ -372,6 +377,17 @@ class _CacheUpdater:
                         raise
                     self._restart_walk()
                     await self._refusal.pause_or_raise(error)
+
+    async def _resume(self, events: WatchEvents) -> None:
+        """Schedule the reads that make up for the missed events."""
+        missed = await missed_events(events)
+        self._has_gap = False
+        if missed is None:
+            self._schedule_read(self._tree.root, walk=True)
+            return
+        for event in missed:
+            self._schedule_read(event.path, walk=False)
+        self._walking.update(self._unread, self._unlisted)  # also the reads that were pending before
 
     def _restart_walk(self) -> None:
         """Replace all pending reads with a new walk, because the root could not be read."""
@@ -427,7 +443,7 @@ class _CacheUpdater:
             return
         self._copy.set_behind(True)
         self._copy.publish([event])
-        self._schedule_read(self._tree.root, walk=True)
+        self._has_gap = True
 
     def _schedule_read(self, path: str, *, walk: bool) -> None:
         if not self._tree.covers(path):
@@ -476,7 +492,7 @@ class _CacheUpdater:
                 changes += self._tree.prune_children(path, names, listing.pzxid)
                 for child in (join(path, name) for name in names):
                     if listing.walk or child not in self._tree.nodes:
-                        self._schedule_read(child, walk=listing.walk)
+                        self._schedule_read(child, walk=listing.walk or path in self._walking)
             self._finish_walk(path)
         self._publish(changes)
 
@@ -523,8 +539,8 @@ class _CacheUpdater:
         return removals
 
     def _finish_walk(self, path: str) -> None:
-        """Remove `path` from the walk, unless its parent, read in the same round, has scheduled it again."""
-        if not self._unread.get(path):
+        """Remove `path` from the walk, unless another read of it is scheduled."""
+        if path not in self._unread:
             self._walking.discard(path)
 
     def _publish(self, changes: list[Change]) -> None:

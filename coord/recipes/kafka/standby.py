@@ -1,7 +1,7 @@
 """Keeps a `TopicCache` current between a controller's terms, for `Controller.standby`.
 
-The cache serves one consumer at a time: the standby's own task, or else a term. It belongs to one session,
-because the next session may be with another cluster that has used the same zxids.
+The cache serves one consumer at a time: the standby's own task, or else a term. It is emptied if it cannot
+resume in a new session, because that may be with another cluster that has used the same zxids.
 """
 
 from __future__ import annotations
@@ -18,8 +18,7 @@ from coord.recipes.kafka.topic_cache import Observer, TopicCache, ignore_event
 class Standby:
     def __init__(self, cache: TopicCache) -> None:
         self._cache = cache
-        self._session = cache.zk.session
-        self._generation = self._session.generation
+        cache.belongs_to_session = True
         self._consumer = trio.StrictFIFOLock()
         self._following = trio.CancelScope()
 
@@ -29,7 +28,7 @@ class Standby:
             async with self._consumer:
                 with trio.CancelScope() as self._following:
                     while not self._consumer.statistics().tasks_waiting:
-                        await self._refresh(sync=False)
+                        await self._cache.refresh()
                         await self._cache.wait()
 
     @asynccontextmanager
@@ -37,18 +36,9 @@ class Standby:
         """Yield the cache, once it includes everything that was committed before this call."""
         self._following.cancel()
         async with self._consumer:
-            await self._refresh(sync=True)
+            await self._cache.refresh(sync=True)
             self._cache.observe = observe
             try:
                 yield self._cache
             finally:
                 self._cache.observe = ignore_event
-
-    async def _refresh(self, *, sync: bool) -> None:
-        while True:
-            if self._generation != self._session.generation:
-                self._generation = self._session.generation
-                self._cache.clear()
-            await self._cache.refresh(sync=sync)
-            if self._generation == self._session.generation:
-                return

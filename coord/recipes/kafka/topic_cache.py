@@ -2,7 +2,8 @@
 
 `Topics.watch` and the controller are built on it. See docs/design/brokers.md.
 
-- An event marks a znode as *outdated*, and `refresh` reads only those. After a reconnect, all are outdated.
+- An event marks a znode as *outdated*, and `refresh` reads only those. After a reconnect, a coord server
+  reports what has changed. Otherwise all are outdated.
 - The cache has no task of its own, and serves one consumer. `refresh` and `wait` can be cancelled safely,
   because a znode stays outdated until its new value is stored.
 - Events are taken only between reads, so a read never clears a mark that is newer than its result.
@@ -29,9 +30,21 @@ from typing import Final, NamedTuple
 
 import trio
 
-from coord import BadArguments, Client, Events, EventType, NoAuth, Node, Resynced, Stat, WatchEvent
+from coord import (
+    BadArguments,
+    Client,
+    Events,
+    EventType,
+    NoAuth,
+    Node,
+    Resynced,
+    SessionState,
+    Stat,
+    WatchEvent,
+)
 from coord.client.compound_operations import read_or_watch
 from coord.client.versions import version_without_data
+from coord.client.watching import is_on_coord_server, missed_events, resumable
 from coord.internal.retry import Retry
 from coord.recipes.caches.cache import RereadTimer
 from coord.recipes.kafka.batches import READ_BATCH, split
@@ -115,6 +128,10 @@ class TopicCache:
         self.session_id = 0
         """The session in which the cache was last known to be current."""
         self.observe = observe
+        self.belongs_to_session = False
+        """Whether to trust no zxid in a new session, unless the server confirms that it has our history."""
+        self._generation = zk.session.generation
+        self._has_gap = False  # whether a `Resynced` has not been handled yet
         self._identity = identity
         self._is_identity_outdated = True
         self._prefix = f"{chroot}{TOPICS}/"
@@ -165,6 +182,8 @@ class TopicCache:
                 if sync:
                     await self.zk.sync()
                 self._take_events()
+                while self._has_gap:
+                    await self._resume()
                 self._invalidate_unreadable()
                 self._must_repeat = False
                 session_id = self.zk.session.id
@@ -184,16 +203,22 @@ class TopicCache:
     async def wait(self) -> None:
         """Wait until `refresh` may have something to report, or `observe` has been called."""
         assert self.events is not None
-        is_outdated = self._is_all_outdated or self._outdated_topics or self._outdated_states
+        is_outdated = self._has_gap or self._is_all_outdated or self._outdated_topics or self._outdated_states
         if is_outdated or self._changed or self._changed_topics:
             await trio.lowlevel.checkpoint()
             return
-        reread_at = self._quiet_since + self._reread_timer.seconds
+        is_connected = self.zk.session.state.value in (
+            SessionState.CONNECTED,
+            SessionState.CONNECTED_READ_ONLY,
+        )
+        may_lose_watch = is_connected and not is_on_coord_server(self.events)
+        reread_at = self._quiet_since + self._reread_timer.seconds if may_lose_watch else math.inf
         with trio.move_on_at(min(reread_at, self._reread_damaged_at)):
             self._note_event(await self.events.receive())
             return
         if reread_at <= self._reread_damaged_at:
             self._is_timed_reread = True
+            self._is_all_outdated = True
             self._note_event(Resynced())
 
     # -- for a consumer that writes -----------------------------------------------------------------
@@ -218,7 +243,7 @@ class TopicCache:
 
     def _note_event(self, event: WatchEvent | Resynced) -> None:
         if isinstance(event, Resynced):
-            self._is_all_outdated = self._is_identity_outdated = self._must_repeat = True
+            self._has_gap = self._is_identity_outdated = self._must_repeat = True
             self.observe(event)
             return
         self._reread_timer.note_event(event)
@@ -239,6 +264,21 @@ class TopicCache:
                     self._outdated_states[key] = None
 
     # -- reading ------------------------------------------------------------------------------------
+
+    async def _resume(self) -> None:
+        """Mark the znodes whose events may have been missed."""
+        assert self.events is not None
+        missed = await missed_events(self.events)
+        self._has_gap = False
+        generation = self.zk.session.generation
+        if missed is None and self.belongs_to_session and generation != self._generation:
+            self.clear()
+        self._generation = generation
+        self._is_all_outdated |= missed is None
+        for event in missed or ():
+            if event.path.startswith(self._prefix):  # `Resynced` has told the observer about the others
+                self._note_event(event)
+        self._take_events()
 
     async def _verify_identity(self) -> None:
         if self._identity is not None and self._is_identity_outdated:
@@ -424,7 +464,9 @@ async def watch_topics(
     """Yield a cache that follows the topics during the block. It is empty until its first refresh."""
     async with AsyncExitStack() as stack:
         try:
-            events = await stack.enter_async_context(zk.add_watch(chroot + WATCHED_ROOT, recursive=True))
+            events = await stack.enter_async_context(
+                resumable(zk.add_watch(chroot + WATCHED_ROOT, recursive=True))
+            )
         except BadArguments:  # the client has a non-recursive persistent watch on that path
-            events = await stack.enter_async_context(zk.add_watch(chroot + TOPICS, recursive=True))
+            events = await stack.enter_async_context(resumable(zk.add_watch(chroot + TOPICS, recursive=True)))
         yield TopicCache(zk, chroot, events, observe, identity)

@@ -23,6 +23,7 @@ from coord.replica.load_warnings import SlowRequests
 from coord.replica.members.replica_messages import TouchSessions, send_to_leader
 from coord.replica.stats import ServerStats
 from coord.state.machine import Machine
+from coord.state.recent_changes import RecentChanges
 from coord.state.watches import Watcher, Watches
 from coord.zab.peer import Peer
 
@@ -106,6 +107,7 @@ class ConnectionContext(Generic[Client]):
         self.sessions = SessionTracker(config, peer.my_id)
         self.names = SessionNames(peer, machine, self.sessions)
         self.watches: Watches[Client] = Watches()
+        self.recent = RecentChanges(config.watch_history_size_kb * 1024)
         self.slow_requests = SlowRequests(config.slow_request_ms)
         threshold = config.large_request_threshold
         self.small_write_bytes = min(threshold, SMALL_WRITE_BYTES) if threshold >= 0 else SMALL_WRITE_BYTES

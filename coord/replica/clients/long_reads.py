@@ -1,8 +1,8 @@
 """Requests that need no log entry but may be expensive: their estimated cost, and their execution in steps.
 
-Long reads are those in `state.reads.LONG_READS`, setWatches, and the chunks of a backup. The connection
-answers such a request at once if it is cheap. Otherwise the request waits in a queue of the `Scheduler`. One
-cost unit is the work of a small request, about ten microseconds.
+Long reads are those in `state.reads.LONG_READS`, setWatches, a cache's addWatch, and the chunks of a backup.
+The connection answers such a request at once if it is cheap. Otherwise the request waits in a queue of the
+`Scheduler`. One cost unit is the work of a small request, about ten microseconds.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 from coord.errors import ErrorCode, ProtocolError
 from coord.limits import CHEAP_COST_MAX, REPLY_BYTES_MAX, REPLY_BYTES_PER_COST, REQUEST_BYTES_PER_COST
 from coord.replica.clients.context import ConnectionContext
+from coord.replica.clients.resumption import has_position, resume_watch
 from coord.replica.clients.watch_events import NO_ZXID, pack_event
 from coord.state.reads import LONG_READS, Caller, set_watches
 from coord.state.refused import Refused, ReplyTooLarge
@@ -21,8 +22,9 @@ from coord.wire.records import Op, SetWatches2Request
 _DECODED_BYTES_PER_COST: Final = 512
 """A setWatches is decoded in one step, so that a malformed one restores no watches."""
 _BACKUP: Final = int(Op.BACKUP)
+_ADD_WATCH: Final = int(Op.ADD_WATCH)
 SETS_WATCHES: Final = (int(Op.SET_WATCHES), int(Op.SET_WATCHES2))
-MAY_BE_LONG: Final = frozenset({*map(int, LONG_READS), *SETS_WATCHES, _BACKUP})
+MAY_BE_LONG: Final = frozenset({*map(int, LONG_READS), *SETS_WATCHES, _BACKUP, _ADD_WATCH})
 
 
 class ReadingClient(Caller, Protocol):
@@ -39,6 +41,8 @@ def estimate_cost(context: ConnectionContext[Any], client: ReadingClient, op: in
         return len(body) // REQUEST_BYTES_PER_COST
     if op == _BACKUP:  # at cost 0, the connection rejects it as unimplemented
         return 0 if context.commands is None or client.read_only else CHEAP_COST_MAX + 1
+    if op == _ADD_WATCH:  # at cost 0, the connection answers it from `READS`
+        return CHEAP_COST_MAX + 1 if has_position(body) else 0
     return LONG_READS[op].estimate(context.machine, client, body)
 
 
@@ -73,6 +77,8 @@ class LongRead:
             self._steps = restore_watches(context, client, op, body)
         elif op == _BACKUP:
             self._steps = _back_up(context, client, body)
+        elif op == _ADD_WATCH:
+            self._steps = resume_watch(context, client, body)
         else:
             self._steps = LONG_READS[op].answer(context.machine, context.watches, client, body)
 

@@ -29,7 +29,7 @@ WATCH_COUNT_METRICS: Final[Mapping[EventType, Callable[[ServerStats], Distributi
 """For each event type, the metric that records how many watchers an event had."""
 
 
-def pack_event(type_: EventType, path: str, zxid: int, suffix: bytes = b"") -> bytes:
+def pack_event(type_: int, path: str, zxid: int, suffix: bytes = b"") -> bytes:
     """Return a watch event's frame. It has the change's zxid, as since ZooKeeper 3.9 (ZOOKEEPER-4655)."""
     name = path.encode()
     size = _HEAD.size - 4 + len(name) + len(suffix)

@@ -94,6 +94,7 @@ VALUES = {
     "globalOutstandingLimit": ("2000", 2000),
     "DigestAuthenticationProvider.superDigest": ("super:D/InIHSb7yEEbrWz8b9l71RjZJU=",) * 2,
     "slowRequestMs": ("100", 100),
+    "watchHistorySizeInKb": ("100", 100),
     "enforceQuota": ("true", True),
     "extendedTypesEnabled": ("false", False),
     "4lw.commands.whitelist": ("stat, ruok", frozenset({"stat", "ruok", "srvr"})),

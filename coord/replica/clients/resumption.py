@@ -1,0 +1,154 @@
+"""Tells a reconnected cache what it has missed, or why that is unknown.
+
+`ChangeRecorder` keeps a member's `RecentChanges` complete, and sends the notices. `resume_watch` answers an
+addWatch that has a position. docs/design/resuming_caches.md has the rules.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import Any, Final
+
+from coord.errors import ErrorCode
+from coord.limits import MISSED_CHANGES_MAX, MISSED_PATHS_BYTES_MAX, PATHS_PER_COST, STEP_COST
+from coord.replica.clients.context import ConnectionContext
+from coord.replica.clients.watch_events import NO_ZXID, pack_event
+from coord.state.reads import READS, Caller
+from coord.state.refused import Refused
+from coord.state.steps import STEP, ReadSteps
+from coord.wire.log_entry import Identities
+from coord.wire.paths import ROOT
+from coord.wire.records import AddWatchMode, AddWatchRequest, EventType, Op, PathRequest, Perms
+from coord.wire.resumption import FIRST_REQUEST, NOTICE, REREADING, MissedChanges, Position, standard_length
+
+SILENT_OPS: Final = frozenset(map(int, (Op.SET_ACL, Op.LAST_CHANGES)))
+"""The entries that change what a client reads, but cause no event."""
+
+_ACL_CHANGED: Final = EventType.NONE
+"""The type of a setACL in the history."""
+_QUOTAS: Final = "/zookeeper/quota"
+_LONG_MAX: Final = 2**63 - 1
+
+
+def _hash_of(value: object) -> int:
+    return int.from_bytes(blake2b(repr(value).encode(), digest_size=8).digest()) & _LONG_MAX
+
+
+def _hash_of_identities(identities: Identities) -> int:
+    return _hash_of(sorted(map(tuple, identities)))
+
+
+def _is_within(path: str, root: str) -> bool:
+    return path.startswith(root) and (root in (ROOT, path) or path[len(root)] == "/")
+
+
+class ChangeRecorder:
+    def __init__(self, context: ConnectionContext[Any], seed: object) -> None:
+        """`seed` must differ in each run of each member. It yields the tag of the epochs that have none."""
+        self._context = context
+        self._own_tag = _hash_of(seed)
+        self.restart()
+
+    def restart(self) -> None:
+        """Empty the history, because the state has been replaced."""
+        zxid = self._context.machine.zxid
+        self._own_tag = _hash_of(self._own_tag)
+        self._context.recent.restart(zxid, self._tag_of(zxid >> 32))
+
+    def _tag_of(self, epoch: int) -> int:
+        lineage = self._context.peer.status().lineage
+        tags = {end >> 32: tag for end, tag in zip(lineage.ends, lineage.tags, strict=True)}
+        return tags.get(epoch, 0) & _LONG_MAX or self._own_tag
+
+    def begin_epoch(self, first_zxid: int) -> None:
+        """Call this before the first entry of an epoch is applied."""
+        context = self._context
+        tag = self._tag_of(first_zxid >> 32)
+        context.recent.begin_epoch(first_zxid >> 32, tag, context.machine.zxid)
+        notice = pack_event(NOTICE, "", NO_ZXID, Position(first_zxid, tag, 0).encode())
+        for watcher in list(context.watches.resuming):
+            watcher.event(notice)
+
+    def note_silent_change(self, op: int, body: bytes) -> None:
+        """Record an entry of `SILENT_OPS` that has succeeded."""
+        context = self._context
+        if op == Op.LAST_CHANGES:
+            context.recent.restart(context.machine.zxid, context.recent.tag)
+            return
+        path = PathRequest.from_bytes(body).path
+        context.recent.pending.append((_ACL_CHANGED, path, context.machine.tree.nodes[path].acl))
+        for watched, watcher in context.watches.resuming_above(path):
+            watcher.event(pack_event(NOTICE, watched, NO_ZXID))
+
+
+def has_position(body: bytes) -> bool:
+    """Whether the body of an addWatch has further fields."""
+    return len(body) > standard_length(body)
+
+
+def resume_watch(context: ConnectionContext[Any], client: Caller, body: bytes) -> ReadSteps[bytes]:
+    """Add a recursive watch, and return the reply with the changes below it since the request's position."""
+    request = AddWatchRequest.from_bytes(body)
+    since = Position.from_bytes(body, standard_length(body))
+    if request.mode != AddWatchMode.PERSISTENT_RECURSIVE:
+        raise Refused(ErrorCode.BAD_ARGUMENTS)
+    status = READS[Op.ADD_WATCH](context.machine, context.watches, client, body)
+    context.watches.resuming[client] = None
+    context.recent.index(context.machine.zxid)  # the batch may be only partly applied
+    missed = MissedChanges("", [], [])
+    if since.zxid != FIRST_REQUEST:
+        missed.doubt = _doubt_about(context, client, request.path, since)
+        if not missed.doubt:
+            missed = yield from _find_changes(context, client, request.path, since.zxid)
+        if missed.doubt:
+            context.totals.watch_rereads += 1
+        else:
+            context.totals.watch_resumptions += 1
+    now = Position(context.machine.zxid, context.recent.tag, _hash_of_identities(client.identities))
+    return status + now.encode() + missed.encode()
+
+
+def _doubt_about(context: ConnectionContext[Any], client: Caller, root: str, since: Position) -> str:
+    """Return why the history cannot show what has changed since the position, or ""."""
+    if since.zxid == REREADING:
+        return "the client has decided to reread"
+    if since.zxid < context.recent.start:
+        return "the server's history of changes does not reach back far enough"
+    if not context.recent.has_zxid(since.zxid, since.tag, context.machine.zxid):
+        return "the server may have been restored or replaced"
+    if since.identities != _hash_of_identities(client.identities):
+        return "the client's credentials or its address have changed"
+    if context.machine.tree.quotas and (_is_within(_QUOTAS, root) or _is_within(root, _QUOTAS)):
+        return "the statistics of quotas change without events"
+    return ""
+
+
+def _find_changes(
+    context: ConnectionContext[Any], client: Caller, root: str, zxid: int
+) -> ReadSteps[MissedChanges]:
+    deleted: dict[str, None] = {}
+    written: dict[str, None] = {}
+    size = 0
+    cost = 0
+    for change in context.recent.candidates(zxid):
+        cost += 1
+        if cost >= STEP:
+            yield min(cost // PATHS_PER_COST, STEP_COST)
+            cost = 0
+        if change is None:
+            continue
+        type_, path, acl = change
+        if type_ is EventType.CHILDREN_CHANGED or not _is_within(path, root):
+            continue
+        if type_ is _ACL_CHANGED:
+            return MissedChanges("an ACL has changed", [], [])
+        if not acl.anyone & Perms.READ:
+            cost += len(acl.entries)
+            if not acl.allows(Perms.READ, client.identities):
+                return MissedChanges("a znode has changed that the client may not read", [], [])
+        paths = deleted if type_ is EventType.DELETED else written
+        size += 0 if path in paths else len(path.encode())
+        paths[path] = None
+        if len(deleted) + len(written) > MISSED_CHANGES_MAX or size > MISSED_PATHS_BYTES_MAX:
+            return MissedChanges("too many znodes have changed", [], [])
+    return MissedChanges("", list(deleted), list(written))

@@ -446,7 +446,7 @@ class Replica:
             self.context.begin_long_entry()
             return False
         if pause == "the end":
-            self.context.recent.index(self.machine.zxid)
+            self.context.recent.pack(self.machine.zxid)
             self.log_rolling.applied(self.machine)
         if was_half_applied:
             long_entry_ended = self.context.end_long_entry()

@@ -24,8 +24,8 @@ from coord.wire.resumption import FIRST_REQUEST, NOTICE, REREADING, MissedChange
 SILENT_OPS: Final = frozenset(map(int, (Op.SET_ACL, Op.LAST_CHANGES)))
 """The entries that change what a client reads, but cause no event."""
 
-_ACL_CHANGED: Final = EventType.NONE
-"""The type of a setACL in the history."""
+_ACL_CHANGED: Final = EventType.DATA_WATCH_REMOVED
+"""The type of a setACL in the history. No other change has it."""
 _QUOTAS: Final = "/zookeeper/quota"
 _LONG_MAX: Final = 2**63 - 1
 
@@ -94,7 +94,7 @@ def resume_watch(context: ConnectionContext[Any], client: Caller, body: bytes) -
         raise Refused(ErrorCode.BAD_ARGUMENTS)
     status = READS[Op.ADD_WATCH](context.machine, context.watches, client, body)
     context.watches.resuming[client] = None
-    context.recent.index(context.machine.zxid)  # the batch may be only partly applied
+    context.recent.pack(context.machine.zxid)  # the batch may be only partly applied
     missed = MissedChanges("", [], [])
     if since.zxid != FIRST_REQUEST:
         missed.doubt = _doubt_about(context, client, request.path, since)
@@ -130,23 +130,20 @@ def _find_changes(
     written: dict[str, None] = {}
     size = 0
     cost = 0
-    for change in context.recent.candidates(zxid):
+    for type_, path, acl in context.recent.changes_after(zxid):
         cost += 1
         if cost >= STEP:
             yield min(cost // PATHS_PER_COST, STEP_COST)
             cost = 0
-        if change is None:
+        if type_ == EventType.CHILDREN_CHANGED or not _is_within(path, root):
             continue
-        type_, path, acl = change
-        if type_ is EventType.CHILDREN_CHANGED or not _is_within(path, root):
-            continue
-        if type_ is _ACL_CHANGED:
+        if type_ == _ACL_CHANGED:
             return MissedChanges("an ACL has changed", [], [])
         if not acl.anyone & Perms.READ:
             cost += len(acl.entries)
             if not acl.allows(Perms.READ, client.identities):
                 return MissedChanges("a znode has changed that the client may not read", [], [])
-        paths = deleted if type_ is EventType.DELETED else written
+        paths = deleted if type_ == EventType.DELETED else written
         size += 0 if path in paths else len(path.encode())
         paths[path] = None
         if len(deleted) + len(written) > MISSED_CHANGES_MAX or size > MISSED_PATHS_BYTES_MAX:

@@ -20,7 +20,7 @@ RELEASE_TESTS: Final = (
 # The simulator runs every seed that a mutant may name, which shows that these seeds pass without the mutant.
 CHECKS: Final = (
     Check("simulator", _module(SIMULATOR, "--part peers --part members --part stale --seeds 100"), 600),
-    Check("whole-stack", _module(SIMULATOR, "--part recipes --seeds 200"), 600),
+    Check("whole-stack", _module(SIMULATOR, "--part recipes --part caches --seeds 200"), 1500),
     Check("explorer", _module("tests.robustness.exploration", "--short --seconds 15"), 600),
     Check("recipe-explorer", _module("tests.robustness.recipe_exploration", "--seconds 20"), 600),
     Check("nemesis", _module("tests.robustness.nemesis", "--seconds 120"), 600),

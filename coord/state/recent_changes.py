@@ -3,6 +3,7 @@
 - The history has every change after the zxid `start`, with a zxid that is not lower than the change's own.
 - It only packs each batch's changes, and never indexes them. A write thus costs little, and leaves no object
   for the garbage collector to visit.
+- It has its own copy of each ACL. The tree counts an ACL as in use for as long as anything refers to it.
 - It takes at most `bytes_max`, plus the pending changes of one batch.
 
 docs/design/resuming_caches.md has the design.
@@ -24,7 +25,7 @@ CHANGE_BYTES: Final = 9
 """The memory of a packed batch without its paths: a constant, and the type and the ACL of each change."""
 ACL_BYTES: Final = 600
 ACL_BYTES_FACTOR: Final = 12
-"""The memory of an ACL that only the history keeps alive: a constant, and a multiple of its encoded size."""
+"""The memory of an ACL's copy: a constant, and a multiple of its encoded size."""
 BATCH_CHANGES_MAX: Final = 100_000
 """A batch with more changes empties the history, because packing or unpacking it would take too long."""
 EPOCHS_MAX: Final = 1000
@@ -56,6 +57,7 @@ class RecentChanges:
         self._bytes_max = bytes_max
         self._bytes = 0
         self._batches: deque[_PackedBatch] = deque()
+        self._acls: dict[bytes, AccessList] = {}  # the copies, by their encoding
         self._acl_uses: dict[AccessList, int] = {}  # the number of batches that refer to each ACL
         self._tags = {0: 0}  # by epoch
         self._ends: dict[int, int] = {}  # the last zxid of each epoch that has ended
@@ -89,16 +91,23 @@ class RecentChanges:
             return
         types, paths, acls = zip(*self.pending, strict=True)
         self.pending.clear()
-        batch = _PackedBatch(zxid, bytes(types), _SEPARATOR.join(paths), acls)
+        copies = {acl: self._copy_of(acl) for acl in set(acls)}
+        for copy in set(copies.values()):
+            self._acl_uses[copy] += 1
+        batch = _PackedBatch(zxid, bytes(types), _SEPARATOR.join(paths), tuple(map(copies.__getitem__, acls)))
         self._batches.append(batch)
         self._bytes += batch.size
-        for acl in set(acls):
-            uses = self._acl_uses.get(acl, 0)
-            self._acl_uses[acl] = uses + 1
-            if not uses:
-                self._bytes += _size_of(acl)
         while self._bytes > self._bytes_max:
             self._drop_oldest()
+
+    def _copy_of(self, acl: AccessList) -> AccessList:
+        copy = self._acls.get(acl.encoded)
+        if copy is None:
+            copy = AccessList(acl.entries)
+            self._acls[copy.encoded] = copy
+            self._acl_uses[copy] = 0
+            self._bytes += _size_of(copy)
+        return copy
 
     def _drop_oldest(self) -> None:
         batch = self._batches.popleft()
@@ -108,6 +117,7 @@ class RecentChanges:
             self._acl_uses[acl] -= 1
             if not self._acl_uses[acl]:
                 del self._acl_uses[acl]
+                del self._acls[acl.encoded]
                 self._bytes -= _size_of(acl)
 
     def _forget_up_to(self, zxid: int) -> None:
@@ -115,6 +125,7 @@ class RecentChanges:
         self.start = zxid
         self._bytes = 0
         self._batches.clear()
+        self._acls.clear()
         self._acl_uses.clear()
 
     def has_zxid(self, zxid: int, tag: int, applied: int) -> bool:

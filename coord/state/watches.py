@@ -24,6 +24,7 @@ from typing import Final, Generic, Protocol, TypeVar
 
 from coord.errors import ErrorCode
 from coord.limits import CHEAP_COST_MAX, PATHS_PER_COST, STEP_COST, WATCH_BYTES, WATCHES_BYTES_MAX
+from coord.state.acl import AccessList
 from coord.state.path_index import PathIndex
 from coord.state.refused import Refused
 from coord.state.writes import Change
@@ -83,8 +84,9 @@ class Watches(Generic[W]):
         self.contenders: set[W] = set()
         """The watchers that have asked for their neighbors in a queue. Their events for deleted sequential
         znodes also list the ends of the queue."""
-        self.resuming: dict[W, None] = {}
-        """The watchers that have sent the position of a cache, as an ordered set. They also get notices."""
+        self.resuming: dict[W, set[str]] = {}
+        """The watchers that have sent the position of a cache, and so get notices. Each has the paths of the
+        watches that have had a notice about an ACL since their last request, and need no further one."""
         self._count = 0
         self._recursive_paths = PathIndex()
         self._dropped: dict[W, _Paths] = {}  # their watches are still in the tables
@@ -176,14 +178,21 @@ class Watches(Generic[W]):
             return receivers
         return [watcher for watcher in receivers if acl.allows(_READ, watcher.identities)]
 
-    def resuming_above(self, path: str) -> list[tuple[str, W]]:
-        """Return the recursive watches of the `resuming` watchers that cover `path`, with their own paths."""
-        found: list[tuple[str, W]] = []
+    def take_acl_notices(self, path: str, withheld_by: AccessList | None = None) -> list[tuple[str, W]]:
+        """Return the recursive watches over `path` that need a notice, with their watchers. The cause is a
+        setACL, or else an event that only some watchers get, because it is `withheld_by` that ACL."""
+        due: list[tuple[str, W]] = []
         for watched in self._recursive_paths.covering(path) if self.resuming else ():
             watchers: dict[W, None] = {}
             _collect(watchers, self._tables[_RECURSIVE][watched])
-            found += [(watched, watcher) for watcher in watchers if watcher in self.resuming]
-        return found
+            for watcher in watchers:
+                notified = self.resuming.get(watcher)
+                if notified is None or watched in notified:
+                    continue
+                if withheld_by is None or not withheld_by.allows(_READ, watcher.identities):
+                    notified.add(watched)
+                    due.append((watched, watcher))
+        return due
 
     # -- monitoring ------------------------------------------------------------------------------------
 

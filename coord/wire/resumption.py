@@ -15,8 +15,8 @@ REREADING: Final = -1
 """The zxid in the request of a client that has already decided to read everything again."""
 
 NOTICE: Final = 100
-"""The event type of a notice. It has either the path of a watch at or below which an ACL has changed, or no
-path and a `Position` with the tag of a new epoch."""
+"""The event type of a notice. It has either the path of a watch under which an ACL has changed or withheld
+an event, or no path and a `Position` with the tag of a new epoch."""
 
 
 class Position(Record):

@@ -77,7 +77,7 @@ class ChangeRecorder:
             return
         path = PathRequest.from_bytes(body).path
         context.recent.pending.append((_ACL_CHANGED, path, context.machine.tree.nodes[path].acl))
-        for watched, watcher in context.watches.resuming_above(path):
+        for watched, watcher in context.watches.take_acl_notices(path):
             watcher.event(pack_event(NOTICE, watched, NO_ZXID))
 
 
@@ -93,7 +93,7 @@ def resume_watch(context: ConnectionContext[Any], client: Caller, body: bytes) -
     if request.mode != AddWatchMode.PERSISTENT_RECURSIVE:
         raise Refused(ErrorCode.BAD_ARGUMENTS)
     status = READS[Op.ADD_WATCH](context.machine, context.watches, client, body)
-    context.watches.resuming[client] = None
+    context.watches.resuming.setdefault(client, set()).discard(request.path)
     context.recent.pack(context.machine.zxid)  # the batch may be only partly applied
     missed = MissedChanges("", [], [])
     if since.zxid != FIRST_REQUEST:

@@ -12,11 +12,13 @@ from coord.state.reads import ends_of_siblings
 from coord.state.tree import Tree
 from coord.state.watches import Watches
 from coord.state.writes import Change
-from coord.wire.records import EventType, KeeperState, Xid
+from coord.wire.records import EventType, KeeperState, Perms, Xid
+from coord.wire.resumption import NOTICE
 
 _HEAD: Final = Struct(">iiqiiii")
 """The frame's length, a `ReplyHeader`, and a `WatcherEvent` up to the length of its path."""
 _CONNECTED: Final = int(KeeperState.SYNC_CONNECTED)
+_READ: Final = int(Perms.READ)
 NO_ZXID: Final = -1
 """The zxid of an event that setWatches reports for a past change, whose zxid is unknown."""
 
@@ -45,6 +47,8 @@ def fire_watches(
     """
     contenders = watches.contenders
     for change in changes:
+        if watches.resuming and not change[2].anyone & _READ:
+            _report_withheld(watches, change)
         if not (watchers := watches.fire(change)):
             continue
         type_, path, _ = change
@@ -57,3 +61,11 @@ def fire_watches(
         else:
             for watcher in watchers:
                 watcher.event(frame)
+
+
+def _report_withheld(watches: Watches[Any], change: Change) -> None:
+    """Tell the caches that may not see a change to reread after their next reconnect."""
+    type_, path, acl = change
+    if type_ is not EventType.CHILDREN_CHANGED:
+        for watched, watcher in watches.take_acl_notices(path, withheld_by=acl):
+            watcher.event(pack_event(NOTICE, watched, NO_ZXID))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import tracemalloc
 from contextlib import asynccontextmanager
@@ -110,7 +111,7 @@ async def test_a_changed_acl_causes_one_reread(caplog, is_connected, path) -> No
             if not is_connected:
                 await scene.admin.set_acl(path, acl)
         assert ("/tree/a" in scene.tree) == (path == "/tree")
-        assert "reading all znodes below /tree again, because an ACL has changed" in caplog.messages
+        assert "reading all znodes below /tree again, because an ACL has changed" in caplog.text
         async with scene.gap():
             await scene.admin.create("/other")
             await scene.admin.set_acl("/other", OPEN_ACL)
@@ -126,9 +127,35 @@ async def test_an_unreadable_path_is_not_named(caplog) -> None:
         assert "that the client may not read" in caplog.text
 
 
+async def test_a_withheld_event_causes_a_reread_and_one_notice(caplog) -> None:
+    async with embedded_server() as server, cached(server) as scene:
+        events_before = scene.proxy.events
+        for name in "xyz":
+            await scene.admin.create(f"/tree/{name}", acl=CREATOR_ACL)
+        await scene.zk.sync()
+        assert scene.proxy.events == events_before + 1
+        async with scene.gap():
+            pass
+        assert "skipping a znode" in caplog.text
+        assert scene.outcomes == (0, 1)
+
+
+async def test_the_history_does_not_keep_an_acl_in_use() -> None:
+    """A backup needs the permission to read under every ACL that is in use."""
+    async with embedded_server() as server, coord.connect(server.connect_string, auth=OWNER) as zk:
+        acls = server.server.replica.machine.tree.acls
+        before = len(list(acls.in_use()))
+        await zk.create("/private", acl=CREATOR_ACL)
+        await zk.delete("/private")
+        await zk.create("/public")
+        assert len(list(acls.in_use())) == before
+
+
 async def test_new_credentials_cause_a_reread(caplog) -> None:
     async with embedded_server() as server, cached(server) as scene:
         await scene.admin.create("/tree/private", acl=CREATOR_ACL)
+        async with scene.gap():  # This reread settles the withheld event.
+            pass
         await scene.zk.add_auth(*OWNER[0])
         async with scene.gap():
             pass
@@ -273,6 +300,7 @@ def test_the_memory_of_the_history_is_bounded(batch, name, has_own_acl) -> None:
                 )
                 recent.pending.append((EventType.CREATED, f"/{name}{zxid}", acl))
             recent.pack(zxid)
+        gc.collect()  # This also empties the interpreter's free lists.
         used, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()

@@ -197,6 +197,7 @@ bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's, on coord and
 	$(BIN)/python -m benchmarks.recipes
 	$(BIN)/python -m benchmarks.recipes.stacks
 	$(BIN)/python -m benchmarks.recipes.brokers
+	$(BIN)/python -m benchmarks.recipes.brokers --reconnect --partitions 100000
 	$(BIN)/python -m benchmarks.recipes --zookeeper --only "new paths" --only sessions
 
 test-zookeeper: $(VENV)/.ready  ## run the tests of server behavior against Apache ZooKeeper (needs Java and its jar)

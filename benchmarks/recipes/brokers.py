@@ -6,6 +6,7 @@ when the watcher's view shows the result. The ratios divide it by the time of on
 Synopsis::
 
     python -m benchmarks.recipes.brokers --partitions 10000
+    python -m benchmarks.recipes.brokers --reconnect --partitions 100000
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import statistics
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
 
@@ -24,7 +25,7 @@ import trio
 
 import coord
 from benchmarks.harness.output import Figure, print_environment, print_table
-from benchmarks.harness.servers import memory_of, standalone_server
+from benchmarks.harness.servers import installed, memory_of, standalone_server
 from coord.recipes import (
     BrokerInfo,
     BrokerRegistry,
@@ -102,6 +103,38 @@ class Cluster:
     async def _run_controller(self, scope: trio.CancelScope) -> None:
         with scope:
             await BrokerRegistry(self._controller_zk).run_controller(0, Controller(self._controller_zk).run)
+
+
+class Relay:
+    """Forwards connections to a server, counts their bytes, and can cut them."""
+
+    def __init__(self, server: str) -> None:
+        self.bytes = 0
+        self._server = server
+        self._connections: list[trio.CancelScope] = []
+
+    async def run(self, task_status: trio.TaskStatus[str]) -> None:
+        """Pass the relay's address to `task_status`."""
+        listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+        task_status.started(f"127.0.0.1:{listeners[0].socket.getsockname()[1]}")
+        await trio.serve_listeners(self._forward, listeners)
+
+    def cut(self) -> None:
+        while self._connections:
+            self._connections.pop().cancel()
+
+    async def _forward(self, client: trio.SocketStream) -> None:
+        host, _, port = self._server.rpartition(":")
+        async with await trio.open_tcp_stream(host, int(port)) as server, trio.open_nursery() as nursery:
+            self._connections.append(nursery.cancel_scope)
+            nursery.start_soon(self._copy, client, server)
+            nursery.start_soon(self._copy, server, client)
+
+    async def _copy(self, source: trio.SocketStream, sink: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError):
+            async for data in source:
+                self.bytes += len(data)
+                await sink.send_all(data)
 
 
 class Stopwatch:
@@ -205,16 +238,65 @@ async def measure(hosts: str, partitions: int, rounds: int, memory_before: int) 
     ]
 
 
+async def measure_reconnect(hosts: str, partitions: int, rounds: int) -> list[Figure]:
+    """Cut the controller's connection at the moment when a broker fails."""
+    relay = Relay(hosts)
+    megabytes = []
+
+    async def fail_during_reconnect(broker_id: int) -> None:
+        relay.cut()
+        relay.bytes = 0
+        await cluster.fail(broker_id)
+
+    async with trio.open_nursery() as relay_nursery:
+        async with AsyncExitStack() as stack:
+            zk, watcher_zk, controller_zk = [
+                await stack.enter_async_context(coord.connect(address, timeout=SESSION_SECONDS))
+                for address in (hosts, hosts, await relay_nursery.start(relay.run))
+            ]
+            stopwatch = Stopwatch(await stack.enter_async_context(Topics(watcher_zk).watch()))
+            nursery = await stack.enter_async_context(trio.open_nursery())
+            cluster = Cluster(zk, controller_zk, nursery)
+            await cluster.start_brokers()
+            await _create_topics(Topics(zk), partitions)
+            await stopwatch.time("setup", cluster.replace_controller, partial(_has_states, partitions))
+            for broker_id in range(0, STRIDE * rounds, STRIDE):
+                action = partial(fail_during_reconnect, broker_id)
+                await stopwatch.time("reconnect", action, partial(_leads_nothing, broker_id))
+                megabytes.append(relay.bytes / MEGABYTE)
+            nursery.cancel_scope.cancel()
+        relay_nursery.cancel_scope.cancel()
+    return [
+        Figure("new leaders", "ms", 1000 * statistics.median(stopwatch.seconds["reconnect"])),
+        Figure("controller's traffic", "MB", statistics.median(megabytes)),
+    ]
+
+
+def _compare_reconnects(partitions: int, rounds: int) -> None:
+    columns: dict[str, list[Figure]] = {}
+    for flavour in installed():
+        with standalone_server(flavour) as hosts:
+            columns[flavour] = trio.run(measure_reconnect, hosts, partitions, rounds)
+    print_table(f"reconnect, {partitions:,} partitions", columns)
+
+
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.recipes.brokers", description="Measure the broker registry."
     )
     parser.add_argument("--partitions", type=int, nargs="+", default=SIZES, metavar="N", help="cluster sizes")
     parser.add_argument("--rounds", type=int, choices=range(1, ROUNDS + 1), default=ROUNDS)
+    parser.add_argument(
+        "--reconnect", action="store_true", help="only a failure during a reconnect, also on Apache ZooKeeper"
+    )
     options = parser.parse_args(argv)
     if any(size < 1 or size % PARTITIONS_PER_TOPIC for size in options.partitions):
         parser.error(f"--partitions expects multiples of {PARTITIONS_PER_TOPIC}, got {options.partitions}")
     print_environment(" ".join([parser.prog, *argv]))
+    if options.reconnect:
+        for size in options.partitions:
+            _compare_reconnects(size, options.rounds)
+        return 0
     columns: dict[str, list[Figure]] = {}
     memory_before = memory_of(os.getpid())
     for size in sorted(options.partitions):  # ascending, because a process rarely returns memory

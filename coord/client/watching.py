@@ -486,7 +486,7 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
             self._events.clear()
             self._events.put(Resynced())
             if self._position is not None:
-                self._position.note_doubt("too many events were waiting")
+                self._position.require_reread("too many events were waiting")
         self._events.put(_with_client_path(self._chroot, event))
 
     def session_ended(self) -> None:
@@ -522,8 +522,8 @@ async def missed_events(events: Events) -> list[WatchEvent] | None:
     if not position.needs_request:  # an earlier call has covered this `Resynced`, too
         return []
     missed = await events._request_missed(position)
-    if missed.doubt:
-        logger.info("reading all znodes below %s again, because %s", events._path, missed.doubt)
+    if missed.reread_reason:
+        logger.info("reading all znodes below %s again, because %s", events._path, missed.reread_reason)
         return None
     groups = {EventType.DELETED: missed.deleted, EventType.DATA_CHANGED: missed.written}
     return [

@@ -32,7 +32,7 @@ class Position(Record):
 class MissedChanges(Record):
     """This follows the member's current `Position` in the reply, which follows the usual error code."""
 
-    doubt: String
+    reread_reason: String
     """Why the changes are unknown, or "" if the lists are complete."""
     deleted: Strings
     written: Strings

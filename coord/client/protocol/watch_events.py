@@ -36,4 +36,4 @@ def _apply_notice(watches: WatchTable, path: str, suffix: bytes) -> None:
         if not path:
             position.note_tag(Position.from_bytes(suffix))
         elif path == position.path:
-            position.note_doubt("an ACL has changed, or has withheld an event")
+            position.require_reread("an ACL has changed, or has withheld an event")

@@ -1,4 +1,4 @@
-"""The point up to which a cache's watch has had all events, and the reasons to doubt that. Sans-I/O.
+"""The point up to which a cache's watch has had all events, and why it must reread. Sans-I/O.
 
 A new connection opens a *gap*. `begin_request` returns the position to send, and `finish_request` closes the
 gap with the reply. docs/design/resuming_caches.md has the rules.
@@ -17,19 +17,19 @@ class WatchPosition:
         self.is_supported = True
         """False if the last server that answered does not know the extension."""
         self._gap: Position | None = Position(FIRST_REQUEST, 0, 0)
-        self._doubt = ""
+        self._reread_reason = ""
         self._identities = 0
         self._tags: dict[int, int] = {}  # those that the current connection has reported, by epoch
         self._is_request_current = False  # false if a connection was opened since the request began
-        self._doubt_of_request = ""
+        self._reason_of_request = ""
 
     @property
     def needs_request(self) -> bool:
-        return self._gap is not None or bool(self._doubt)
+        return self._gap is not None or bool(self._reread_reason)
 
-    def note_doubt(self, reason: str) -> None:
+    def require_reread(self, reason: str) -> None:
         """Make the next request a reread."""
-        self._doubt = self._doubt or reason
+        self._reread_reason = self._reread_reason or reason
 
     def note_tag(self, position: Position) -> None:
         self._tags[position.zxid >> 32] = position.tag
@@ -40,22 +40,22 @@ class WatchPosition:
             tag = self._tags.get(zxid >> 32)
             self._gap = Position(zxid, tag or 0, self._identities)
             if tag is None or not zxid:
-                self.note_doubt("the previous server has not reported a position")
+                self.require_reread("the previous server has not reported a position")
         elif zxid != self._gap.zxid:
             # The cache may have read from a server whose history nobody has checked.
-            self.note_doubt("another connection was lost before the cache could resume")
+            self.require_reread("another connection was lost before the cache could resume")
         self._tags = {}
         self._is_request_current = False
 
     def begin_request(self) -> Position:
-        """A later doubt concerns the next request, because the reread may miss its cause."""
-        self._doubt_of_request = self._doubt
-        self._doubt = ""
+        """A later reason concerns the next request, because the reread may miss its cause."""
+        self._reason_of_request = self._reread_reason
+        self._reread_reason = ""
         self._is_request_current = True
-        return Position(REREADING, 0, 0) if self._gap is None or self._doubt_of_request else self._gap
+        return Position(REREADING, 0, 0) if self._gap is None or self._reason_of_request else self._gap
 
     def abandon_request(self) -> None:
-        self.note_doubt(self._doubt_of_request)
+        self.require_reread(self._reason_of_request)
 
     def finish_request(self, reply: bytes) -> MissedChanges | None:
         """Return what the watch has missed, or None if the request must be repeated. `reply` has its header,
@@ -70,7 +70,7 @@ class WatchPosition:
             reader = Reader(reply, start)
             position = Position.decode(reader)
             missed = MissedChanges.decode(reader)
-            missed.doubt = self._doubt_of_request or missed.doubt
+            missed.reread_reason = self._reason_of_request or missed.reread_reason
             self.note_tag(position)
             self._identities = position.identities
         self._gap = None

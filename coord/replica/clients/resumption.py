@@ -97,10 +97,10 @@ def resume_watch(context: ConnectionContext[Any], client: Caller, body: bytes) -
     context.recent.pack(context.machine.zxid)  # the batch may be only partly applied
     missed = MissedChanges("", [], [])
     if since.zxid != FIRST_REQUEST:
-        missed.doubt = _doubt_about(context, client, request.path, since)
-        if not missed.doubt:
+        missed.reread_reason = _reason_to_reread(context, client, request.path, since)
+        if not missed.reread_reason:
             missed = yield from _find_changes(context, client, request.path, since.zxid)
-        if missed.doubt:
+        if missed.reread_reason:
             context.totals.watch_rereads += 1
         else:
             context.totals.watch_resumptions += 1
@@ -108,7 +108,7 @@ def resume_watch(context: ConnectionContext[Any], client: Caller, body: bytes) -
     return status + now.encode() + missed.encode()
 
 
-def _doubt_about(context: ConnectionContext[Any], client: Caller, root: str, since: Position) -> str:
+def _reason_to_reread(context: ConnectionContext[Any], client: Caller, root: str, since: Position) -> str:
     """Return why the history cannot show what has changed since the position, or ""."""
     if since.zxid == REREADING:
         return "the client has decided to reread"

@@ -1,4 +1,4 @@
-"""After a reconnect, a cache reads only what has changed. In any doubt, it reads everything again."""
+"""After a reconnect, a cache reads only what has changed. If that is unknown, it reads everything again."""
 
 from __future__ import annotations
 
@@ -265,11 +265,11 @@ def test_a_second_connection_keeps_the_position_only_if_nothing_newer_was_seen(l
     assert position.begin_request() == requested
 
 
-def test_a_doubt_during_a_request_stays_for_the_next_one() -> None:
+def test_a_reason_during_a_request_stays_for_the_next_one() -> None:
     position = WatchPosition("/tree")
     position.begin_request()
-    position.note_doubt("an ACL has changed")
-    assert not position.finish_request(reply_with(4, tag=7)).doubt
+    position.require_reread("an ACL has changed")
+    assert not position.finish_request(reply_with(4, tag=7)).reread_reason
     assert position.begin_request().zxid == REREADING
     position.abandon_request()
     assert position.begin_request().zxid == REREADING

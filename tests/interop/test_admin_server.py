@@ -116,4 +116,6 @@ def test_monitor_invents_no_names(answers: dict[Flavour, dict[str, Any]]) -> Non
         "snapshot_error_count",
         "disk_unresponsive_time",
         "log_lines_dropped_count",
+        "watch_resumptions",
+        "watch_rereads",
     }

@@ -20,6 +20,8 @@ OWN = {
     "zk_rules",
     "zk_disk_unresponsive_time",
     "zk_log_lines_dropped_count",
+    "zk_watch_resumptions",
+    "zk_watch_rereads",
 }
 NEWER = {"zk_snapshot_error_count"}
 """These metrics were added in 3.9, and Debian has 3.8."""

@@ -427,7 +427,7 @@ class Events(AsyncWithOnly, trio.abc.ReceiveChannel[WatchEvent | Resynced]):
             reply = b""
             try:
                 # On Apache ZooKeeper before 3.9, another addWatch could replace one of the client's watches.
-                if position.is_supported or not self._entered or is_on_coord_server(self):
+                if position.is_supported or is_on_coord_server(self):
                     reply = await self._send_add_watch(position.path, since.encode())
                 missed = position.finish_request(reply)
             except BaseException:

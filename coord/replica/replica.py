@@ -92,6 +92,7 @@ from coord.wire.log_entry import Batch, Request
 from coord.wire.peer_messages import Proposal
 from coord.wire.records import Op, in_hex
 from coord.zab.following import Following
+from coord.zab.history import epoch_of
 from coord.zab.interfaces import Link, WriteBatch
 from coord.zab.leading import Leading
 from coord.zab.peer import Peer
@@ -466,7 +467,7 @@ class Replica:
         applied = self.requests.pending.applied
         audit = self._audit
         recent_changes = self.context.recent.pending
-        if zxid >> 32 != self.context.recent.epoch:
+        if epoch_of(zxid) != self.context.recent.epoch:
             self._recorder.begin_epoch(zxid)
         for request in batch.requests:
             session_id, number, op, identities, body = request  # `number` includes the receiving member's id

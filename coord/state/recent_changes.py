@@ -1,8 +1,8 @@
 """A member's recent changes, from which a cache learns what it has missed. They are not replicated.
 
 - The history has every change after the zxid `start`, with a zxid that is not lower than the change's own.
-- It only packs each batch's changes, and never indexes them. A write thus costs little, and leaves no object
-  for the garbage collector to visit.
+- It only packs each batch's changes, and never indexes them. A write thus costs little, and a batch leaves
+  only a few objects behind, however many changes it has.
 - It has its own copy of each ACL. The tree counts an ACL as in use for as long as anything refers to it.
 - It takes at most `bytes_max`, plus the pending changes of one batch.
 

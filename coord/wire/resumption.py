@@ -39,6 +39,6 @@ class MissedChanges(Record):
     """The paths that were created or set. A path that was recreated is in both lists."""
 
 
-def standard_length(body: bytes) -> int:
+def plain_add_watch_length(body: bytes) -> int:
     """Return the length of an addWatch's path and mode."""
     return int.from_bytes(body[:4]) + 8

@@ -36,7 +36,7 @@ from coord.wire.records import (
     PathReply,
     PathRequest,
 )
-from coord.wire.resumption import standard_length
+from coord.wire.resumption import plain_add_watch_length
 
 FAILED_TRIALS_MAX: Final = 2
 """A single failure may be a coincidence, but each one can cost a session."""
@@ -78,7 +78,7 @@ def _kind_in_handshake(reply: ConnectReply) -> ServerKind:
 def _standard_length(call: Call) -> int:
     """Return the length of a getChildren2's path and watch flag, or of an addWatch's path and mode."""
     if call.op == Op.ADD_WATCH:
-        return standard_length(call.body)
+        return plain_add_watch_length(call.body)
     path_length: int = INT.unpack_from(call.body)[0]
     return INT.size + path_length + 1
 

@@ -12,21 +12,29 @@ from typing import Any, Final
 from coord.errors import ErrorCode
 from coord.limits import MISSED_CHANGES_MAX, MISSED_PATHS_BYTES_MAX, PATHS_PER_COST, STEP_COST
 from coord.replica.clients.context import ConnectionContext
-from coord.replica.clients.watch_events import NO_ZXID, pack_event
+from coord.replica.clients.watch_events import NO_ZXID, pack_event, send_acl_notices
+from coord.state.quotas import QUOTA
 from coord.state.reads import READS, Caller
 from coord.state.refused import Refused
 from coord.state.steps import STEP, ReadSteps
 from coord.wire.log_entry import Identities
 from coord.wire.paths import ROOT
 from coord.wire.records import AddWatchMode, AddWatchRequest, EventType, Op, PathRequest, Perms
-from coord.wire.resumption import FIRST_REQUEST, NOTICE, REREADING, MissedChanges, Position, standard_length
+from coord.wire.resumption import (
+    FIRST_REQUEST,
+    NOTICE,
+    REREADING,
+    MissedChanges,
+    Position,
+    plain_add_watch_length,
+)
+from coord.zab.history import epoch_of
 
 SILENT_OPS: Final = frozenset(map(int, (Op.SET_ACL, Op.LAST_CHANGES)))
 """The entries that change what a client reads, but cause no event."""
 
 _ACL_CHANGED: Final = EventType.DATA_WATCH_REMOVED
 """The type of a setACL in the history. No other change has it."""
-_QUOTAS: Final = "/zookeeper/quota"
 _LONG_MAX: Final = 2**63 - 1
 
 
@@ -53,18 +61,19 @@ class ChangeRecorder:
         """Empty the history, because the state has been replaced."""
         zxid = self._context.machine.zxid
         self._own_tag = _hash_of(self._own_tag)
-        self._context.recent.restart(zxid, self._tag_of(zxid >> 32))
+        self._context.recent.restart(zxid, self._tag_of(epoch_of(zxid)))
 
     def _tag_of(self, epoch: int) -> int:
         lineage = self._context.peer.status().lineage
-        tags = {end >> 32: tag for end, tag in zip(lineage.ends, lineage.tags, strict=True)}
+        tags = {epoch_of(end): tag for end, tag in zip(lineage.ends, lineage.tags, strict=True)}
         return tags.get(epoch, 0) & _LONG_MAX or self._own_tag
 
     def begin_epoch(self, first_zxid: int) -> None:
         """Call this before the first entry of an epoch is applied."""
         context = self._context
-        tag = self._tag_of(first_zxid >> 32)
-        context.recent.begin_epoch(first_zxid >> 32, tag, context.machine.zxid)
+        epoch = epoch_of(first_zxid)
+        tag = self._tag_of(epoch)
+        context.recent.begin_epoch(epoch, tag, context.machine.zxid)
         notice = pack_event(NOTICE, "", NO_ZXID, Position(first_zxid, tag, 0).encode())
         for watcher in list(context.watches.resuming):
             watcher.event(notice)
@@ -77,19 +86,18 @@ class ChangeRecorder:
             return
         path = PathRequest.from_bytes(body).path
         context.recent.pending.append((_ACL_CHANGED, path, context.machine.tree.nodes[path].acl))
-        for watched, watcher in context.watches.take_acl_notices(path):
-            watcher.event(pack_event(NOTICE, watched, NO_ZXID))
+        send_acl_notices(context.watches, path)
 
 
 def has_position(body: bytes) -> bool:
     """Whether the body of an addWatch has further fields."""
-    return len(body) > standard_length(body)
+    return len(body) > plain_add_watch_length(body)
 
 
 def resume_watch(context: ConnectionContext[Any], client: Caller, body: bytes) -> ReadSteps[bytes]:
     """Add a recursive watch, and return the reply with the changes below it since the request's position."""
     request = AddWatchRequest.from_bytes(body)
-    since = Position.from_bytes(body, standard_length(body))
+    since = Position.from_bytes(body, plain_add_watch_length(body))
     if request.mode != AddWatchMode.PERSISTENT_RECURSIVE:
         raise Refused(ErrorCode.BAD_ARGUMENTS)
     status = READS[Op.ADD_WATCH](context.machine, context.watches, client, body)
@@ -118,7 +126,7 @@ def _reason_to_reread(context: ConnectionContext[Any], client: Caller, root: str
         return "the server may have been restored or replaced"
     if since.identities != _hash_of_identities(client.identities):
         return "the client's credentials or its address have changed"
-    if context.machine.tree.quotas and (_is_within(_QUOTAS, root) or _is_within(root, _QUOTAS)):
+    if context.machine.tree.quotas and (_is_within(QUOTA, root) or _is_within(root, QUOTA)):
         return "the statistics of quotas change without events"
     return ""
 

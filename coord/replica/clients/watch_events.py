@@ -8,6 +8,7 @@ from struct import Struct
 from typing import Any, Final
 
 from coord.replica.stats import Distribution, ServerStats
+from coord.state.acl import AccessList
 from coord.state.reads import ends_of_siblings
 from coord.state.tree import Tree
 from coord.state.watches import Watches
@@ -47,11 +48,11 @@ def fire_watches(
     """
     contenders = watches.contenders
     for change in changes:
-        if watches.resuming and not change[2].anyone & _READ:
-            _report_withheld(watches, change)
+        type_, path, acl = change
+        if watches.resuming and not acl.anyone & _READ and type_ is not EventType.CHILDREN_CHANGED:
+            send_acl_notices(watches, path, withheld_by=acl)
         if not (watchers := watches.fire(change)):
             continue
-        type_, path, _ = change
         WATCH_COUNT_METRICS[type_](totals).add(len(watchers))
         frame = pack_event(type_, path, zxid)
         if contenders and type_ is EventType.DELETED and not contenders.isdisjoint(watchers):
@@ -63,9 +64,7 @@ def fire_watches(
                 watcher.event(frame)
 
 
-def _report_withheld(watches: Watches[Any], change: Change) -> None:
-    """Tell the caches that may not see a change to reread after their next reconnect."""
-    type_, path, acl = change
-    if type_ is not EventType.CHILDREN_CHANGED:
-        for watched, watcher in watches.take_acl_notices(path, withheld_by=acl):
-            watcher.event(pack_event(NOTICE, watched, NO_ZXID))
+def send_acl_notices(watches: Watches[Any], path: str, withheld_by: AccessList | None = None) -> None:
+    """Tell the caches over `path` to reread after their next reconnect. See `Watches.take_acl_notices`."""
+    for watched, watcher in watches.take_acl_notices(path, withheld_by):
+        watcher.event(pack_event(NOTICE, watched, NO_ZXID))

@@ -92,6 +92,10 @@ class WorkerClock:
         return abs(self.ahead_ms) > SKEW_SECONDS_MAX * 1000
 
     @property
+    def is_far_ahead(self) -> bool:
+        return self.is_wrong and self.ahead_ms > 0
+
+    @property
     def difference(self) -> str:
         return f"{abs(self.ahead_ms) / 1000:.0f} s {'ahead of' if self.ahead_ms > 0 else 'behind'}"
 
@@ -226,7 +230,8 @@ class JobWorker:
         if run is not None and run.outcome == RUNNING and await self._wait_until_unclaimed():
             return
         step = self._next(self.znode.state, self._worker.clock.now_ms())
-        if isinstance(step, Idle):
+        # Only a claim shows that a fast clock has been corrected. Until then, its offset delays every job.
+        if isinstance(step, Idle) and not self._worker.clock.is_far_ahead:
             self._warn_of_clock()
             await self._sleep_until(step.until_ms, woken)
         elif not (await self._claim_and_run() or await self._wait_until_unclaimed()):

@@ -1,14 +1,14 @@
-"""A `Timetable` whose worker has a clock that is wrong, but within the tolerance."""
+"""A `Timetable` whose worker has a wrong clock."""
 
 from __future__ import annotations
 
 from datetime import timedelta
 
+import pytest
 import trio
 
-from coord.recipes import Timetable
 from coord.recipes.timetables.worker import time_of_day
-from tests.unit.recipes.test_timetable import working
+from tests.unit.recipes.test_timetable import timetable, working
 
 
 async def test_a_clock_that_is_ahead_by_several_intervals_starts_no_run_early(zk):
@@ -17,9 +17,26 @@ async def test_a_clock_that_is_ahead_by_several_intervals_starts_no_run_early(zk
     async def work(run):
         delays.append(time_of_day() - run.due)
 
-    timetable = Timetable(zk, "/jobs", clock=lambda: time_of_day() + timedelta(seconds=20))
-    timetable.add("report", work, every=5)
-    async with working(timetable):
+    async with working(timetable(zk, work, every=5, clock=lambda: time_of_day() + timedelta(seconds=20))):
         await trio.sleep(60)
     assert len(delays) >= 10
     assert min(delays) >= timedelta(0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("minutes_ahead", [10, -10])
+async def test_a_job_starts_on_time_after_the_clock_has_been_corrected(zk, minutes_ahead):
+    delays = []
+
+    async def work(run):
+        delays.append(time_of_day() - run.due)
+
+    await trio.sleep(905 - time_of_day().timestamp() % 900)  # just after a scheduled time
+    offset = timedelta()
+    async with working(timetable(zk, work, every=900, clock=lambda: time_of_day() + offset)):
+        offset = timedelta(minutes=minutes_ahead)
+        await trio.sleep(600)
+        offset = timedelta()
+        await trio.sleep(310)
+    assert len(delays) == 1
+    assert abs(delays[0]) < timedelta(seconds=1)

@@ -37,7 +37,8 @@ from kombu.utils.url import maybe_sanitize_url
 
 from coord import ConfigError, CoordError
 from coord.blocking import Client, Contender, Election, LeadershipLost, TooSlowError, connect, fail_after
-from coord.contrib.beat_term import SKEW_SECONDS_MAX, TIMES_MAX, BeatTerm, ClockSkewError, Message
+from coord.contrib.beat_term import SKEW_SECONDS_MAX, BeatTerm, ClockSkewError, Message
+from coord.contrib.beat_times import crontab_of, due_times, due_times_after_change, now_of
 from coord.contrib.configured_server import configured_server, with_preference
 from coord.internal.beat_record import BeatRecord
 from coord.internal.run_history import SHORT_DELAY_SECONDS
@@ -48,6 +49,8 @@ PAUSE_SECONDS: Final = 5.0
 """The pause before the next campaign if a term ends with an error. There is none after a lost leadership."""
 STEP_DOWN_SECONDS: Final = 60.0
 """If a beat steps down because of its clock and is reelected within this time, it leads despite the skew."""
+FAILOVER_SECONDS: Final = 60.0
+"""The definitions of a former standby count as being in effect for this long before its term."""
 SHOWN_ENTRIES: Final = 100
 """How many entry names a beat publishes in its election data."""
 
@@ -70,6 +73,8 @@ class Scheduler(beat.Scheduler):
 
     def setup_schedule(self) -> None:
         self._configured: dict[str, dict[str, Any]] = {}
+        self._defined_at: dict[str, datetime] = {}
+        """By entry name: since when this beat's definition has been in effect."""
         self._unsent: dict[str, Message] = {}
         """By entry name: the message that may not have reached the broker."""
         self._reload_schedule()
@@ -89,6 +94,9 @@ class Scheduler(beat.Scheduler):
             for entry in self.schedule.values():
                 if entry.name not in self._term.records:  # the next leader must know when it was added
                     self._term.write(_record_of(entry))
+            if self._heap is None:  # the term is new, or the definitions have changed
+                for entry in list(self.schedule.values()):
+                    self._store_crontab(entry, self._term)
             self._retry_unsent()
             delay: float = super().tick(*args, **kwargs)
             retry_at = min((message.retry_at for message in self._unsent.values()), default=math.inf)
@@ -102,22 +110,7 @@ class Scheduler(beat.Scheduler):
 
     def apply_entry(self, entry: Any, producer: Any = None) -> None:
         """Send the message of a due entry. Celery has already advanced that entry in `schedule`."""
-        assert self._term is not None
-        if (unsent := self._unsent.get(entry.name)) is not None:
-            self._retry(entry, unsent, is_due_again=True)
-        times = _due_times(entry, entry.default_now())
-        task_id = str(uuid5(NAMESPACE_URL, f"{self._path} {entry.name} {times[0].isoformat()}"))
-        record = _record_of(self.schedule[entry.name])._replace(sending=task_id)
-        message = Message.create(record, self._term.history(entry.name), times)
-        with _signals_deferred():
-            self._record(message)
-            if len(times) > 1:
-                logger.warning(
-                    "the entry %s has been due since %s: sending one task for all of its overdue times",
-                    entry.name,
-                    times[0],
-                )
-            self._send(entry, message)
+        self._send_due(entry, due_times(entry))
 
     def close(self) -> None:
         """Give up the leadership and disconnect. Celery may call this twice, first from a signal handler."""
@@ -154,6 +147,7 @@ class Scheduler(beat.Scheduler):
             return
         for name in self._configured.keys() - configured.keys():
             self.schedule.pop(name, None)
+            self._defined_at.pop(name, None)
         for name, fields in configured.items():
             try:
                 entry = self.Entry(**{**fields, "name": name, "app": self.app})
@@ -162,6 +156,8 @@ class Scheduler(beat.Scheduler):
                     raise  # at startup, fail as Celery does
                 logger.exception("ignoring the invalid definition of the entry %s", name)
                 continue
+            if fields != self._configured.get(name):
+                self._defined_at[name] = now_of(entry).astimezone(UTC)
             if name in self.schedule:
                 self.schedule[name].update(entry)
             else:
@@ -185,6 +181,10 @@ class Scheduler(beat.Scheduler):
                 self._term = BeatTerm(self._zk, self._path, election.lead())
         except TooSlowError:
             return False
+        if self._logged_leader:  # the definitions of another leader have been in effect
+            for name, entry in self.schedule.items():
+                failed_at = now_of(entry).astimezone(UTC) - timedelta(seconds=FAILOVER_SECONDS)
+                self._defined_at[name] = max(failed_at, self._defined_at.get(name, failed_at))
         self._logged_leader = b""
         self._term.begin(any_clock=time.monotonic() - self._stepped_down_at < STEP_DOWN_SECONDS)
         self._restore_entries(self._term)
@@ -231,13 +231,45 @@ class Scheduler(beat.Scheduler):
         for name, entry in self.schedule.items():
             record = term.records.get(name)
             if record is not None:
-                now = maybe_make_aware(entry.default_now())
-                entry.last_run_at = record.last_run_at.astimezone(self.app.timezone)
-                if entry.last_run_at > now + timedelta(seconds=SKEW_SECONDS_MAX):
+                now = now_of(entry)
+                entry.last_run_at = record.handled_until.astimezone(now.tzinfo)
+                if (record.handled_until - now).total_seconds() > SKEW_SECONDS_MAX:
                     entry.last_run_at = now  # the last leader's clock was wrong
                 entry.total_run_count = record.runs
                 if record.sending is not None:
                     self._unsent[name] = Message.take_over(record, term.history(name))
+
+    def _store_crontab(self, entry: Any, term: BeatTerm) -> None:
+        """Bring the crontab in the entry's record up to date, and send what is still due after a change."""
+        record = term.records[entry.name]
+        crontab = crontab_of(entry)
+        if crontab == record.crontab:
+            return
+        since = record.crontab_since
+        if crontab is not None and record.crontab is not None:
+            local_now = now_of(entry)
+            now = local_now.astimezone(UTC)
+            changed_at = self._defined_at.get(entry.name, now)
+            times = due_times_after_change(entry, record.crontab, crontab, changed_at, now)
+            if times and not self._is_past_deadline(now - times[-1]):
+                self.reserve(entry)
+                self._send_due(entry, times)
+                return
+            if not times and _is_due(entry):
+                logger.warning(
+                    "the crontab of the entry %s has changed: skipping the times that had already passed",
+                    entry.name,
+                )
+            since = max(now, maybe_make_aware(entry.last_run_at).astimezone(UTC))
+            entry.last_run_at = since.astimezone(local_now.tzinfo)
+        record = record._replace(crontab=crontab, crontab_since=since if crontab else None)
+        term.write(record)
+        if entry.name in self._unsent:
+            self._unsent[entry.name].record = record
+
+    def _is_past_deadline(self, age: timedelta) -> bool:
+        deadline = self.app.conf.beat_cron_starting_deadline
+        return deadline is not None and age.total_seconds() > deadline
 
     def _step_down(self) -> None:
         term, self._term = self._term, None
@@ -245,6 +277,24 @@ class Scheduler(beat.Scheduler):
             term.end()
 
     # -- sending --------------------------------------------------------------------------------------
+
+    def _send_due(self, entry: Any, times: list[datetime]) -> None:
+        """Send one message for the overdue `times` of an entry that has been advanced in `schedule`."""
+        assert self._term is not None
+        if (unsent := self._unsent.get(entry.name)) is not None:
+            self._retry(entry, unsent, is_due_again=True)
+        task_id = str(uuid5(NAMESPACE_URL, f"{self._path} {entry.name} {times[0].isoformat()}"))
+        record = _record_of(self.schedule[entry.name])._replace(sending=task_id)
+        message = Message.create(record, self._term.history(entry.name), times)
+        with _signals_deferred():
+            self._record(message)
+            if len(times) > 1:
+                logger.warning(
+                    "the entry %s has been due since %s: sending one task for all of its overdue times",
+                    entry.name,
+                    times[0],
+                )
+            self._send(entry, message)
 
     def _retry_unsent(self) -> None:
         for name, message in list(self._unsent.items()):
@@ -256,9 +306,8 @@ class Scheduler(beat.Scheduler):
 
     def _retry(self, entry: Any, message: Message, *, is_due_again: bool) -> None:
         """Send the message again, unless it is too old. If the entry is due again, no retry follows."""
-        age = (maybe_make_aware(entry.default_now()) - message.record.last_run_at).total_seconds()
-        deadline = self.app.conf.beat_cron_starting_deadline
-        if (deadline is not None and age > deadline) or (is_due_again and age > SHORT_DELAY_SECONDS):
+        age = now_of(entry).astimezone(UTC) - message.record.last_run_at
+        if self._is_past_deadline(age) or (is_due_again and age.total_seconds() > SHORT_DELAY_SECONDS):
             logger.warning(
                 "the last task of %s (%s) may not have been sent; it is out of date and will not be resent",
                 entry.name,
@@ -322,7 +371,8 @@ class Scheduler(beat.Scheduler):
 
 
 def _record_of(entry: Any) -> BeatRecord:
-    return BeatRecord(entry.name, maybe_make_aware(entry.last_run_at), entry.total_run_count)
+    last_run_at = maybe_make_aware(entry.last_run_at).astimezone(UTC)
+    return BeatRecord(entry.name, last_run_at, entry.total_run_count, crontab=crontab_of(entry))
 
 
 def _is_due(entry: Any) -> bool:
@@ -330,23 +380,6 @@ def _is_due(entry: Any) -> bool:
         return bool(entry.is_due()[0])
     except Exception:  # Celery reports it when it asks the entry itself
         return False
-
-
-def _due_times(entry: Any, now: datetime) -> list[datetime]:
-    """The entry's scheduled times since its last run, in UTC. If there are more than `TIMES_MAX`, or the
-    schedule does not say, the last one is `now`."""
-    schedule = copy.copy(entry.schedule)
-    schedule.app = entry.app  # Celery's copies lose it, and with it the time zone
-    schedule.nowfun = lambda: now  # freeze the clock, so that the result is exact
-    aware, previous = maybe_make_aware(now), entry.last_run_at
-    times: list[datetime] = []
-    with suppress(Exception):  # a program's own schedule may only say whether it is due now
-        while len(times) < TIMES_MAX:
-            previous = aware + schedule.remaining_estimate(previous)
-            if times and not times[-1] < previous <= aware:
-                return times
-            times.append(previous.astimezone(UTC))
-    return [*times, aware.astimezone(UTC)]
 
 
 @contextmanager

@@ -16,6 +16,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from uuid import NAMESPACE_URL, uuid5
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -32,11 +33,16 @@ PERIOD = 0.25
 class Clock:
     """The time that schedules go by."""
 
-    def __init__(self, time: str) -> None:
+    def __init__(self, time: str, zone: str = "UTC") -> None:
         self.time = datetime.fromisoformat(time)
+        self.zone = ZoneInfo(zone)
 
     def __call__(self) -> datetime:
-        return self.time
+        return self.time.astimezone(self.zone)
+
+    def set(self, time: str) -> None:
+        """Set the time in UTC, on the same day."""
+        self.time = datetime.fromisoformat(f"{self.time:%Y-%m-%d}T{time}Z")
 
 
 @pytest.fixture
@@ -204,7 +210,7 @@ def test_a_beat_waits_for_the_server_and_for_the_leader(
 
 
 def test_due_times_are_those_of_the_time_zone(make_app: MakeApp) -> None:
-    clock = Clock("2026-06-19T01:00Z")
+    clock = Clock("2026-06-19T01:00Z", "Asia/Kolkata")
     app = make_app(beat_schedule=daily(clock), timezone="Asia/Kolkata")
     with beat(app) as first:
         look(first)
@@ -213,6 +219,225 @@ def test_due_times_are_those_of_the_time_zone(make_app: MakeApp) -> None:
         look(second)
         look(second)
     assert received(app) == [id_of("report", "2026-06-19T20:30:00+00:00")]
+
+
+@pytest.mark.parametrize("kind", ["crontab", "interval"])
+def test_a_restart_keeps_an_entry_in_the_zone_of_its_clock(make_app: MakeApp, kind: str) -> None:
+    """Celery evaluates a relative interval, and before 5.7 a crontab, in the zone of the last run."""
+    from celery.beat import ScheduleEntry
+    from celery.schedules import crontab, schedule
+
+    clock = Clock("2026-12-19T05:00Z", "Asia/Riyadh")
+    schedules = {
+        "crontab": crontab(hour=9, minute=0, nowfun=clock),
+        "interval": schedule(timedelta(days=1), relative=True, nowfun=clock),
+    }
+    report = {"task": "shop.daily", "schedule": schedules[kind]}
+    app = make_app(beat_schedule={"report": report})
+    never_restarted = ScheduleEntry(**report, app=app)
+    for _ in range(7):
+        is_due = never_restarted.is_due().is_due
+        if is_due:
+            never_restarted = next(never_restarted)
+        assert len(lead_once(app)) == is_due, clock()
+        clock.time += timedelta(hours=3)
+    assert never_restarted.total_run_count == 1
+
+
+def test_intervals_have_distinct_ids_in_the_repeated_hour(make_app: MakeApp) -> None:
+    from celery.schedules import schedule
+
+    class Hourly(schedule):
+        """Before 5.7, Celery's own intervals lose track of the repeated hour."""
+
+        def remaining_estimate(self, last_run_at: datetime) -> timedelta:
+            return last_run_at.astimezone(UTC) + self.run_every - self.now()
+
+    clock = Clock("2026-10-24T23:30Z", "Europe/Berlin")
+    report = {"task": "shop.hourly", "schedule": Hourly(timedelta(hours=1), nowfun=clock)}
+    app = make_app(beat_schedule={"report": report}, timezone="Europe/Berlin")
+    with beat(app) as scheduler:
+        for _ in range(4):
+            look(scheduler)
+            clock.time += timedelta(hours=1)
+    assert received(app) == [id_of("report", f"2026-10-25T0{hour}:30:00+00:00") for hour in range(3)]
+
+
+# -- a crontab that changes -----------------------------------------------------------------------------
+
+
+def at(clock: Clock, hour: object, minute: object = 0, **fields: object) -> dict[str, object]:
+    from celery.schedules import crontab
+
+    return {"report": {"task": "shop.daily", "schedule": crontab(minute, hour, nowfun=clock, **fields)}}
+
+
+def lead_once(app: object) -> list[str]:
+    """Run one beat until nothing is due, and return the ids of its messages."""
+    with beat(app) as scheduler:
+        look(scheduler)
+    return received(app)
+
+
+def report_id(time: str, day: int = 19) -> str:
+    return id_of("report", f"2026-12-{day}T{time}:00+00:00")
+
+
+@contextmanager
+def stored_record(server: ServerHandle) -> Iterator[dict[str, Any]]:
+    """Yield the record of the entry `report`, and store the changes to it."""
+    with blocking.connect(server.connect_string) as zk:
+        record = json.loads(zk.get("/celery/shop/entries/report")[0])
+        yield record
+        zk.set("/celery/shop/entries/report", json.dumps(record).encode())
+
+
+@pytest.mark.parametrize("is_restarted", [True, False])
+def test_a_changed_crontab_waits_for_its_next_time(
+    make_app: MakeApp, caplog: pytest.LogCaptureFixture, is_restarted: bool
+) -> None:
+    clock = Clock("2026-12-19T08:00Z")
+    app = make_app(beat_schedule=at(clock, 9))
+    with beat(app) as scheduler:
+        look(scheduler)
+        clock.set("09:00")
+        look(scheduler)
+        assert received(app) == [report_id("09:00")]
+        clock.set("15:00")
+        app.conf.beat_schedule = at(clock, 10)
+        if not is_restarted:
+            look(scheduler)
+    assert lead_once(app) == []
+    assert lead_once(app) == []
+    assert caplog.text.count("the crontab of the entry report has changed") == 1
+    clock.time += timedelta(days=1)
+    assert lead_once(app) == [report_id("10:00", day=20)]
+    assert outcomes(app, "report") == [("19 09:00", "done"), ("20 10:00", "done")]
+
+
+@pytest.mark.parametrize(("hour", "expected"), [(9, []), ("9,10", ["09:00"])])
+def test_a_changed_time_zone_is_a_changed_crontab(
+    make_app: MakeApp, hour: object, expected: list[str]
+) -> None:
+    clock = Clock("2026-12-19T07:00Z")
+    assert lead_once(make_app(beat_schedule=at(clock, hour))) == []
+    clock = Clock("2026-12-19T09:30Z", "Europe/Berlin")
+    app = make_app(beat_schedule=at(clock, hour), timezone="Europe/Berlin")
+    assert lead_once(app) == [report_id(time) for time in expected]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "deadline", "expected"),
+    [
+        pytest.param(("9,10", 0), ("10,11", 0), None, ["10:00"], id="shared"),
+        pytest.param(("9,10", 0), ("10,11", 0), 7200, ["10:00"], id="within the deadline"),
+        pytest.param(("9,10", 0), ("10,11", 0), 3600, [], id="past the deadline"),
+        pytest.param((11, 15), ("*", "*"), None, ["11:15"], id="after 194 times of the new one"),
+        pytest.param(("*", "*"), (11, 15), None, ["11:15"], id="after 194 times of the old one"),
+        pytest.param(("*", "0-59/2"), ("*", "1-59/2"), None, [], id="interleaved"),
+        pytest.param((10, "*/30"), ([10], "30,0"), None, ["10:00"], id="written differently"),
+    ],
+)
+def test_a_changed_crontab_catches_up_on_the_times_that_both_have(
+    make_app: MakeApp, old: tuple, new: tuple, deadline: int | None, expected: list[str]
+) -> None:
+    clock = Clock("2026-12-19T08:00Z")
+    assert lead_once(make_app(beat_schedule=at(clock, *old))) == []
+    clock.set("11:30")
+    app = make_app(beat_schedule=at(clock, *new), beat_cron_starting_deadline=deadline)
+    assert lead_once(app) == [report_id(time) for time in expected]
+    assert lead_once(app) == []
+
+
+def test_a_time_after_the_change_is_sent_after_an_outage(make_app: MakeApp) -> None:
+    clock = Clock("2026-12-19T08:00Z")
+    assert lead_once(make_app(beat_schedule=at(clock, 20))) == []
+    clock.set("09:30")
+    app = make_app(beat_schedule=at(clock, "9,10"))
+    with beat(app) as scheduler:
+        clock.set("15:00")
+        look(scheduler)
+    assert received(app) == [report_id("10:00")]
+
+
+@pytest.mark.parametrize(("failover", "expected"), [("10:00:20", ["10:00"]), ("15:00", [])])
+def test_the_crontab_of_a_standby_takes_effect_with_the_failover(
+    make_app: MakeApp, caplog: pytest.LogCaptureFixture, failover: str, expected: list[str]
+) -> None:
+    caplog.set_level("INFO", "coord.contrib")
+    clock = Clock("2026-12-19T09:30Z")
+    app = make_app(beat_schedule=at(clock, 10))
+    with beat(app) as standby:
+        with beat(make_app(beat_schedule=at(clock, 9))) as leader:
+            look(leader)
+            wait_until(lambda: standby.tick() == 0 and "this beat is on standby" in caplog.text)
+        clock.set(failover)
+        look(standby)
+    assert received(app) == [report_id(time) for time in expected]
+
+
+def test_an_unsent_message_outlasts_a_change_of_the_crontab(
+    make_app: MakeApp, coord_server: ServerHandle
+) -> None:
+    clock = Clock("2026-12-19T09:00Z")
+    assert lead_once(make_app(beat_schedule=at(clock, 9))) == []
+    with stored_record(coord_server) as record:
+        record["sending"] = "unsent"
+    clock.set("15:00")
+    app = make_app(beat_schedule=at(clock, 10))
+    assert lead_once(app) == ["unsent"]
+    clock.time += timedelta(days=1)
+    assert lead_once(app) == [report_id("10:00", day=20)]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda record: record.pop("crontab"), id="created by an earlier version"),
+        pytest.param(lambda record: record.update(last_run_at="2026-12-19T08:30:00+00:00"), id="run by one"),
+        pytest.param(lambda record: record.update(crontab={"fields": 5}), id="invalid"),
+    ],
+)
+def test_a_record_without_its_crontab_catches_up(
+    make_app: MakeApp, coord_server: ServerHandle, change: Callable[[dict[str, Any]], object]
+) -> None:
+    clock = Clock("2026-12-19T08:00Z")
+    assert lead_once(make_app(beat_schedule=at(clock, 20))) == []
+    with stored_record(coord_server) as record:
+        change(record)
+    clock.set("15:00")
+    assert lead_once(make_app(beat_schedule=at(clock, 10))) == [report_id("10:00")]
+
+
+def test_a_leader_adds_the_crontab_to_the_record_of_an_earlier_version(
+    make_app: MakeApp, coord_server: ServerHandle
+) -> None:
+    clock = Clock("2026-12-19T09:00Z")
+    app = make_app(beat_schedule=at(clock, 9))
+    assert lead_once(app) == []
+    with stored_record(coord_server) as record:
+        del record["crontab"]
+    assert lead_once(app) == []
+    clock.set("15:00")
+    assert lead_once(make_app(beat_schedule=at(clock, 10))) == []
+
+
+@pytest.mark.parametrize("kind", ["interval", "subclass"])
+def test_other_schedules_catch_up_after_a_change(make_app: MakeApp, kind: str) -> None:
+    from celery.schedules import crontab, schedule
+
+    class Custom(crontab):
+        pass
+
+    clock = Clock("2026-12-19T09:00Z")
+    assert lead_once(make_app(beat_schedule=at(clock, 9))) == []
+    clock.set("15:00")
+    schedules = {
+        "interval": schedule(timedelta(hours=1), nowfun=clock),
+        "subclass": Custom(0, 10, nowfun=clock),
+    }
+    app = make_app(beat_schedule={"report": {"task": "shop.daily", "schedule": schedules[kind]}})
+    assert lead_once(app) == [report_id("10:00")]
 
 
 # -- a timetable that changes ---------------------------------------------------------------------------

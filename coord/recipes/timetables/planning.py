@@ -27,7 +27,7 @@ AHEAD_MS: Final = 60_000
 BACKLOG_MAX: Final = 100
 """How many scheduled times of a job can wait to run."""
 FORGOTTEN_SECONDS: Final = 3600
-"""A schedule is forgotten if no worker has used it for this long while others ran the job."""
+"""A schedule is forgotten if no worker has used it for this long while others served the job."""
 LONGEST_PAUSE_MS: Final = 600_000
 """The maximum backoff between two attempts."""
 
@@ -195,6 +195,44 @@ def _with_cursor(state: JobState, job: Job, cursor: Cursor) -> JobState:
     return state._replace(schedules={**state.schedules, job.schedule.text: cursor})
 
 
+# -- schedules without a worker -------------------------------------------------------------------------
+
+
+def overdue_cursors(state: JobState, job: Job, now_ms: int) -> list[Cursor]:
+    """Return the cursors of the other schedules whose latest scheduled time no worker has handled."""
+    if state.run is not None or state.paused is not None:
+        return []  # their workers have to wait
+    now = now_ms // 1000
+    overdue = []
+    for text, cursor in _active_schedules(state.schedules, now).items():
+        if text == job.schedule.text or (schedule := _known_schedule(text)) is None:
+            continue
+        latest = latest_due_times(schedule, cursor.evaluated_s, now - 1, 1)
+        if latest and not _is_done_elsewhere(state, job._replace(schedule=schedule), latest[0]):
+            overdue.append(cursor)
+    return overdue
+
+
+def advance_idle_cursor(state: JobState, job: Job, now_ms: int, overdue_seconds: float) -> Step | None:
+    """Move an idle worker's cursor past the overdue ones, so that `due_next` follows its schedule.
+
+    `overdue_seconds` is how long this worker has seen the same `overdue_cursors`. After `FORGOTTEN_SECONDS`,
+    the cursor moves to the present, so their schedules are forgotten. The age of their scheduled times would
+    not justify that: after an outage, the first worker to return would discard the times of the others.
+    """
+    overdue = overdue_cursors(state, job, now_ms)
+    if not overdue:
+        return None
+    if overdue_seconds > FORGOTTEN_SECONDS:
+        evaluated = now_ms // 1000
+    else:
+        evaluated = max(cursor.evaluated_s for cursor in overdue) + 1
+    own = state.schedules[job.schedule.text]
+    if own.evaluated_s >= evaluated:
+        return None
+    return Step(_with_cursor(state, job, Cursor(evaluated, since_s=own.since_s)))
+
+
 # -- the steps of a run ---------------------------------------------------------------------------------
 
 
@@ -307,11 +345,18 @@ def waits_for_clock(state: JobState, job: Job, now_ms: int) -> bool:
     return cursor is not None and cursor.evaluated_s * 1000 > now_ms + AHEAD_MS
 
 
-def due_next(state: JobState) -> int | None:
+def due_next(state: JobState, now_ms: int) -> int | None:
     """Return the first scheduled time that has not been evaluated. It is in the past if no worker runs the
-    job any more. Returns None if the job is paused, or if this version cannot parse its schedule."""
-    cursors = _active_schedules(state.schedules).items()
-    due = [
-        schedule.after(cursor.evaluated_s) for text, cursor in cursors if (schedule := _known_schedule(text))
+    job any more. Returns None if the job is paused, or if this version cannot parse its schedule.
+
+    Only the schedule with the latest cursor can be overdue, because the others may have been replaced.
+    """
+    next_times = [
+        (cursor.evaluated_s, schedule.after(cursor.evaluated_s))
+        for text, cursor in _active_schedules(state.schedules).items()
+        if (schedule := _known_schedule(text))
     ]
-    return min(due) if due and state.paused is None else None
+    if not next_times or state.paused is not None:
+        return None
+    latest = max(evaluated for evaluated, _ in next_times)
+    return min(due for evaluated, due in next_times if evaluated == latest or due >= now_ms // 1000)

@@ -228,7 +228,7 @@ class Timetable:
             except ValueError:
                 continue  # an unrelated znode with the same name
             if state.schedules:
-                statuses.append(_status(name, state))
+                statuses.append(_status(name, state, self._worker.clock.own_ms()))
         return statuses
 
     async def history(self, name: str, limit: int = 2 * RECORDS) -> list[RunRecord]:
@@ -323,8 +323,8 @@ def _check_signature(name: str, work: Callable[..., object]) -> None:
         ) from None
 
 
-def _status(name: str, state: JobState) -> JobStatus:
-    due = due_next(state)
+def _status(name: str, state: JobState, now_ms: int) -> JobStatus:
+    due = due_next(state, now_ms)
     return JobStatus(
         name,
         tuple(state.schedules),

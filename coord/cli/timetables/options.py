@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import socket
+import time
 import zoneinfo
 from contextlib import suppress
 from pathlib import Path
@@ -32,6 +33,8 @@ SECTION = "Locks, jobs and monitoring"
 
 UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 EVERY_MAX: Final = 3600
+START_SECONDS: Final = 60
+"""A start fits a schedule if a scheduled time is less than this long ago."""
 
 EXIT_CODES: Final = """\b
 Exit codes, in addition to the command's own:
@@ -77,11 +80,37 @@ def _schedule(every: int | None, cron: str | None, zone: str | None) -> Schedule
             "minutes do not divide an hour, so runs may be lost. Use --cron with the crontab's own expression"
         )
     try:
-        return schedule_from(
+        schedule = schedule_from(
             every=every, cron=cron, zone=zone or ("UTC" if cron is None else _zone_for(cron))
         )
     except (ValueError, ModuleNotFoundError) as error:
         raise click.UsageError(str(error)) from None
+    if cron is not None and not zone:
+        _warn_of_ignored_variable(cron, schedule)
+    return schedule
+
+
+def _warn_of_ignored_variable(cron: str, schedule: Schedule) -> None:
+    """Warn if the zone of `schedule` comes from a variable, but this start fits only the machine's zone.
+    Debian's cron passes a crontab's TZ and CRON_TZ to the command, and does not schedule by them."""
+    variable = _zone_variable()
+    now = int(time.time())
+    if not os.environ.get(variable) or _fits(schedule, now):
+        return
+    try:
+        machine_zone = _zone_from(variable, "")
+    except ValueError:
+        return
+    if _fits(schedule_from(cron=cron, zone=machine_zone), now):
+        print_error(
+            f"warning: this start matches --cron in this machine's time zone, {machine_zone}, but not in "
+            f"{schedule.zone}, which {variable} sets, so runs may be lost. If cron ignores {variable}, as "
+            f"Debian's does, pass --zone {machine_zone}"
+        )
+
+
+def _fits(schedule: Schedule, start: int) -> bool:
+    return schedule.after(start - START_SECONDS) <= start
 
 
 def _zone_for(cron: str) -> str:
@@ -98,7 +127,9 @@ def _zone_for(cron: str) -> str:
     "--every", callback=parse_interval, metavar="5m", help="Interval of the crontab entry, at most 1h."
 )
 @click.option("--cron", metavar='"*/5 * * * *"', help="Cron expression of the crontab entry.")
-@click.option("--zone", metavar="NAME", help="Time zone of --cron.  [default: CRON_TZ, or this machine's]")
+@click.option(
+    "--zone", metavar="NAME", help="Time zone of --cron.  [default: CRON_TZ, TZ, or this machine's]"
+)
 @click.option(
     "--time-limit",
     callback=parse_duration,
@@ -203,8 +234,16 @@ def local_zone() -> str:
     The first of CRON_TZ, TZ and /etc/localtime that is set applies, or else UTC. Raises `ValueError` if it
     does not identify a zone.
     """
-    variable = "CRON_TZ" if os.environ.get("CRON_TZ") else "TZ"
-    value = os.environ.get(variable, "").removeprefix(":")
+    variable = _zone_variable()
+    return _zone_from(variable, os.environ.get(variable, "").removeprefix(":"))
+
+
+def _zone_variable() -> str:
+    return "CRON_TZ" if os.environ.get("CRON_TZ") else "TZ"
+
+
+def _zone_from(variable: str, value: str) -> str:
+    """Return the name of the zone that this value of `variable` sets. "" means the machine's own zone."""
     if value in ("UTC0", "GMT0") or not (value or os.path.lexists(LOCALTIME)):
         return "UTC"  # as in the C library
     file = Path(value or LOCALTIME)

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import zoneinfo
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -320,6 +321,41 @@ def test_the_zone_of_the_crontab(monkeypatch: pytest.MonkeyPatch, tmp_path: Path
     ):
         monkeypatch.setenv(variable, value)
         assert zones.local_zone() == name
+
+
+@pytest.mark.parametrize(
+    ("variable", "fits", "arguments", "warns"),
+    [
+        ("TZ", ["UTC"], [], True),
+        ("CRON_TZ", ["UTC"], [], True),
+        ("TZ", ["Asia/Tokyo"], [], False),  # cron schedules by the variable
+        ("TZ", ["UTC", "Asia/Tokyo"], [], False),
+        ("TZ", ["America/Chicago"], [], False),  # a start by hand
+        ("TZ", ["UTC"], ["--zone", "Asia/Tokyo"], False),
+    ],
+)
+def test_a_start_that_fits_only_the_machine_s_zone_gets_a_warning(
+    own: ThreadedServer,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    capfd: pytest.CaptureFixture[str],
+    variable: str,
+    fits: list[str],
+    arguments: list[str],
+    warns: bool,
+) -> None:
+    monkeypatch.setattr(zones, "LOCALTIME", tmp_path / "missing")  # the machine's zone is UTC
+    monkeypatch.delenv("CRON_TZ", raising=False)
+    monkeypatch.setenv(variable, "Asia/Tokyo")
+    moments = [datetime.now(UTC), datetime.now(UTC) + timedelta(hours=1)]
+    hours = {str(moment.astimezone(zoneinfo.ZoneInfo(zone)).hour) for zone in fits for moment in moments}
+    cron = f"* {','.join(hours)} * * *"
+    assert main(["--server", own.address, "once", "--quiet", JOB, "--cron", cron, *arguments, "true"]) == 0
+    errors = capfd.readouterr().err
+    if warns:
+        assert f"this machine's time zone, UTC, but not in Asia/Tokyo, which {variable} sets" in errors
+    else:
+        assert errors == ""
 
 
 def test_an_unknown_zone_is_an_error_if_it_matters(monkeypatch: pytest.MonkeyPatch, refused: Refused) -> None:

@@ -30,7 +30,9 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from dataclasses import replace
 from datetime import date
 from functools import partial
+from itertools import count
 from typing import Any, Final, NamedTuple, TypeVar
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -294,11 +296,8 @@ class Once:
 
     async def _rival_znode(self, grant: Grant, key: str) -> str | None:
         """Return the lock znode of an earlier parallel worker that wants the same turn, if there is one."""
-        same = [
-            contender
-            for contender in parse_contenders(await self._contender_names())
-            if contender.name.startswith(f"{key}-")
-        ]
+        prefix = f"{key}-"
+        same = parse_contenders(name for name in await self._contender_names() if name.startswith(prefix))
         first = f"{self._lock_path}/{in_order(same)[0].name}" if same else grant.path
         return None if first == grant.path else first
 
@@ -326,6 +325,10 @@ JOBS_MAX: Final = 1000
 _last_turns: Final = trio.lowlevel.RunVar[dict[tuple[str, str, str], tuple[int, float]]]("last turns")
 """By ensemble and job: the timestamp of the last turn, and the monotonic time at which this program first
 saw it. A turn that was seen an hour ago is at least an hour old, even if a clock has been set back since."""
+
+_retry_locks: Final = WeakValueDictionary[tuple[Client, str], trio.Lock]()
+"""By client and job: the lock under which a worker retries the write of a turn. If N parallel workers all
+retried at the same time, they would need about N² / 2 attempts."""
 
 
 class _TurnRecord(NamedTuple):
@@ -424,23 +427,29 @@ class _TurnRecords:
         self._first_seen(turn.requested.server_ms, turn.requested_at)
 
     async def _write(self, grant: Grant, turn: _PendingTurn) -> None:
-        conflicts = 0
-        remaining: _PendingTurn | None = turn
-        while remaining is not None:
-            transaction = grant.transaction()
-            # With parallel workers, each conflict means that another turn was added to the summary. After
-            # this many conflicts, our turn would already have been displaced from it.
-            if conflicts < SUMMARY_NAMES_MAX or remaining.record is None:
-                summary = remaining.summary.with_turn(remaining.name, remaining.requested)
-                transaction.set(self._job, summary.encode(), version=remaining.version)
-            if remaining.record is not None:
-                self._add(transaction, remaining.name, remaining.record)
-            # `Retry` suppresses these conflicts and a lost reply.
-            with Retry(BadVersion, NodeExists, NoNode, new_session=False):
-                await transaction.commit()
-                return
-            conflicts += 1
-            remaining = await self.pending(grant, turn.name, turn.requested_at)
+        if await self._try_commit(grant, turn, conflicts=0):
+            return
+        async with _retry_locks.setdefault((self._zk, self._job), trio.Lock()):
+            for conflicts in count(1):
+                remaining = await self.pending(grant, turn.name, turn.requested_at)
+                if remaining is None or await self._try_commit(grant, remaining, conflicts):
+                    return
+
+    async def _try_commit(self, grant: Grant, turn: _PendingTurn, conflicts: int) -> bool:
+        """Write the summary and the record. Returns False after a conflict or a lost reply."""
+        transaction = grant.transaction()
+        # With parallel workers, each conflict means that another turn was added to the summary. After this
+        # many conflicts, our turn would already have been displaced from it.
+        if conflicts < SUMMARY_NAMES_MAX or turn.record is None:
+            summary = turn.summary.with_turn(turn.name, turn.requested)
+            transaction.set(self._job, summary.encode(), version=turn.version)
+        if turn.record is not None:
+            self._add(transaction, turn.name, turn.record)
+        # `Retry` suppresses these conflicts and a lost reply.
+        with Retry(BadVersion, NodeExists, NoNode, new_session=False):
+            await transaction.commit()
+            return True
+        return False
 
     def _add(self, transaction: CollectedWrites, name: str | None, record: _TurnRecord) -> None:
         assert name is not None

@@ -240,6 +240,32 @@ async def test_different_turns_are_done_at_once_if_the_job_allows_it(hosts: str,
             assert grant is None
 
 
+async def test_parallel_turns_of_one_client_conflict_at_most_once_each(hosts: str) -> None:
+    names = [str(number) for number in range(10)]
+    started: list[str] = []
+    all_started = trio.Event()
+    operations: list[str] = []
+
+    class Operations(coord.Observer):
+        def request_ended(self, operation: str, path: str, seconds: float, error: str) -> None:
+            operations.append(operation)
+
+    async def run(zk: Client, name: str) -> None:
+        async with Once(zk, PATH, parallel=True).turn(name):
+            started.append(name)
+            if len(started) == len(names):
+                all_started.set()
+            await all_started.wait()
+
+    async with coord.connect(hosts, timeout=30, observer=Operations()) as zk:
+        async with trio.open_nursery() as nursery:
+            for name in names:
+                nursery.start_soon(run, zk, name)
+        summary, _ = await zk.get(PATH)
+    assert sorted(json.loads(summary)["done"]) == names
+    assert len(names) <= operations.count("transaction") < 2 * len(names)
+
+
 @pytest.mark.parametrize("neighbour", ["serial", "released"])
 async def test_a_serial_worker_excludes_all_others(hosts: str, neighbour: str) -> None:
     inside: list[str] = []

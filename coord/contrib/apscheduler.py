@@ -19,7 +19,7 @@ import threading
 import time
 from collections.abc import Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from traceback import format_tb
@@ -54,6 +54,8 @@ DAY_SECONDS: Final = 86400.0
 BACKLOG_MAX: Final = 100
 """How many runs of a job may wait in one scheduler, unless `max_instances` is higher."""
 
+_DATE_REQUESTS_MAX: Final = 10
+"""How many date jobs of one scheduler request their turns at the same time."""
 _BULK_EVENTS: Final = (
     events.EVENT_SCHEDULER_STARTED,
     events.EVENT_JOBSTORE_ADDED,
@@ -98,6 +100,8 @@ class _Run:
         self.attempt: Attempt | None = None
         """The call of the job's function, from its start until its outcome is recorded."""
         self.events: Events = []
+        self.until_start = ExitStack()
+        """What the run holds until its job starts."""
 
     @property
     def delay(self) -> float:
@@ -168,6 +172,7 @@ class OnceExecutor(BaseExecutor):
         """By znode: the skipped ranges that are not recorded yet, with their tolerances."""
         self._writers: set[asyncio.Task[None]] = set()
         self._updating = WeakValueDictionary[str, asyncio.Lock]()
+        self._date_requests = asyncio.Semaphore(_DATE_REQUESTS_MAX)
         self._ended = None
         for state in self._jobs.values():  # the old locks belong to the previous event loop
             state.order_lock, state.slots = asyncio.Lock(), asyncio.Semaphore(state.max_instances)
@@ -377,12 +382,24 @@ class OnceExecutor(BaseExecutor):
             state.max_instances, state.slots = job.max_instances, asyncio.Semaphore(job.max_instances)
         async with state.slots:
             delay_before, state.delay = state.delay, 0.0
-            while not await self._try_turn(zk, run, delay_before):
+            try_turn = self._try_date_turn if run.due.znode == DATES else self._try_turn
+            while not await try_turn(zk, run, delay_before):
                 if self._ended is not None:
                     return self._log_abandoned(run)
         return None
 
-    async def _try_turn(self, zk: aio.Client, run: _Run, delay_before: float) -> bool:
+    async def _try_date_turn(self, zk: aio.Client, run: _Run, delay_before: float) -> bool:
+        """Like `_try_turn`, for a date job. These jobs share one queue, which every request lists, so only a
+        few request their turns at a time. A job that runs or waits for another scheduler does not count."""
+        await self._date_requests.acquire()
+        with run.until_start, suppress(TimeoutError):  # the turn is taken, or the server does not answer
+            run.until_start.callback(self._date_requests.release)
+            return await self._try_turn(zk, run, delay_before, timeout=0)
+        return await self._try_turn(zk, run, delay_before)
+
+    async def _try_turn(
+        self, zk: aio.Client, run: _Run, delay_before: float, timeout: float | None = None
+    ) -> bool:
         """Request the run's turn. Returns False if that has to be repeated, because the turn was lost."""
         job, due = run.job, run.due
         runs = self._runs_of(zk, due.znode)
@@ -397,7 +414,7 @@ class OnceExecutor(BaseExecutor):
         )
         delay, grant = run.delay, None
         try:
-            async with once.turn(due.name) as grant:
+            async with once.turn(due.name, timeout=timeout) as grant:
                 if grant is not None:
                     await self._use_turn(run, runs, grant, delay)
         except _LeaveTurn:
@@ -432,6 +449,7 @@ class OnceExecutor(BaseExecutor):
             grant.ensure()
             _grant.set(grant)
             self._start_attempt(run)
+            run.until_start.close()
             run.state.delay = max(0.0, delay)
             if await self._record_end(run, runs, grant) == INTERRUPTED:
                 grant.ensure()

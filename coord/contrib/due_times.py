@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Iterator
 from copy import copy
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from hashlib import sha256
 from inspect import isclass, ismethod
 from itertools import islice, pairwise
@@ -197,8 +197,22 @@ def _without_jitter(trigger: Any, time: datetime) -> datetime | None:
     """The scheduled time for which the trigger fires at `time`. None if a cron trigger does not fire then."""
     if not isinstance(trigger, CronTrigger):
         return time
-    exact = next(_cron_times(trigger, time - _jitter(trigger)), None)
-    return exact if exact is not None and exact <= time else None
+    earliest = time - _jitter(trigger)
+    # APScheduler fires for a local time that daylight saving time skips, but only if it searches from before
+    # the gap. So the second search starts earlier by the length of a recent gap.
+    for start in (earliest, earliest - _gap_before(earliest, time, trigger.timezone)):
+        exact = next((exact for exact in _cron_times(trigger, start) if exact >= earliest), None)
+        if exact is not None and exact <= time:
+            return exact
+    return None
+
+
+def _gap_before(earliest: datetime, latest: datetime, zone: tzinfo) -> timedelta:
+    """How far the clocks of `zone` were set forward between the day before `earliest` and `latest`."""
+    day_before = earliest - timedelta(days=1)
+    offset_before = day_before.astimezone(zone).utcoffset() or timedelta()
+    offset_after = latest.astimezone(zone).utcoffset() or timedelta()
+    return max(timedelta(), offset_after - offset_before)
 
 
 def _cron_times(trigger: Any, start: datetime) -> Iterator[datetime]:

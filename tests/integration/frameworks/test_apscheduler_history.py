@@ -178,6 +178,19 @@ def test_a_manual_run_does_not_take_the_turn_of_a_cron_job_with_jitter() -> None
     ]
 
 
+@pytest.mark.parametrize(("jitter", "delay"), [(None, 0), (600, 0), (600, 599), (7200, 7000)])
+def test_a_time_that_daylight_saving_time_skips_has_one_turn(jitter: int | None, delay: int) -> None:
+    skipped = datetime(2027, 3, 28, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
+    scheduler = BackgroundScheduler(timezone=skipped.tzinfo)
+    job = scheduler.add_job(print, "cron", hour=skipped.hour, minute=skipped.minute, jitter=jitter)
+    scheduled = skipped.astimezone(UTC)
+    turn = JobTimes(job).due_time(job, scheduled + delay * SECOND)
+    assert turn.name == f"{scheduled:%Y-%m-%dT%H:%M:%SZ}"
+    assert not turn.manual
+    assert JobTimes(job).due_time(job, scheduled - SECOND).manual
+    assert JobTimes(job).due_time(job, scheduled + (jitter or 0) * SECOND + SECOND).manual
+
+
 def test_resuming_an_interval_job_does_not_make_its_run_manual() -> None:
     job = BackgroundScheduler(timezone=UTC).add_job(print, "interval", hours=1, next_run_time=None)
     times = JobTimes(job)
@@ -234,6 +247,49 @@ def test_simultaneous_jobs_do_not_compete_for_their_shared_history(cluster: Clus
     wait_until(lambda: cluster.outcomes("#dates") == ["done"] * count)
     assert "" in errors
     assert errors.count("BadVersion") == 0
+
+
+@pytest.mark.slow
+def test_a_burst_of_date_jobs_keeps_their_shared_queue_short(cluster: Cluster) -> None:
+    """Each turn lists the queue, so the sum of the queue's lengths is the work that could be quadratic."""
+    count = 100
+    lengths = [0]
+
+    class QueueLength(Observer):
+        def wait_began(self, recipe: str, path: str) -> None:
+            lengths.append(lengths[-1] + 1)
+
+        def released(self, recipe: str, path: str, held: float) -> None:
+            lengths.append(lengths[-1] - 1)
+
+    cluster.may_end.set()
+    scheduler = cluster.scheduler(start=False, observer=QueueLength())
+    for number in range(count):
+        scheduler.add_job(cluster.work, "date", run_date=PAST, id=f"reminder {number}")
+    scheduler.start()
+    wait_until(lambda: len(cluster.calls) == count)
+    settle(scheduler)
+    assert lengths[-1] == 0
+    assert 0 < max(lengths) < count / 2
+
+
+@pytest.mark.slow
+def test_long_date_jobs_do_not_delay_other_date_jobs(cluster: Cluster) -> None:
+    """One scheduler runs the long jobs, and the other waits for their turns."""
+    count = 12
+    first = cluster.scheduler(max_workers=count + 1)
+    second = cluster.scheduler()
+    for scheduler in (first, second):
+        for number in range(count):
+            scheduler.add_job(cluster.work, "date", [str(number)], run_date=PAST, id=f"long {number}")
+        wait_until(lambda: len(cluster.calls) == count)
+    for scheduler in (first, second):
+        has_run = threading.Event()
+        scheduler.add_job(has_run.set, id=f"short {id(scheduler)}")
+        assert has_run.wait(WAIT_SECONDS / 2)
+    cluster.may_end.set()
+    settle(first, second)
+    assert len(cluster.calls) == count
 
 
 def test_failures_and_gaps_are_recorded(cluster: Cluster) -> None:

@@ -40,7 +40,7 @@ from uuid import UUID, uuid4
 
 import trio
 
-from coord import ACL, BadVersion, Client, CoordError, GetChildren, Loss, NodeExists, NoNode, Watch
+from coord import ACL, OPEN_ACL, BadVersion, Client, CoordError, GetChildren, Loss, NodeExists, NoNode, Watch
 from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.versions import data_losses, version_without_data
@@ -68,6 +68,7 @@ from coord.recipes.semaphore.declared_limit import DeclaredLimit, LimitVersion
 from coord.recipes.semaphore.demand import DemandQueue
 from coord.recipes.semaphore.layout import is_named_like_permit, semaphore_paths, whole_number
 from coord.recipes.semaphore.queue_wait import QueueWait
+from coord.recipes.semaphore.request_size import check_request_size
 
 BRIEF_WAIT_SECONDS: Final = 0.05
 """How long the head of the queue waits before it watches the limit and checks that permits are ephemeral."""
@@ -159,9 +160,10 @@ class Semaphore(QueuedRecipe):
         for a second if they make no progress, and for at most half the session timeout.
 
         Raises `SemaphoreMismatch` if the stored limit is not the given one, ValueError for more permits than
-        the limit (also if it is lowered meanwhile), `LayoutConflict` for holders or contenders of another
-        layout, and RuntimeError if the task's own permits would make it wait forever: if too few
-        others exist, or if an earlier waiter cannot be served without them.
+        the limit (also if it is lowered meanwhile), `RequestTooLarge` for more than fit into one request,
+        `LayoutConflict` for holders or contenders of another layout, and RuntimeError if the task's own
+        permits would make it wait forever: if too few others exist, or if an earlier waiter cannot be served
+        without them.
         """
         check_permits_not_false(permits)
         permits = whole_number(permits, "permits", self.path)
@@ -170,6 +172,8 @@ class Semaphore(QueuedRecipe):
         check_options(data, on_loss, hold_at_most)
         if not self._is_limit_verified and self._limit is not None:
             self._refuse_too_many(permits, self._limit)
+        if permits > 1:  # the server decides how much data a single znode may have
+            self._refuse_too_large(permits, data)
         claim = Claim(self, self._zk, self._paths.queue, Kind.PERMIT, permits)
 
         async def take(long_wait: LongWait) -> list[OwnZnode]:
@@ -365,6 +369,13 @@ class Semaphore(QueuedRecipe):
     def _refuse_too_many(self, permits: int, limit: int) -> None:
         if permits > limit:
             raise ValueError(f"{self.path} has a limit of {limit}: {permits} permits can never be acquired")
+
+    def _refuse_too_large(self, permits: int, data: bytes) -> None:
+        chroot = self._zk.chroot
+        permit_path = f"{chroot}{self._paths.permits}/{self._layout.prefix(UUID(int=0), Kind.PERMIT)}"
+        limit_path = f"{chroot}{self._paths.limit or ''}"
+        acl = self._acl or self._zk.default_acl or OPEN_ACL
+        check_request_size(self.path, permits, data, acl, permit_path=permit_path, limit_path=limit_path)
 
     async def _take_permits(
         self, queue_znode: OwnZnode, permits: int, data: bytes, wait: bool, long_wait: LongWait

@@ -17,6 +17,7 @@ from trio.testing import MockClock
 
 import coord
 from coord import Client
+from coord.limits import FRAME_BYTES_MAX
 from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import CURATOR, CURATOR_LATCH, KAZOO, Layout, PermitLost, Semaphore, SemaphoreMismatch
@@ -619,15 +620,6 @@ async def test_cancelled_while_it_waits_it_leaves_no_znode(autojump_clock: MockC
             assert await cancel_everywhere(attempt, nothing_stays) > 50
 
 
-async def test_permits_with_data_that_are_too_large(zk: Client) -> None:
-    """A single permit would fit, so this shows only at the head of the queue."""
-    with time_limit("the oversized request is refused", 10), pytest.raises(coord.errors.RequestTooLarge):
-        async with Semaphore(zk, PATH, 3, bytes(400_000)).acquire(3):
-            pytest.fail("granted")
-    await zk.janitor.idle()
-    assert await zk.children(QUEUE[KAZOO]) == await zk.children(PATH) == []
-
-
 async def test_the_default_timeout_applies_unless_acquire_has_one(zk):
     await Semaphore(zk, PATH).set_limit(0)
     semaphore = Semaphore(zk, PATH, timeout=1)
@@ -643,3 +635,30 @@ async def test_the_default_timeout_applies_unless_acquire_has_one(zk):
         async with semaphore.acquire(timeout=None):
             pytest.fail("granted")
     assert scope.cancelled_caught
+
+
+@layouts
+@pytest.mark.parametrize("data_bytes", [20_000, 400_000])
+async def test_permits_that_do_not_fit_into_one_request_are_refused(layout: Layout, data_bytes: int) -> None:
+    async with embedded_server() as server, coord.connect(f"{server.connect_string}/chroot") as zk:
+        semaphore = Semaphore(zk, PATH, 100, bytes(data_bytes), layout=layout)
+        fitting = FRAME_BYTES_MAX // (data_bytes + 150)
+        with pytest.raises(coord.RequestTooLarge, match=f"at most {fitting} permits .* got {fitting + 1}"):
+            async with semaphore.acquire(fitting + 1):
+                pass
+        assert await zk.exists(PATH) is None
+        async with semaphore.acquire(fitting):
+            assert len(await zk.children(LEASES[layout])) == fitting
+
+
+@pytest.mark.slow
+@layouts
+async def test_the_stated_number_of_permits_fits_into_one_request(layout: Layout) -> None:
+    async with embedded_server() as server, coord.connect(server.connect_string, timeout=60) as zk:
+        semaphore = Semaphore(zk, PATH, 20_000, layout=layout)
+        with pytest.raises(coord.RequestTooLarge, match="at most") as refusal:
+            async with semaphore.acquire(16_384):
+                pass
+        fitting = int(re.findall(r"at most (\d+)", str(refusal.value))[0])
+        async with semaphore.acquire(fitting):
+            assert len(await zk.children(LEASES[layout])) == fitting > 8192

@@ -29,13 +29,17 @@ Write = Callable[[bytes], Awaitable[object]]
 async def output_file(out: Output, file: str | None, *, mode: int = 0o666) -> AsyncIterator[Write]:
     """Yield an async function that writes chunks to `file`, or to `out` if `file` is None.
 
-    `mode` is the mode of a new file, before the umask applies. A device or pipe is written directly. Raises
-    `OutputFailed`.
+    `mode` is the mode of a new file, before the umask applies. A device or pipe is written directly. A
+    symbolic link is kept, and its target is written. Raises `OutputFailed`.
     """
     if file is None:
         yield partial(_print, out)
         return
-    is_device = await trio.Path(file).exists() and not await trio.Path(file).is_file()
+    with _as_output_error(file):
+        path = trio.Path(file)
+        is_device = await path.exists() and not await path.is_file()
+        if not is_device and await path.is_symlink():
+            file = await trio.to_thread.run_sync(os.path.realpath, file)
     part = file if is_device else f"{file}.{os.getpid()}.part"  # two jobs may write the same file
     with _as_output_error(part):
         stream = await trio.open_file(part, "wb", opener=partial(os.open, mode=mode))

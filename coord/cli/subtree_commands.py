@@ -11,12 +11,14 @@ from itertools import islice
 from typing import Any, Final
 
 import click
+import trio
 
 from coord import Client, CoordError, NoNode
 from coord.cli.command_line import cli, path_argument
 from coord.cli.completion import complete_path
 from coord.cli.job import Job, long_running, with_client
 from coord.cli.output_file import OWNER_ONLY, output_file
+from coord.cli.user_state import import_secret
 from coord.internal.formatting import format_size
 from coord.tools.command_io import Output
 from coord.tools.results import Message, Note, long_json
@@ -44,7 +46,7 @@ def draw_tree(**options: Any) -> Job:
 
 
 @cli.command()
-@click.option("-o", "--output", "file", metavar="FILE", help="Write to this file.")
+@click.option("-o", "--output", "file", metavar="FILE", help="Write to this file (- for standard output).")
 @click.option(
     "--format",
     "form",
@@ -57,14 +59,15 @@ def draw_tree(**options: Any) -> Job:
     "--with-ephemerals", is_flag=True, help="Include ephemeral znodes. They become persistent when imported."
 )
 @path_argument
-def export(**options: Any) -> Job:
+def export(file: str | None, **options: Any) -> Job:
     """Export a subtree's data and ACLs to a file.
 
     Writes one line per znode, parents first. The export is not a consistent snapshot: each znode is recorded
     as it was when it was read. Servers do not report which znodes are containers or have a TTL, so these are
     imported as plain znodes. Null data is imported as empty data.
     """
-    return long_running(with_client(export_subtree, **options))
+    name = None if file == "-" else file
+    return long_running(with_client(export_subtree, file=name, **options))
 
 
 @cli.command("import")
@@ -92,10 +95,21 @@ def import_(file: str, **options: Any) -> Job:
     Reads FILE (- for standard input) and creates the znodes at PATH, or at their original path. The whole
     file is validated first. The import is not atomic: if it stops early, it reports how many znodes were
     imported, and you can resume it with --on-conflict skip.
+
+    A parent whose ACL does not let everyone create children has an additional ACL entry for the user
+    coord-import until the import is complete. To resume below such a parent, repeat the command with
+    --on-conflict skip, as the same user, on the same machine and with the same connection string.
     """
     source = ImportFile(file)
-    job = with_client(import_subtree, source, **options)
+    job = with_client(import_resumably, source, **options)
     return long_running(job.replaced(before=source.check, after=source.close))
+
+
+async def import_resumably(zk: Client, out: Output, /, source: ImportFile, **options: Any) -> None:
+    """Call `import_subtree`, with the user's secret if the file has restricted parents."""
+    await source.check()
+    secret = await trio.to_thread.run_sync(import_secret) if source.restricted_parents else None
+    await import_subtree(zk, out, source, secret=secret, **options)
 
 
 # -- export -------------------------------------------------------------------------------------------

@@ -43,6 +43,7 @@ from coord.cli.output import write_bytes
 from coord.cli.quoting import before_cursor, has_credentials
 from coord.cli.shell.readers import Prompt, Severity
 from coord.cli.shell.session import ShellSession
+from coord.cli.user_state import state_directory
 
 STYLE: Final = Style.from_dict(
     {
@@ -270,8 +271,7 @@ class PrivateHistory(FileHistory):
 
 
 def history_file() -> Path:
-    state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
-    return Path(state) / "coord" / "shell_history"
+    return state_directory() / "shell_history"
 
 
 def open_history(file: Path | None = None) -> History:

@@ -1,9 +1,9 @@
 """Reads a subtree and encodes it as an export (see `export_format`), for `coord export` and the web console.
 
 The export is streamed in chunks to a function that the caller provides. It is not a snapshot: each znode has
-the state in which it was read, and a znode that is deleted in the meantime is omitted. /zookeeper is omitted
-unless the exported subtree is in it. Servers since 3.5 do not reveal which znodes are containers or have a
-TTL.
+the state in which it was read, and a znode that is deleted in the meantime is omitted. The server's own
+/zookeeper is omitted unless the exported subtree is in it. Servers since 3.5 do not reveal which znodes are
+containers or have a TTL.
 """
 
 from __future__ import annotations
@@ -68,9 +68,8 @@ class Exporter:
         chunk = self.writer.header()
         walk = Walk(self._zk, path, "export")
         while paths := await walk.next():
-            for batch in self._batches(
-                [znode_path for znode_path in paths if _is_exported(znode_path, path)]
-            ):
+            exported = [znode_path for znode_path in paths if self._is_exported(znode_path, path)]
+            for batch in self._batches(exported):
                 znodes = await mark_sequential(self._zk, await self._read(batch), path)
                 for znode in znodes:
                     chunk += self.writer.znode(znode)
@@ -79,6 +78,10 @@ class Exporter:
                         chunk = b""
                 advance(len(znodes))
         await write(chunk + self.writer.end())
+
+    def _is_exported(self, path: str, root: str) -> bool:
+        chroot = self._zk.chroot
+        return not _is_system(chroot + path) or _is_system(chroot + root)
 
     def _batches(self, paths: Sequence[str]) -> Iterator[Sequence[str]]:
         """Split the paths into batches. `_read` adjusts the batch size while this generator runs."""
@@ -123,8 +126,8 @@ async def _call(read: Callable[[], Awaitable[Any]]) -> Any:
     return await read()
 
 
-def _is_exported(path: str, root: str) -> bool:
-    return not f"{path}/".startswith(f"{SYSTEM}/") or f"{root}/".startswith(f"{SYSTEM}/")
+def _is_system(server_path: str) -> bool:
+    return f"{server_path}/".startswith(f"{SYSTEM}/")
 
 
 def _is_hidden(entry: ACL) -> bool:

@@ -14,6 +14,7 @@
 
 from __future__ import annotations
 
+import hmac
 import os
 import secrets
 import tempfile
@@ -27,7 +28,7 @@ from typing import Any, BinaryIO, Final, Literal, Self
 
 import trio
 
-from coord import ACL, OPEN_ACL, Client, CoordError, Id, NodeExists, NoNode, Perms, RequestFailed
+from coord import ACL, OPEN_ACL, Client, CoordError, Id, NoAuth, NodeExists, NoNode, Perms, RequestFailed
 from coord.tools.command_io import STANDARD_INPUT, InputUnreadable, Output, open_file
 from coord.tools.results import Note
 from coord.tools.subtrees.export_format import InvalidExport, Reader, Znode
@@ -71,8 +72,11 @@ async def import_subtree(
     open_acl: bool = False,
     reset_counters: bool = False,
     dry_run: bool = False,
+    secret: bytes | None = None,
 ) -> None:
     """Create the exported subtree at `path`, or at its original path if `path` is None.
+
+    `secret` identifies the user. With the same secret, a later import can resume below restricted parents.
 
     Raises `InvalidExport`, `NodeExists` (if `on_conflict` is "fail"), `NoNode` if the parent does not exist,
     and the errors of `Client.create`.
@@ -82,7 +86,9 @@ async def import_subtree(
         root = source.root if path is None else path
         relocate = partial(_relocated, source.root, root, open_acl=open_acl)
         restricted = () if open_acl or dry_run else source.restricted_parents
-        acls = TemporaryAcls(zk, {_rebased(parent, source.root, root) for parent in restricted})
+        parents = {_rebased(parent, source.root, root) for parent in restricted}
+        password = None if secret is None else _password_for(secret, zk.hosts, root)
+        acls = TemporaryAcls(zk, out, parents, password)
         fresh = await _is_fresh(zk, root)
         importer = Importer(zk, acls, on_conflict, fresh=fresh, dry_run=dry_run)
         if on_conflict == "fail" and not importer.fresh:
@@ -107,12 +113,19 @@ async def import_subtree(
 async def _is_fresh(zk: Client, root: str) -> bool:
     """Whether `root` does not exist yet, so that there can be no conflicts. Raises `NoNode` if its parent
     does not exist."""
-    if await zk.exists(root) is not None:
+    if await _exists(zk, root):
         return False
     parent = parent_of(root)
     if await zk.exists(parent) is None:
         raise NoNode(f"its parent {parent} does not exist", path=root, operation="import")
     return True
+
+
+async def _exists(zk: Client, path: str) -> bool:
+    try:
+        return await zk.exists(path) is not None
+    except NoAuth:  # an earlier import may have created a znode that this user cannot read
+        return True
 
 
 def _relocated(old: str, new: str, znode: Znode, *, open_acl: bool) -> Znode:
@@ -231,11 +244,11 @@ class Importer:
 
     async def _existing(self, znodes: Sequence[Znode]) -> set[str]:
         paths = [znode.path for znode in znodes]
-        stats = await for_each(paths, self._zk.exists)
-        for stat in stats:
-            if isinstance(stat, CoordError):
-                raise stat
-        return {path for path, stat in zip(paths, stats, strict=True) if stat is not None}
+        results = await for_each(paths, partial(_exists, self._zk))
+        for result in results:
+            if isinstance(result, CoordError):
+                raise result
+        return {path for path, exists in zip(paths, results, strict=True) if exists}
 
     def _options(self, znode: Znode) -> dict[str, Any]:
         ttl = None if znode.ttl_ms is None else znode.ttl_ms / 1000
@@ -345,25 +358,37 @@ RESTORE_SECONDS: Final = 5.0
 """How long an import that ends early may take to restore the ACLs."""
 
 
+def _password_for(secret: bytes, hosts: str, root: str) -> str:
+    """Return a password for one destination. The servers receive it, so it must be useless elsewhere."""
+    return hmac.digest(secret, f"{hosts} {root}".encode(), "sha256").hex()
+
+
 class TemporaryAcls:
     """Lets an import create children below the `paths`, whose own ACLs would forbid that.
 
     Each of these parents gets an additional ACL entry, which is removed at the end of the ``async with``
-    block, even if the import ends early. The entry is for a random password that only this import knows, so
-    it gives no other client any permission.
+    block. The entry is for a password that only the importing user has, so it gives no other client any
+    permission.
+
+    If the import ends early, the entries stay, because nothing else may allow the user to complete these
+    parents. A later import with the same `password` uses and removes them. Without a `password`, a random one
+    is used, and the entries are removed in any case.
     """
 
-    def __init__(self, zk: Client, paths: Collection[str]) -> None:
+    def __init__(self, zk: Client, out: Output, paths: Collection[str], password: str | None) -> None:
         self._zk = zk
+        self._out = out
         self._paths = paths
-        self._password = secrets.token_hex(16)
+        self._is_resumable = password is not None
+        self._password = password or secrets.token_hex(16)
+        self._entry = ACL(Perms.ALL, Id("digest", digest_id(TEMPORARY_USER, self._password)))
         self._final: dict[str, Sequence[ACL]] = {}  # the ACLs to restore, by path
 
     def acl(self, znode: Znode) -> Sequence[ACL]:
         """Return the ACL with which to create the znode."""
         if znode.path not in self._paths:
             return znode.acl
-        return [*znode.acl, ACL(Perms.ALL, Id("digest", digest_id(TEMPORARY_USER, self._password)))]
+        return [*znode.acl, self._entry]
 
     def record_written(self, znodes: Iterable[Znode]) -> None:
         """Record that the znodes were written with the ACLs from `acl`, which must be replaced later."""
@@ -375,6 +400,9 @@ class TemporaryAcls:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is not None and self._is_resumable:
+            self._report_kept_entries()
+            return
         is_restored = False
         try:
             if kind is None:
@@ -385,14 +413,32 @@ class TemporaryAcls:
                 with trio.move_on_after(RESTORE_SECONDS, shield=True), suppress(CoordError):
                     await self._set_final_acls()
 
+    def _report_kept_entries(self) -> None:
+        if self._final:
+            message = (
+                f"znodes that keep an ACL entry for the user {TEMPORARY_USER} until you resume the import "
+                f"with --on-conflict skip: {len(self._final)}"
+            )
+            self._out(Note(message))
+
     async def _set_final_acls(self) -> None:
-
-        async def restore(path: str) -> None:
-            try:
-                await self._zk.set_acl(path, self._final[path])
-            except NoNode:
-                pass
-
-        for result in await for_each(list(self._final), restore):
+        for result in await for_each(list(self._paths), self._set_final_acl):
             if isinstance(result, CoordError):
                 raise result
+
+    async def _set_final_acl(self, path: str) -> None:
+        with suppress(NoNode):
+            if path in self._final:
+                await self._zk.set_acl(path, self._final[path])
+            elif self._is_resumable:
+                await self._remove_earlier_entry(path)
+
+    async def _remove_earlier_entry(self, path: str) -> None:
+        """Remove the entry from a skipped parent, if an interrupted import has left it there."""
+        try:
+            acl, stat = await self._zk.get_acl(path)
+        except NoAuth:  # the entry would have allowed the read
+            return
+        if self._entry in acl:
+            final = [entry for entry in acl if entry != self._entry]
+            await self._zk.set_acl(path, final, version=stat.aversion)

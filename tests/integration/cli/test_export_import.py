@@ -396,3 +396,48 @@ def test_other_users_cannot_read_an_export(app: Coord, file: Path) -> None:
     finally:
         os.umask(before)
     assert file.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize(("chroot", "is_included"), [("/shop", True), ("", False)])
+async def test_an_export_omits_only_the_servers_own_zookeeper_znode(
+    file: Path, chroot: str, is_included: bool
+) -> None:
+    async with embedded_server() as server:
+        async with coord.connect(server.connect_string) as zk:
+            await zk.create("/shop/zookeeper/hosts", make_parents=True)
+        async with coord.connect(server.connect_string + chroot) as zk:
+            await export_subtree(zk, Recorder(), "/", file=str(file))
+    lines = (await trio.Path(file).read_text()).splitlines()
+    paths = [json.loads(line).get("path") for line in lines]
+    assert ("/zookeeper" in paths) == is_included
+    assert "/shop/zookeeper/hosts".removeprefix(chroot) in paths
+
+
+@pytest.mark.parametrize("command", ["export /app -o", "backup --force"])
+@pytest.mark.parametrize("exists", [True, False])
+def test_the_output_replaces_the_target_of_a_symbolic_link(
+    app: Coord, file: Path, command: str, exists: bool
+) -> None:
+    if exists:
+        file.write_text("old")
+    link = file.with_name("link")
+    link.symlink_to(file.name)
+    app(f"{command} {link}")
+    assert link.is_symlink()
+    assert file.stat().st_size > len("old")
+    assert sorted(file.parent.iterdir()) == [file, link]
+
+
+def test_a_failed_export_keeps_the_target_of_a_symbolic_link(refused: Refused, file: Path) -> None:
+    file.write_text("old")
+    link = file.with_name("link")
+    link.symlink_to(file)
+    refused(f"export -o {link} /none")
+    assert file.read_text() == "old"
+    assert sorted(file.parent.iterdir()) == [file, link]
+
+
+def test_a_dash_means_standard_output(app: Coord, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert app("export -o - /app") == app("export /app")
+    assert list(tmp_path.iterdir()) == []

@@ -61,6 +61,12 @@ def get_int(
     return value
 
 
+def get_zxid(fields: Mapping[str, Any], name: str) -> int | None:
+    """Return a zxid, or None if the field is missing or -1."""
+    zxid = get_int(fields, name, default=-1, maximum=2**63 - 1)
+    return None if zxid == -1 else zxid
+
+
 def get_choice(fields: Mapping[str, Any], name: str, options: Sequence[T]) -> T:
     for option in options:
         if option == fields.get(name):

@@ -12,7 +12,9 @@ Synopsis::
 
 from __future__ import annotations
 
+import hmac
 import math
+import secrets
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -64,6 +66,7 @@ class Console:
         self.writable = writable
         self.archives = archives
         self._auth = auth
+        self._secret = secrets.token_bytes(32)
 
     def login_of(self, request: Request) -> Login | None:
         return self.logins.find(request.cookies.get(cookie_name(request), ""))
@@ -71,6 +74,10 @@ class Console:
     def credentials_of(self, request: Request) -> Credentials:
         login = self.login_of(request)
         return login.credentials if login else self._auth
+
+    def import_secret_of(self, request: Request) -> bytes:
+        """Return the secret with which this user resumes imports. It is valid until the console restarts."""
+        return hmac.digest(self._secret, repr(self.credentials_of(request)).encode(), "sha256")
 
     async def describe(self, request: Request) -> JSONResponse:
         """Respond with the settings that the browser needs when it starts."""

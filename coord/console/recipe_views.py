@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from coord import Client, Stat
-from coord.console.arguments import get_str, invalid_argument
+from coord.console.arguments import get_str, get_zxid, invalid_argument
 from coord.console.errors import ApiError
 from coord.console.streaming import Emit
 from coord.recipes import BrokerRegistry, ClusterReport, Topics
@@ -49,15 +49,18 @@ async def read_lock(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
 
 
 async def release_lock(zk: Client, fields: dict[str, Any]) -> dict[str, Any]:
-    """Delete the znode `holder`, like ``coord unlock --force``, if it still holds the lock at `path`."""
+    """Delete the znode `holder`, like ``coord unlock --force``, if it still holds the lock at `path`. The
+    optional `czxid` distinguishes it from a later holder with the same name."""
     path = get_str(fields, "path")
     znode = get_str(fields, "holder")
+    czxid = get_zxid(fields, "czxid")
     try:
         holders = await find_holders(zk, path)
     except CannotUnlock as error:
         raise ApiError(409, "cannot_unlock", str(error)) from None
     for holder in holders:
-        if holder.path == znode and await delete_holder(zk, holder):
+        is_shown = holder.path == znode and czxid in (None, holder.stat.czxid)
+        if is_shown and await delete_holder(zk, holder):
             return {}
     raise ApiError(409, "cannot_unlock", "this client no longer holds the lock, so nothing was changed")
 

@@ -1,7 +1,7 @@
 """The web console's handlers that create a znode, set its data, and set its ACL.
 
 An update includes the version that the browser showed, so it fails if another client has changed the znode
-since.
+since. It also includes the czxid, because a znode that was deleted and recreated can have the same version.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from coord import ACL, CREATOR_ACL, Client, Id, Perms, Unimplemented
-from coord.console.arguments import get_bool, get_bytes, get_int, get_str, invalid_argument
+from coord.console.arguments import get_bool, get_bytes, get_int, get_str, get_zxid, invalid_argument
 from coord.console.clients import Credentials
 from coord.console.endpoints import Console, Endpoint
 from coord.console.errors import ApiError
@@ -55,14 +55,31 @@ def _requested_acl(fields: Fields) -> Sequence[ACL] | None:
 
 
 async def set_data(zk: Client, fields: Fields) -> dict[str, Any]:
-    """Replace a znode's data. The field `czxid` identifies the znode that the browser showed, because a znode
-    that was deleted and recreated can have the same version. -1 skips that check."""
+    """Replace a znode's data."""
     path, version = get_str(fields, "path"), get_int(fields, "version")
-    czxid = get_int(fields, "czxid", default=-1, maximum=2**63 - 1)
-    current = None if czxid == -1 else await zk.exists(path)
-    if current is not None and current.czxid != czxid:
+    if await is_recreated(zk, path, get_zxid(fields, "czxid")):
         raise ApiError(409, "bad_version", "another client deleted and recreated this znode")
     return {"stat": stat_json(await zk.set(path, get_bytes(fields), version=version))}
+
+
+async def is_recreated(zk: Client, path: str, czxid: int | None) -> bool:
+    """Whether the znode at `path` is not the one with this `czxid`. The protocol cannot make a write depend
+    on a czxid, so a znode that is recreated between this check and the write goes unnoticed."""
+    current = None if czxid is None else await zk.exists(path)
+    return current is not None and current.czxid != czxid
+
+
+async def check_not_recreated(zk: Client, path: str, czxid: int | None) -> None:
+    if await is_recreated(zk, path, czxid):
+        raise recreated_error(path)
+
+
+def recreated_error(path: str) -> ApiError:
+    message = (
+        f"another client deleted and recreated {path}, so nothing was changed; close this dialog and review "
+        "the new znode"
+    )
+    return ApiError(409, "recreated", message)
 
 
 # -- ACLs -------------------------------------------------------------------------------------------
@@ -83,6 +100,7 @@ def set_acl_endpoint(console: Console) -> Endpoint:
             path = get_str(fields, "path")
             acl = get_acl(fields)
             version = get_int(fields, "version")
+            czxid = get_zxid(fields, "czxid")
             is_confirmed, recursive = get_bool(fields, "even_without_me"), get_bool(fields, "below")
         except ApiError as api_error:
             return api_error.response()
@@ -94,6 +112,7 @@ def set_acl_endpoint(console: Console) -> Endpoint:
                     raise ApiError(
                         409, "locks_out", f"with this ACL, you could no longer {' or '.join(lost)}"
                     )
+            await check_not_recreated(zk, path, czxid)
             if recursive:
                 await set_all_acls(zk, progress, path, acl, top_version=version)
             else:

@@ -17,12 +17,18 @@ const UNREACHABLE = {
 const ZXID_FIELD = /([{,]\s*"[cmp]?zxid":\s*)(-?\d+)/g;
 const ZXID_NAME = /^[cmp]?zxid$/;
 
-/** Parses a message of the API. Its zxids become BigInts. */
+/** Parses a message of the API. Its zxids become BigInts, and `places` becomes a Map. */
 export function parseMessage(text) {
     const quoted = text.replace(ZXID_FIELD, '$1"$2"');
-    return JSON.parse(quoted, (name, value) =>
-        typeof value === "string" && ZXID_NAME.test(name) ? BigInt(value) : value,
-    );
+    return JSON.parse(quoted, (name, value) => {
+        if (name === "places" && typeof value === "object") return positionsByName(value);
+        return typeof value === "string" && ZXID_NAME.test(name) ? BigInt(value) : value;
+    });
+}
+
+/** The keys of `places` are names of znodes, so "zxid" and "constructor" must not have their usual meaning. */
+function positionsByName(places) {
+    return new Map(Object.entries(places).map(([name, position]) => [name, Number(position)]));
 }
 
 /** Returns the JSON body of a request. A BigInt becomes a decimal string, which the API accepts as an integer. */

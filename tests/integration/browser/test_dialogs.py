@@ -98,3 +98,14 @@ def test_a_double_click_opens_a_dialog(page: Any, address: str, zk: Any, root: s
         assert page.evaluate("one => one === document.activeElement", focused)
         page.mouse.click(5, 600)
         expect(dialogs).to_have_count(0)
+
+
+def test_a_long_name_does_not_hide_the_text_of_a_dialog(page: Any, address: str, zk: Any, root: str) -> None:
+    path = zk.create(f"{root}/{'x' * 300}")
+    page.goto(f"{address}#/tree{path}")
+    page.get_by_role("button", name="Delete").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text(f"{path} will be deleted")
+    assert dialog.evaluate("dialog => dialog.scrollWidth <= dialog.clientWidth")
+    expect(dialog.get_by_text("This cannot be undone")).to_be_in_viewport(ratio=1)
+    expect(dialog.get_by_role("button", name="Close")).to_be_in_viewport(ratio=1)

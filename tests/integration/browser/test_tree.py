@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from coord import CREATOR_ACL, blocking
 from tests.integration.browser.conftest import Questions
 from tests.integration.browser.console_thread import NARROW, console_in_thread, expect, row
@@ -174,3 +176,18 @@ def test_without_writable_there_is_nothing_to_press(page: Any, hosts: str, zk: A
         expect(page.locator(".text")).to_have_text("data")
         for name in ("Edit", "New", "Delete", "Change"):
             expect(page.get_by_role("button", name=name)).to_have_count(0)
+
+
+@pytest.mark.parametrize("name", ["zxid", "czxid", "constructor"])
+def test_a_name_with_a_meaning_in_the_scripts_is_an_ordinary_name(
+    page: Any, address: str, zk: Any, root: str, name: str
+) -> None:
+    child = zk.create(f"{root}/{name}/child", make_parents=True)
+    page.goto(f"{address}#/tree{child}")
+    expect(row(page, child)).to_be_visible()
+    sibling = zk.create(f"{root}/a")
+    expect(row(page, sibling)).to_be_visible()
+    expect(row(page, child)).to_be_visible()
+    zk.delete_recursive(f"{root}/{name}")
+    expect(row(page, child)).to_have_count(0)
+    expect(page.locator("[role=treeitem]:not([data-path])")).to_have_count(0)

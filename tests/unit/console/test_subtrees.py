@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import httpx2
 import pytest
+import trio
 
 import coord
+from coord.console.errors import ApiError
+from coord.console.streaming import Progress
+from coord.console.subtrees import copy
+from tests.support.exports import READ_ONLY, export_with_one_child
 
 
 async def work(page: httpx2.AsyncClient, method: str, path: str, **options: Any) -> dict[str, Any]:
@@ -110,3 +116,68 @@ async def test_a_copy_continues_the_sequence(page: httpx2.AsyncClient, zk: coord
         await zk.delete(name)
     assert await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x", "move": move}) == {"end": []}
     assert await zk.create("/x/item-", sequential=True) == "/x/item-0000000004"
+
+
+async def test_only_the_same_user_resumes_an_import(page: httpx2.AsyncClient, zk: coord.Client) -> None:
+    async def import_as(password: str, *, is_valid: bool) -> dict[str, Any]:
+        await page.post("api/login", json={"user": "bob", "password": password})
+        file = export_with_one_child(READ_ONLY, is_valid=is_valid)
+        return await work(page, "POST", "api/import?path=/a&on_conflict=skip", content=file)
+
+    assert (await import_as("right", is_valid=False))["error"]["kind"] == "invalid_acl"
+    assert (await import_as("wrong", is_valid=True))["error"]["kind"] == "no_auth"
+    assert await import_as("right", is_valid=True) == {"end": []}
+    assert await zk.children("/a") == ["child"]
+    assert (await zk.get_acl("/a"))[0] == list(coord.READ_ACL)
+
+
+@pytest.mark.parametrize("read_only", ["/", "/a", "/a/b"])
+async def test_a_move_without_delete_permission_changes_nothing(
+    page: httpx2.AsyncClient, zk: coord.Client, read_only: str
+) -> None:
+    await fill(zk)
+    await zk.create("/to")
+    await zk.set_acl(read_only, coord.READ_ACL)
+    refused = await work(page, "POST", "api/copy", json={"path": "/a", "to": "/to/x", "move": True})
+    assert refused["error"]["kind"] == "no_auth"
+    assert f"permission to delete the children of {read_only};" in refused["error"]["message"]
+    assert await paths(zk, "/a") == ["/a", "/a/b", "/a/b/c", "/a/d"]
+    assert await zk.children("/to") == []
+
+
+async def test_the_owner_moves_a_private_subtree(page: httpx2.AsyncClient, zk: coord.Client) -> None:
+    await zk.add_auth("digest", "ann:secret")
+    for path in ("/a", "/a/b"):
+        await zk.create(path, acl=coord.CREATOR_ACL)
+    await page.post("api/login", json={"user": "ann", "password": "secret"})
+    assert await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x", "move": True}) == {"end": []}
+    assert await paths(zk, "/x") == ["/x", "/x/b"]
+    assert await zk.exists("/a") is None
+
+
+async def recreate_leaf(zk: coord.Client) -> None:
+    async with zk.transaction() as transaction:
+        transaction.delete("/a/b/c")
+        transaction.create("/a/b/c")
+
+
+async def protect_leaf(zk: coord.Client) -> None:
+    await zk.set_acl("/a/b", coord.READ_ACL)
+
+
+@pytest.mark.parametrize(("change", "reason"), [(recreate_leaf, "changed"), (protect_leaf, "permission")])
+async def test_a_move_says_why_it_has_kept_an_original(
+    zk: coord.Client, change: Callable[[coord.Client], Awaitable[None]], reason: str
+) -> None:
+    async def change_during_the_copy() -> None:
+        while (await progress.next_report())["doing"] != "importing":
+            pass
+        await change(zk)
+
+    await fill(zk)
+    progress = Progress()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(change_during_the_copy)
+        with pytest.raises(ApiError, match=f"the copy is complete, but .*{reason}"):
+            await copy(zk, {"path": "/a", "to": "/x", "move": True}, progress)
+    assert await zk.exists("/a/b/c") is not None

@@ -7,7 +7,7 @@ import { notice } from "../notices.js";
 import { timeAgo } from "../format.js";
 
 /** The second argument is one of the `holders` in the response of /api/lock. */
-export function openRelease(lock, { path, who, owner, since_ms, session }) {
+export function openRelease(lock, { path, who, owner, since_ms, session, token_str }) {
     const content = [
         element(
             "p",
@@ -32,7 +32,7 @@ export function openRelease(lock, { path, who, owner, since_ms, session }) {
         text: "Release lock",
         kind: "bad",
         run: async () => {
-            await send("DELETE", "lock", { path: lock, holder: path });
+            await send("DELETE", "lock", { path: lock, holder: path, czxid: token_str });
             notice(`Released ${lock}`);
         },
     });

@@ -15,7 +15,7 @@ export class Branch {
         this.total = 0;
         this.children = new Map(); // position -> {name, stat, changedAt}
         this.positions = new Map(); // name -> position, for the loaded children
-        this.requestedPositions = {}; // name -> position, for children that were requested by name
+        this.requestedPositions = new Map(); // name -> position, for children that were requested by name
         this.open = []; // the expanded children, sorted by position: [{name, position, branch}]
     }
 
@@ -65,8 +65,8 @@ export class Branch {
         if (before?.pzxid !== response.stat.pzxid || before?.cversion !== response.stat.cversion) {
             this.children.clear();
             this.positions.clear();
-            this.open = this.open.filter((entry) => entry.name in response.places);
-            for (const entry of this.open) entry.position = response.places[entry.name];
+            this.open = this.open.filter((entry) => response.places.has(entry.name));
+            for (const entry of this.open) entry.position = response.places.get(entry.name);
             this.open.sort((entry, other) => entry.position - other.position);
         }
         this.stat = response.stat;
@@ -82,7 +82,7 @@ export class Branch {
 
     /** Returns the position of a child that is loaded, or that the last read requested by name. */
     positionOf(name) {
-        return this.positions.get(name) ?? this.requestedPositions[name];
+        return this.positions.get(name) ?? this.requestedPositions.get(name);
     }
 
     /** Expands a child and loads its first children. `next` is the name of the grandchild that will be shown. */

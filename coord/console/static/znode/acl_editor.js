@@ -64,7 +64,7 @@ export function openAclEditor({ path, acl, stat }, user, done) {
             if (unnamed) throw new Error(`${SCHEME_LABELS[unnamed.scheme] ?? unnamed.scheme} needs a name.`);
             const withoutPassword = changed.find(({ password }) => password === "");
             if (withoutPassword) throw new Error(`The user ${withoutPassword.id} needs a password.`);
-            const fields = { path, version: stat.aversion, acl: changed, below: recursive.checked };
+            const fields = { path, version: stat.aversion, czxid: stat.czxid, acl: changed, below: recursive.checked };
             try {
                 await save(fields, onProgress, signal);
                 notice(`Changed the ACL of ${path}${recursive.checked ? " and its descendants" : ""}`);

@@ -28,7 +28,8 @@ export async function openRemove({ path, stat }) {
         ),
     ];
     openConfirmation(`Delete ${nameOf(path)}`, content, below, 1, async (onProgress, signal) => {
-        await runLongWrite("DELETE", "znode", { path, version: stat.version, below: below ?? -1 }, onProgress, signal);
+        const fields = { path, version: stat.version, czxid: stat.czxid, below: below ?? -1 };
+        await runLongWrite("DELETE", "znode", fields, onProgress, signal);
         notice(`Deleted ${path}`);
         // The user may have navigated away in the meantime.
         const isShown = `${currentRoute().path}/`.startsWith(`${path}/`);
@@ -38,7 +39,8 @@ export async function openRemove({ path, stat }) {
 
 /** Deletes some of a znode's children. `done` is called after they have been deleted. */
 export async function openRemoveChildren(path, names, done) {
-    const below = await beforeOpening(countBelow(names.map((name) => join(path, name))));
+    const paths = names.map((name) => join(path, name));
+    const [below, { stat }] = await beforeOpening(Promise.all([countBelow(paths), read("children", { path, count: 0 })]));
     const subject = `${count(names.length, "child", "children")} of `;
     const rest = below === 0 ? " will be deleted." : ` and ${describeDescendants(below)} will be deleted.`;
     const content = [
@@ -55,7 +57,8 @@ export async function openRemoveChildren(path, names, done) {
         below,
         names.length,
         async (onProgress, signal) => {
-            await runLongWrite("DELETE", "children", { path, names, below: below ?? -1 }, onProgress, signal);
+            const fields = { path, names, pzxid: stat.pzxid, below: below ?? -1 };
+            await runLongWrite("DELETE", "children", fields, onProgress, signal);
             done();
             notice(`Deleted ${count(names.length, "znode")}${below ? `, and ${describeDescendants(below)}` : ""}`);
         },

@@ -10,8 +10,8 @@ import { notice } from "../notices.js";
 import { count, size } from "../format.js";
 import { moveDrafts } from "./drafts.js";
 
-/** Copies a subtree to another path, or moves it there. */
-export function openCopy(path, isMove) {
+/** Copies a subtree to another path, or moves it there. The first argument is the response of /api/znode. */
+export function openCopy({ path, stat }, isMove) {
     const to = element("input", {
         autofocus: true,
         autocapitalize: "off",
@@ -30,7 +30,7 @@ export function openCopy(path, isMove) {
             isLong: true,
             run: async (onProgress, signal) => {
                 if (to.value === path) throw new Error("The new path must differ from the current one.");
-                const body = { path, to: to.value, move: isMove };
+                const body = { path, to: to.value, move: isMove, czxid: stat.czxid };
                 const notes = await runLongWrite("POST", "copy", body, onProgress, signal);
                 if (isMove) moveDrafts(path, to.value);
                 notice([`${isMove ? "Moved" : "Copied"} to ${to.value}`, ...notes].join("; "));

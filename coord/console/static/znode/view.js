@@ -192,8 +192,8 @@ export class ZnodeView {
                 ),
             writable && button("Delete", { disabled: isRoot, onclick: () => this.remove() }, icon("trash")),
             menu("More", [
-                writable && !isRoot && ["Copy …", () => openCopy(path, false)],
-                writable && !isRoot && ["Move or rename …", () => openCopy(path, true)],
+                writable && !isRoot && ["Copy …", () => openCopy(this.znode, false)],
+                writable && !isRoot && ["Move or rename …", () => openCopy(this.znode, true)],
                 writable && this.znode.acl && ["Change the ACL …", () => this.editAcl()],
                 this.hasArchive && ["Earlier versions …", () => this.openVersions()],
                 ["Export", () => openExport(path)],

@@ -28,6 +28,7 @@ from coord.errors import (
     Unimplemented,
 )
 from coord.internal.backoff import count_conflict
+from coord.limits import FRAME_BYTES_MAX, REPLY_FRAME_BYTES_MAX
 from coord.wire.client_names import pack_owner_query, read_owner_name
 from coord.wire.fast_client import pack_selection, read_selection
 from coord.wire.jute import Reader
@@ -43,6 +44,14 @@ READS_IN_FLIGHT: Final = 100
 NAMES_PER_PAGE: Final = 10_000
 OWNER_NAMES_SECONDS: Final = 3.0
 """How long `owner_names` waits for each batch of replies. This outlasts a typical leader election."""
+
+
+async def exceeds_size_limit(zk: Operations, size: int) -> bool:
+    """Return whether a request of `size` bytes exceeds both the default of `jute.maxbuffer` and the server's
+    own value. A server does not tell its clients that value, so such a size is tested."""
+    if size <= FRAME_BYTES_MAX:
+        return False
+    return size > REPLY_FRAME_BYTES_MAX or await zk._connector.refuses_size(size)
 
 
 async def read_many(

@@ -36,6 +36,7 @@ from coord.client.connection.probes import (
     find_read_write_server,
     is_serving,
     query_last_zxids,
+    refuses_size,
 )
 from coord.client.connection.session_guard import EXPIRED_REASON, LiveSession
 from coord.client.connection.session_handoff import SessionHandoff
@@ -363,6 +364,14 @@ class Connector:
     # -- the connector's task -------------------------------------------------------------------------
 
     @trio.lowlevel.enable_ki_protection
+    async def refuses_size(self, size: int) -> bool:
+        """Return whether the latest server is known to refuse a request of `size` bytes. A refusal closes
+        the connection, so this uses a separate one."""
+        address = self._mover.current
+        with trio.move_on_after(self._connect_timeout):
+            return address is not None and await refuses_size(size, address, self._open_stream)
+        return False
+
     async def run(self) -> None:
         """Keep the session connected until `stop`. KeyboardInterrupt is left to the program's own task."""
         try:

@@ -90,7 +90,7 @@ class Mover:
         self._addresses = addresses
         self._open_stream = open_stream
         self._log_disconnect = log_disconnect
-        self._current: Address | None = None  # the address of the latest connection
+        self.current: Address | None = None  # the address of the latest connection
         self._session_id = 0
         self._is_local: bool | None = None  # whether only one server knows the session; None if unknown
         self._hold = trio.CancelScope()
@@ -102,9 +102,9 @@ class Mover:
         if self._core.id != self._session_id:
             self._session_id = self._core.id
             self._is_local = None
-        elif self._current is not None and self._current.host != address.host:
+        elif self.current is not None and self.current.host != address.host:
             self._is_local = False  # a second server has accepted the session
-        self._current = address
+        self.current = address
         self._refusals.pop(address.host, None)
         self._connector.session.is_moving = False
 
@@ -144,8 +144,8 @@ class Mover:
     async def run(self, transport: Transport) -> None:
         """Return when the connection must end, because the session moves. A client of a preferred server
         stays there, and only probes those that have lost their priority."""
-        assert self._current is not None
-        current = self._current.host
+        assert self.current is not None
+        current = self.current.host
         stays = current in self._addresses.preferred
         one_at_a_time = trio.Lock()
         async with trio.open_nursery() as nursery:
@@ -235,14 +235,14 @@ class Mover:
 
     async def _leave_for(self, address: Address) -> None:
         """Choose the next server and set `is_leaving`, unless the session turns out to be local."""
-        assert self._current is not None
+        assert self.current is not None
         if self._is_local is None:
             await self._test_resumption(address)
         if self._is_local:
             return
         # After a test without a result, either server may own the session. A reconnect settles that.
-        target = self._current if self._is_local is None else address
-        self._addresses.move(target, fallback=self._current)
+        target = self.current if self._is_local is None else address
+        self._addresses.move(target, fallback=self.current)
         self.is_leaving = True
         self._connector.session.is_moving = True
         self._log_disconnect(f"moving to {target}")

@@ -9,6 +9,7 @@ learn the servers' last zxids. A client also probes its preferred servers with `
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import count
 from typing import Final
 
@@ -21,6 +22,8 @@ from coord.wire.frames import FrameBuffer, pack_frame
 from coord.wire.records import ConnectRequest, decode_connect_reply
 
 RESPONSE_BYTES_MAX: Final = 1 << 24  # the peer may not be a ZooKeeper server at all
+
+NO_SUCH_SESSION: Final = -1
 
 PAUSE_SECONDS_FIRST: Final = 0.1
 PAUSE_SECONDS_MAX: Final = 10.0
@@ -105,6 +108,22 @@ async def try_resuming(request: ConnectRequest, address: Address, open_stream: O
                 reply = decode_connect_reply(frame)
                 return reply.timeout_ms > 0 and reply.session_id == request.session_id
     raise ConnectionLost("the server closed the connection")
+
+
+async def refuses_size(size: int, address: Address, open_stream: OpenStream) -> bool:
+    """Return whether the server closes a connection that sends a frame of `size` bytes. The frame asks to
+    resume a session that does not exist. An unreachable server refuses nothing."""
+    request = ConnectRequest(0, 0, 0, NO_SUCH_SESSION, b"", True)
+    padded = ConnectRequest(0, 0, 0, NO_SUCH_SESSION, bytes(size - len(request.encode())), True)
+    try:
+        stream = await open_stream(address)
+    except CONNECTION_ERRORS:
+        return False
+    with suppress(*CONNECTION_ERRORS):
+        async with stream:
+            await stream.send_all(pack_frame(padded.encode()))
+            return not await stream.receive_some()
+    return True
 
 
 async def query_last_zxids(

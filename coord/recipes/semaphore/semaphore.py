@@ -172,8 +172,6 @@ class Semaphore(QueuedRecipe):
         check_options(data, on_loss, hold_at_most)
         if not self._is_limit_verified and self._limit is not None:
             self._refuse_too_many(permits, self._limit)
-        if permits > 1:  # the server decides how much data a single znode may have
-            self._refuse_too_large(permits, data)
         claim = Claim(self, self._zk, self._paths.queue, Kind.PERMIT, permits)
 
         async def take(long_wait: LongWait) -> list[OwnZnode]:
@@ -181,6 +179,8 @@ class Semaphore(QueuedRecipe):
                 with Retry():
                     await self._check_before_queueing(claim, wait_limit)
                     break
+            if permits > 1:  # a single permit is no larger than its contender
+                await self._refuse_too_large(permits, data)
             queue = self._queue
             if not wait_limit.wait:
                 long_wait = QueueWait(self._zk, self.path, queue, partial(self._check_free, permits))
@@ -370,12 +370,13 @@ class Semaphore(QueuedRecipe):
         if permits > limit:
             raise ValueError(f"{self.path} has a limit of {limit}: {permits} permits can never be acquired")
 
-    def _refuse_too_large(self, permits: int, data: bytes) -> None:
-        chroot = self._zk.chroot
-        permit_path = f"{chroot}{self._paths.permits}/{self._layout.prefix(UUID(int=0), Kind.PERMIT)}"
-        limit_path = f"{chroot}{self._paths.limit or ''}"
+    async def _refuse_too_large(self, permits: int, data: bytes) -> None:
+        permit_path = f"{self._paths.permits}/{self._layout.prefix(UUID(int=0), Kind.PERMIT)}"
+        limit_path = self._paths.limit or ""
         acl = self._acl or self._zk.default_acl or OPEN_ACL
-        check_request_size(self.path, permits, data, acl, permit_path=permit_path, limit_path=limit_path)
+        await check_request_size(
+            self._zk, self.path, permits, data, acl, permit_path=permit_path, limit_path=limit_path
+        )
 
     async def _take_permits(
         self, queue_znode: OwnZnode, permits: int, data: bytes, wait: bool, long_wait: LongWait

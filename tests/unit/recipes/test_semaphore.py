@@ -639,16 +639,32 @@ async def test_the_default_timeout_applies_unless_acquire_has_one(zk):
 
 @layouts
 @pytest.mark.parametrize("data_bytes", [20_000, 400_000])
-async def test_permits_that_do_not_fit_into_one_request_are_refused(layout: Layout, data_bytes: int) -> None:
+async def test_permits_that_do_not_fit_into_one_request_are_refused(
+    layout: Layout, data_bytes: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "coord.client")
     async with embedded_server() as server, coord.connect(f"{server.connect_string}/chroot") as zk:
         semaphore = Semaphore(zk, PATH, 100, bytes(data_bytes), layout=layout)
         fitting = FRAME_BYTES_MAX // (data_bytes + 150)
         with pytest.raises(coord.RequestTooLarge, match=f"at most {fitting} permits .* got {fitting + 1}"):
             async with semaphore.acquire(fitting + 1):
                 pass
-        assert await zk.exists(PATH) is None
+        assert caplog.text.count("connected to") == 1
         async with semaphore.acquire(fitting):
             assert len(await zk.children(LEASES[layout])) == fitting
+
+
+async def test_more_permits_fit_if_the_server_has_a_higher_limit() -> None:
+    async with (
+        embedded_server(jute_maxbuffer=2_100_000) as server,
+        coord.connect(server.connect_string) as zk,
+    ):
+        semaphore = Semaphore(zk, PATH, 100, bytes(400_000))
+        async with semaphore.acquire(5):
+            assert len(await zk.children(LEASES[KAZOO])) == 5
+        with pytest.raises(coord.RequestTooLarge, match="got 6"):
+            async with semaphore.acquire(6):
+                pass
 
 
 @pytest.mark.slow

@@ -82,6 +82,18 @@ def due_times_after_change(
     return times
 
 
+def skip_repeated_hour(entry: Any) -> None:
+    """Move a crontab's last run from within the repeated hour to its end. Celery would look for the next time
+    in the first occurrence of that hour, and find the entry due again after every run."""
+    if type(entry.schedule) is not crontab:
+        return
+    zone = _zone_of(entry)
+    time = maybe_make_aware(entry.last_run_at).astimezone(UTC)
+    while time.astimezone(zone).fold:
+        entry.last_run_at = time.astimezone(zone)
+        time += timedelta(minutes=1)
+
+
 def _shared_times(one: Any, other: Any, start: datetime, end: datetime) -> Iterator[datetime]:
     """Yield the times after `start` and up to `end` that both crontabs have. All times are in UTC."""
     while start < end:
@@ -118,8 +130,9 @@ def _zone_of(entry: Any) -> tzinfo:
 
 
 def _zone_name(zone: tzinfo) -> str | None:
-    if isinstance(zone, timezone):
-        return f"{datetime.now(zone):%z}"
+    """A fixed offset has no name, because it may come from the local zone and change with the season."""
+    if zone is UTC:
+        return "UTC"
     return getattr(zone, "key", None) or getattr(zone, "zone", None)  # zoneinfo or pytz
 
 
@@ -127,5 +140,5 @@ def _named_zone(name: str | None) -> tzinfo | None:
     if name is None:
         return None
     with suppress(ValueError, KeyError):  # this host may lack the zone
-        return datetime.strptime(name, "%z").tzinfo if name.startswith(("+", "-")) else ZoneInfo(name)
+        return ZoneInfo(name)
     return None

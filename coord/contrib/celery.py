@@ -38,7 +38,7 @@ from kombu.utils.url import maybe_sanitize_url
 from coord import ConfigError, CoordError
 from coord.blocking import Client, Contender, Election, LeadershipLost, TooSlowError, connect, fail_after
 from coord.contrib.beat_term import SKEW_SECONDS_MAX, BeatTerm, ClockSkewError, Message
-from coord.contrib.beat_times import crontab_of, due_times, due_times_after_change, now_of
+from coord.contrib.beat_times import crontab_of, due_times, due_times_after_change, now_of, skip_repeated_hour
 from coord.contrib.configured_server import configured_server, with_preference
 from coord.internal.beat_record import BeatRecord
 from coord.internal.run_history import SHORT_DELAY_SECONDS
@@ -49,8 +49,6 @@ PAUSE_SECONDS: Final = 5.0
 """The pause before the next campaign if a term ends with an error. There is none after a lost leadership."""
 STEP_DOWN_SECONDS: Final = 60.0
 """If a beat steps down because of its clock and is reelected within this time, it leads despite the skew."""
-FAILOVER_SECONDS: Final = 60.0
-"""The definitions of a former standby count as being in effect for this long before its term."""
 SHOWN_ENTRIES: Final = 100
 """How many entry names a beat publishes in its election data."""
 
@@ -97,6 +95,7 @@ class Scheduler(beat.Scheduler):
             if self._heap is None:  # the term is new, or the definitions have changed
                 for entry in list(self.schedule.values()):
                     self._store_crontab(entry, self._term)
+                    skip_repeated_hour(entry)
             self._retry_unsent()
             delay: float = super().tick(*args, **kwargs)
             retry_at = min((message.retry_at for message in self._unsent.values()), default=math.inf)
@@ -177,14 +176,11 @@ class Scheduler(beat.Scheduler):
                     self._zk.ensure_chroot()
                 description = self._describe()
                 election = Election(self._zk, f"{self._path}/leader", data=json.dumps(description).encode())
-                self._log_leader(next(iter(election.contenders()), None), description)
+                if contenders := election.contenders():
+                    self._note_leader(contenders[0], description)
                 self._term = BeatTerm(self._zk, self._path, election.lead())
         except TooSlowError:
             return False
-        if self._logged_leader:  # the definitions of another leader have been in effect
-            for name, entry in self.schedule.items():
-                failed_at = now_of(entry).astimezone(UTC) - timedelta(seconds=FAILOVER_SECONDS)
-                self._defined_at[name] = max(failed_at, self._defined_at.get(name, failed_at))
         self._logged_leader = b""
         self._term.begin(any_clock=time.monotonic() - self._stepped_down_at < STEP_DOWN_SECONDS)
         self._restore_entries(self._term)
@@ -202,8 +198,10 @@ class Scheduler(beat.Scheduler):
             "entries": sorted({*self.schedule} - {"celery.backend_cleanup"})[:SHOWN_ENTRIES],
         }
 
-    def _log_leader(self, leader: Contender | None, description: dict[str, Any]) -> None:
-        if leader is None or leader.data == self._logged_leader:
+    def _note_leader(self, leader: Contender, description: dict[str, Any]) -> None:
+        for name, entry in self.schedule.items():
+            self._defined_at[name] = now_of(entry).astimezone(UTC)  # until now, the leader's was in effect
+        if leader.data == self._logged_leader:
             return
         self._logged_leader = leader.data
         other = json.loads(leader.data)
@@ -285,6 +283,7 @@ class Scheduler(beat.Scheduler):
             self._retry(entry, unsent, is_due_again=True)
         task_id = str(uuid5(NAMESPACE_URL, f"{self._path} {entry.name} {times[0].isoformat()}"))
         record = _record_of(self.schedule[entry.name])._replace(sending=task_id)
+        skip_repeated_hour(self.schedule[entry.name])
         message = Message.create(record, self._term.history(entry.name), times)
         with _signals_deferred():
             self._record(message)

@@ -20,7 +20,7 @@ class Crontab(NamedTuple):
     fields: tuple[str, ...]
     """The expanded values, in the order of Celery's arguments."""
     zone: str | None
-    """The name or the fixed offset of the time zone, if it has one."""
+    """The name of the time zone, if it has one."""
 
 
 class BeatRecord(NamedTuple):

@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, timezone
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -360,9 +360,9 @@ def test_a_time_after_the_change_is_sent_after_an_outage(make_app: MakeApp) -> N
     assert received(app) == [report_id("10:00")]
 
 
-@pytest.mark.parametrize(("failover", "expected"), [("10:00:20", ["10:00"]), ("15:00", [])])
-def test_the_crontab_of_a_standby_takes_effect_with_the_failover(
-    make_app: MakeApp, caplog: pytest.LogCaptureFixture, failover: str, expected: list[str]
+@pytest.mark.parametrize(("last_seen", "expected"), [("09:59", ["10:00"]), ("14:59", [])])
+def test_the_crontab_of_a_standby_takes_effect_when_the_leader_was_last_seen(
+    make_app: MakeApp, caplog: pytest.LogCaptureFixture, last_seen: str, expected: list[str]
 ) -> None:
     caplog.set_level("INFO", "coord.contrib")
     clock = Clock("2026-12-19T09:30Z")
@@ -370,10 +370,36 @@ def test_the_crontab_of_a_standby_takes_effect_with_the_failover(
     with beat(app) as standby:
         with beat(make_app(beat_schedule=at(clock, 9))) as leader:
             look(leader)
+            clock.set(last_seen)
             wait_until(lambda: standby.tick() == 0 and "this beat is on standby" in caplog.text)
-        clock.set(failover)
+        clock.set("15:00")
         look(standby)
     assert received(app) == [report_id(time) for time in expected]
+
+
+@pytest.mark.parametrize(("old_hour", "sent"), [(None, 0), (14, 0), ("2,14", 1)])
+def test_a_crontab_is_not_sent_continuously_in_the_repeated_hour(
+    make_app: MakeApp, old_hour: object, sent: int
+) -> None:
+    clock = Clock("2026-10-24T23:00Z", "Europe/Berlin")
+    if old_hour is not None:
+        assert lead_once(make_app(beat_schedule=at(clock, old_hour, 30), timezone="Europe/Berlin")) == []
+    clock.time = datetime.fromisoformat("2026-10-25T02:10+01:00")
+    app = make_app(beat_schedule=at(clock, 2, 30), timezone="Europe/Berlin")
+    for _ in range(2):
+        with beat(app) as scheduler:
+            assert next_delay(scheduler) > 0
+    assert len(received(app)) == sent
+
+
+def test_a_seasonal_offset_is_no_change_of_the_crontab(make_app: MakeApp) -> None:
+    clock = Clock("2026-10-24T12:00Z")
+    app = make_app(beat_schedule=at(clock, 9))
+    clock.zone = timezone(timedelta(hours=2))  # as `datetime.now().astimezone()` returns it
+    assert lead_once(app) == []
+    clock.time += timedelta(days=1)
+    clock.zone = timezone(timedelta(hours=1))
+    assert len(lead_once(app)) == 1
 
 
 def test_an_unsent_message_outlasts_a_change_of_the_crontab(

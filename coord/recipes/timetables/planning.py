@@ -27,7 +27,7 @@ AHEAD_MS: Final = 60_000
 BACKLOG_MAX: Final = 100
 """How many scheduled times of a job can wait to run."""
 FORGOTTEN_SECONDS: Final = 3600
-"""A schedule is forgotten if no worker has used it for this long while others served the job."""
+"""A schedule is forgotten if no worker has used it for this long while others ran the job."""
 LONGEST_PAUSE_MS: Final = 600_000
 """The maximum backoff between two attempts."""
 
@@ -112,7 +112,7 @@ def _plan(state: JobState, job: Job, now_ms: int) -> Idle | Step:
         return Step(_with_cursor(state, job, Cursor(since, since_s=since)))
     if state.paused is not None:
         return Idle(job.schedule.after(now) * 1000)
-    for until, keep, reason in _periods(state.last, job, cursor.evaluated_s, now):
+    for until, keep, reason in _periods(state, job, cursor.evaluated_s, now):
         first = job.schedule.after(cursor.evaluated_s)
         due_times = latest_due_times(job.schedule, cursor.evaluated_s, until, keep + 1)
         kept = due_times[len(due_times) > keep :]  # the extra, oldest time ends the skipped range
@@ -134,14 +134,17 @@ def _plan(state: JobState, job: Job, now_ms: int) -> Idle | Step:
     return Idle(job.schedule.after(cursor.evaluated_s) * 1000)
 
 
-def _periods(last: RunRecord | None, job: Job, begin: int, now: int) -> Iterator[tuple[int, int, str]]:
+def _periods(state: JobState, job: Job, begin: int, now: int) -> Iterator[tuple[int, int, str]]:
     """Divide the time from `begin` to `now` into the periods before, during and after the last run.
 
     Yields the end of each period, how many of its latest scheduled times run, and why the others do not.
     The result must not depend on how often workers have checked the job since the last run.
     """
     missed = "no worker was available"
-    if last is not None and 0 < (end := last.ended_ms // 1000) <= now:
+    last = state.last
+    if _is_rolled_back(state, job, now):
+        yield (begin := now - job.late), 0, "another schedule was in use"
+    elif last is not None and 0 < (end := last.ended_ms // 1000) <= now:
         was_retried = last.failures > (last.outcome == FAILED)  # failed attempts count as part of the run
         if begin < (began := last.began_ms // 1000) and not was_retried:
             # The run had to wait, usually for the session of a dead worker to expire.
@@ -195,42 +198,52 @@ def _with_cursor(state: JobState, job: Job, cursor: Cursor) -> JobState:
     return state._replace(schedules={**state.schedules, job.schedule.text: cursor})
 
 
-# -- schedules without a worker -------------------------------------------------------------------------
+# -- replaced schedules ---------------------------------------------------------------------------------
 
 
-def overdue_cursors(state: JobState, job: Job, now_ms: int) -> list[Cursor]:
-    """Return the cursors of the other schedules whose latest scheduled time no worker has handled."""
+def _is_rolled_back(state: JobState, job: Job, now: int) -> bool:
+    """Whether the last run belongs to a schedule that was introduced after this one was last used. A worker
+    that has only waited for that run would have continued within `job.late` seconds."""
+    last = state.last
+    if job.is_coord_once or last is None or last.by or last.ended_ms // 1000 >= now - job.late:
+        return False
+    evaluated = state.schedules[job.schedule.text].evaluated_s
+    others = _other_cursors(state, job).values()
+    return any(evaluated < cursor.since_s < last.due_s for cursor in others)
+
+
+def advance_idle_cursor(state: JobState, job: Job, now_ms: int, *, is_starting: bool) -> Step | None:
+    """Make an idle worker's cursor the latest, so that `due_next` follows its schedule. A worker does so when
+    it starts, and when another schedule has a time that no worker has handled."""
     if state.run is not None or state.paused is not None:
-        return []  # their workers have to wait
+        return None  # the workers of all schedules have to wait
     now = now_ms // 1000
-    overdue = []
-    for text, cursor in _active_schedules(state.schedules, now).items():
-        if text == job.schedule.text or (schedule := _known_schedule(text)) is None:
-            continue
-        latest = latest_due_times(schedule, cursor.evaluated_s, now - 1, 1)
-        if latest and not _is_done_elsewhere(state, job._replace(schedule=schedule), latest[0]):
-            overdue.append(cursor)
-    return overdue
-
-
-def advance_idle_cursor(state: JobState, job: Job, now_ms: int, overdue_seconds: float) -> Step | None:
-    """Move an idle worker's cursor past the overdue ones, so that `due_next` follows its schedule.
-
-    `overdue_seconds` is how long this worker has seen the same `overdue_cursors`. After `FORGOTTEN_SECONDS`,
-    the cursor moves to the present, so their schedules are forgotten. The age of their scheduled times would
-    not justify that: after an outage, the first worker to return would discard the times of the others.
-    """
-    overdue = overdue_cursors(state, job, now_ms)
-    if not overdue:
+    to_pass = [
+        cursor.evaluated_s
+        for text, cursor in _other_cursors(state, job).items()
+        if is_starting or _is_overdue(state, job, text, now)
+    ]
+    if not to_pass:
         return None
-    if overdue_seconds > FORGOTTEN_SECONDS:
-        evaluated = now_ms // 1000
-    else:
-        evaluated = max(cursor.evaluated_s for cursor in overdue) + 1
+    # A later time could make the others count as forgotten before their workers return from an outage.
+    evaluated = min(max(to_pass) + 1, now)
     own = state.schedules[job.schedule.text]
     if own.evaluated_s >= evaluated:
         return None
     return Step(_with_cursor(state, job, Cursor(evaluated, since_s=own.since_s)))
+
+
+def _other_cursors(state: JobState, job: Job) -> dict[str, Cursor]:
+    return {text: cursor for text, cursor in state.schedules.items() if text != job.schedule.text}
+
+
+def _is_overdue(state: JobState, job: Job, text: str, now: int) -> bool:
+    """Whether no worker has handled the latest time of the schedule `text`."""
+    schedule = _known_schedule(text)
+    if schedule is None:
+        return False
+    latest = latest_due_times(schedule, state.schedules[text].evaluated_s, now - 1, 1)
+    return bool(latest) and not _is_done_elsewhere(state, job._replace(schedule=schedule), latest[0])
 
 
 # -- the steps of a run ---------------------------------------------------------------------------------

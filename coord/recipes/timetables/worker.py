@@ -47,7 +47,7 @@ from coord.recipes.base.grant import (
 )
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LockLost
-from coord.recipes.timetables.layout import Cursor, JobState, RunRecord
+from coord.recipes.timetables.layout import JobState, RunRecord
 from coord.recipes.timetables.planning import (
     Idle,
     Job,
@@ -56,7 +56,6 @@ from coord.recipes.timetables.planning import (
     begin_run,
     end_run,
     next_step,
-    overdue_cursors,
     waits_for_clock,
 )
 from coord.recipes.timetables.run import JobZnode, Run, StateChanged
@@ -190,9 +189,7 @@ class JobWorker:
         """Kept until the next run, in case the claim is lost before the result is recorded."""
         self._serving = trio.CancelScope()
         self._has_claim = False
-        self._overdue: list[Cursor] = []
-        self._overdue_since = 0.0
-        """When this worker first saw the cursors in `_overdue`, on trio's clock."""
+        self._is_starting = True
 
     async def serve(self) -> None:
         """Run the job whenever it is due, until the worker is stopped."""
@@ -265,14 +262,11 @@ class JobWorker:
         # A dead worker's claim blocks the job until its session ends. That delay must not cause a miss.
         late = max(self._job.late, round(2 * self._zk.session.timeout))
         step = next_step(state, self._job._replace(late=late), now_ms)
-        overdue = overdue_cursors(state, self._job, now_ms)
-        if overdue != self._overdue:
-            self._overdue = overdue
-            self._overdue_since = trio.current_time()
-        if isinstance(step, Step):
-            return step
-        overdue_seconds = trio.current_time() - self._overdue_since
-        return advance_idle_cursor(state, self._job, now_ms, overdue_seconds) or step
+        if isinstance(step, Idle):
+            step = advance_idle_cursor(state, self._job, now_ms, is_starting=self._is_starting) or step
+        if isinstance(step, Idle):
+            self._is_starting = False
+        return step
 
     def _warn_of_clock(self) -> None:
         waits = waits_for_clock(self.znode.state, self._job, self._worker.clock.now_ms())

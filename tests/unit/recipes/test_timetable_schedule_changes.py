@@ -85,18 +85,43 @@ async def test_an_old_schedule_does_not_hide_that_the_job_has_no_worker(job: Dep
     assert await job.next_due() == 10
 
 
-async def test_a_rollback_does_not_run_a_daily_job_twice_on_one_day(job: Deployment) -> None:
+async def test_a_job_without_a_worker_is_overdue_after_a_rollback(job: Deployment) -> None:
+    await job.serve(job.worker(10), until=1)
+    await job.serve(job.worker(600), until=2)
+    await job.serve(job.worker(10), until=3)
+    await job.sleep_until(12)
+    assert await job.next_due() == 10
+
+
+@pytest.mark.parametrize("rollback", [15, 75])
+async def test_a_rollback_does_not_run_a_daily_job_twice_on_one_day(job: Deployment, rollback: int) -> None:
     await job.serve(job.worker(10, 90), until=1)
-    await job.serve(job.worker(5), until=75)
+    await job.serve(job.worker(5), until=rollback)
     await job.serve(job.worker(10, 90), until=91)
     assert job.runs == [5, 90]
+    history = await Timetable(job.zk, PATH).history("report")
+    assert [run.error for run in history if run.outcome == "skipped"] == ["another schedule was in use"]
 
 
-async def test_a_worker_that_returns_within_an_hour_catches_up(job: Deployment) -> None:
+async def test_a_rollback_catches_up_if_the_other_schedule_has_not_run_the_job(job: Deployment) -> None:
+    await job.serve(job.worker(10), until=1)
+    await job.serve(job.worker(600), until=90)
+    await job.serve(job.worker(10), until=91)
+    assert job.runs == [10]
+
+
+async def test_a_worker_of_two_lasting_schedules_catches_up(job: Deployment) -> None:
     async with working(job.worker(5)):
-        await job.serve(job.worker(10), until=1)
-        await job.sleep_until(65)
-        await job.serve(job.worker(10), until=66)
+        await job.serve(job.worker(3, 10), until=4)
+        await job.sleep_until(90)
+        await job.serve(job.worker(3, 10), until=91)
+    assert job.runs == [3, 5, 10]
+
+
+async def test_the_old_workers_keep_their_times_during_a_deployment(job: Deployment) -> None:
+    async with working(job.worker(10)):
+        await job.sleep_until(1)
+        await job.serve(job.worker(5, run_minutes=10), until=17)
     assert job.runs == [5, 10]
 
 

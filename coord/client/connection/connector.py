@@ -361,9 +361,6 @@ class Connector:
         await trio.lowlevel.checkpoint_if_cancelled()
         return await self.wait(self.submit(call))
 
-    # -- the connector's task -------------------------------------------------------------------------
-
-    @trio.lowlevel.enable_ki_protection
     async def refuses_size(self, size: int) -> bool:
         """Return whether the latest server is known to refuse a request of `size` bytes. A refusal closes
         the connection, so this uses a separate one."""
@@ -372,6 +369,9 @@ class Connector:
             return address is not None and await refuses_size(size, address, self._open_stream)
         return False
 
+    # -- the connector's task -------------------------------------------------------------------------
+
+    @trio.lowlevel.enable_ki_protection
     async def run(self) -> None:
         """Keep the session connected until `stop`. KeyboardInterrupt is left to the program's own task."""
         try:

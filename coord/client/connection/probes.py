@@ -9,7 +9,6 @@ learn the servers' last zxids. A client also probes its preferred servers with `
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from itertools import count
 from typing import Final
 
@@ -17,7 +16,7 @@ import trio
 
 from coord.client.connection.host_provider import HostProvider
 from coord.client.connection.hosts import Address, Host, OpenStream
-from coord.errors import ConnectionLost
+from coord.errors import ConnectionLost, CoordError
 from coord.wire.frames import FrameBuffer, pack_frame
 from coord.wire.records import ConnectRequest, decode_connect_reply
 
@@ -111,19 +110,20 @@ async def try_resuming(request: ConnectRequest, address: Address, open_stream: O
 
 
 async def refuses_size(size: int, address: Address, open_stream: OpenStream) -> bool:
-    """Return whether the server closes a connection that sends a frame of `size` bytes. The frame asks to
-    resume a session that does not exist. An unreachable server refuses nothing."""
-    request = ConnectRequest(0, 0, 0, NO_SUCH_SESSION, b"", True)
-    padded = ConnectRequest(0, 0, 0, NO_SUCH_SESSION, bytes(size - len(request.encode())), True)
-    try:
-        stream = await open_stream(address)
-    except CONNECTION_ERRORS:
-        return False
-    with suppress(*CONNECTION_ERRORS):
-        async with stream:
-            await stream.send_all(pack_frame(padded.encode()))
-            return not await stream.receive_some()
-    return True
+    """Return whether the server answers a small frame, but closes the connection after one of `size` bytes.
+    Both frames ask to resume a session that does not exist."""
+
+    async def is_answered(password: bytes) -> bool:
+        request = ConnectRequest(0, 0, 0, NO_SUCH_SESSION, password, True)
+        try:
+            await try_resuming(request, address, open_stream)
+        except (CoordError, *CONNECTION_ERRORS):
+            return False
+        return True
+
+    empty = ConnectRequest(0, 0, 0, NO_SUCH_SESSION, b"", True)
+    padding = bytes(size - len(empty.encode()))
+    return not await is_answered(padding) and await is_answered(b"")
 
 
 async def query_last_zxids(

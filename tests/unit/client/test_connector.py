@@ -14,6 +14,8 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 import coord
 from coord import Loss, SessionState
+from coord.client.client import client_with_opener
+from coord.client.connection.hosts import Host
 from coord.client.protocol.calls import SessionHandle
 from coord.client.watching import EVENTS_MAX
 from coord.errors import ErrorCode
@@ -642,3 +644,16 @@ async def test_a_slow_reader_is_notified_of_dropped_events(
             coord.WatchEvent(EventType.CREATED, "/a/3"),
             coord.WatchEvent(EventType.CREATED, "/a/4"),
         ]
+
+
+async def test_ctrl_c_is_not_raised_in_the_task_of_the_connector(autojump_clock: trio.abc.Clock) -> None:
+    is_protected = []
+
+    async def open_stream(_address: object) -> None:
+        is_protected.append(trio.lowlevel.currently_ki_protected())
+        raise ConnectionRefusedError
+
+    with pytest.raises(trio.TooSlowError):
+        async with client_with_opener(open_stream, [Host("127.0.0.1", 1)], start_timeout=5):
+            pass
+    assert set(is_protected) == {True}

@@ -678,3 +678,12 @@ async def test_the_stated_number_of_permits_fits_into_one_request(layout: Layout
         fitting = int(re.findall(r"at most (\d+)", str(refusal.value))[0])
         async with semaphore.acquire(fitting):
             assert len(await zk.children(LEASES[layout])) == fitting > 8192
+
+
+async def test_a_server_that_refuses_further_connections_does_not_limit_the_permits() -> None:
+    async with (
+        embedded_server(jute_maxbuffer=2_100_000, max_client_cnxns=1) as server,
+        coord.connect(server.connect_string) as zk,
+        Semaphore(zk, PATH, 100, bytes(400_000)).acquire(5),
+    ):
+        assert len(await zk.children(LEASES[KAZOO])) == 5

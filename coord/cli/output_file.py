@@ -29,8 +29,8 @@ Write = Callable[[bytes], Awaitable[object]]
 async def output_file(out: Output, file: str | None, *, mode: int = 0o666) -> AsyncIterator[Write]:
     """Yield an async function that writes chunks to `file`, or to `out` if `file` is None.
 
-    `mode` is the mode of a new file, before the umask applies. A device or pipe is written directly. A
-    symbolic link is kept, and its target is written. Raises `OutputFailed`.
+    `mode` is the mode of a new file, before the umask applies. A device, a pipe or an open descriptor is
+    written directly. A symbolic link is kept, and its target is written. Raises `OutputFailed`.
     """
     if file is None:
         yield partial(_print, out)
@@ -38,11 +38,15 @@ async def output_file(out: Output, file: str | None, *, mode: int = 0o666) -> As
     with _as_output_error(file):
         path = trio.Path(file)
         is_device = await path.exists() and not await path.is_file()
+        is_redirected = not is_device and await _names_descriptor(path)
+        is_device = is_device or is_redirected
         if not is_device and await path.is_symlink():
             file = await trio.to_thread.run_sync(os.path.realpath, file)
     part = file if is_device else f"{file}.{os.getpid()}.part"  # two jobs may write the same file
     with _as_output_error(part):
-        stream = await trio.open_file(part, "wb", opener=partial(os.open, mode=mode))
+        stream = await trio.open_file(
+            part, "ab" if is_redirected else "wb", opener=partial(os.open, mode=mode)
+        )
     try:
         async with stream:
             yield partial(_write, stream, part)
@@ -58,6 +62,16 @@ async def output_file(out: Output, file: str | None, *, mode: int = 0o666) -> As
             with suppress(OSError):
                 os.unlink(part)
         raise
+
+
+async def _names_descriptor(path: trio.Path) -> bool:
+    """Whether `path` leads to an open descriptor, as /dev/stdout does. Others may write to its file, too."""
+    while await path.is_symlink() and await path.exists():  # a loop of links does not exist
+        directory = await path.parent.resolve()
+        if directory.is_relative_to("/proc"):
+            return True
+        path = directory / await path.readlink()
+    return False
 
 
 async def _print(out: Output, chunk: bytes) -> None:

@@ -434,11 +434,22 @@ class TemporaryAcls:
                 await self._remove_earlier_entry(path)
 
     async def _remove_earlier_entry(self, path: str) -> None:
-        """Remove the entry from a skipped parent, if an interrupted import has left it there."""
+        """Remove the entries that interrupted imports have left on a skipped parent."""
         try:
             acl, stat = await self._zk.get_acl(path)
         except NoAuth:  # the entry would have allowed the read
             return
-        if self._entry in acl:
-            final = [entry for entry in acl if entry != self._entry]
-            await self._zk.set_acl(path, final, version=stat.aversion)
+        final = [entry for entry in acl if not _is_temporary(entry)]
+        if len(final) < len(acl):
+            try:
+                await self._zk.set_acl(path, final, version=stat.aversion)
+            except NoAuth:
+                message = (
+                    f"{path} keeps an ACL entry for the user {TEMPORARY_USER}: to remove it, repeat the "
+                    "import as the user who began it, on that machine and with the same connection string"
+                )
+                self._out(Note(message))
+
+
+def _is_temporary(entry: ACL) -> bool:
+    return entry.id.scheme == "digest" and entry.id.id.startswith(f"{TEMPORARY_USER}:")

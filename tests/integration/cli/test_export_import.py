@@ -413,16 +413,17 @@ async def test_an_export_omits_only_the_servers_own_zookeeper_znode(
     assert "/shop/zookeeper/hosts".removeprefix(chroot) in paths
 
 
-@pytest.mark.parametrize("command", ["export /app -o", "backup --force"])
+@pytest.mark.parametrize("command", ["export / -o", "backup --force"])
 @pytest.mark.parametrize("exists", [True, False])
 def test_the_output_replaces_the_target_of_a_symbolic_link(
-    app: Coord, file: Path, command: str, exists: bool
+    ok: Coord, file: Path, command: str, exists: bool
 ) -> None:
     if exists:
         file.write_text("old")
     link = file.with_name("link")
     link.symlink_to(file.name)
-    app(f"{command} {link}")
+    with ThreadedServer() as empty:  # a backup must be able to read every znode
+        ok(f"--server {empty.address} {command} {link}")
     assert link.is_symlink()
     assert file.stat().st_size > len("old")
     assert sorted(file.parent.iterdir()) == [file, link]
@@ -441,3 +442,15 @@ def test_a_dash_means_standard_output(app: Coord, tmp_path: Path, monkeypatch: p
     monkeypatch.chdir(tmp_path)
     assert app("export -o - /app") == app("export /app")
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has links for descriptors")
+def test_a_redirected_descriptor_is_appended_to(app: Coord, file: Path) -> None:
+    """This is what `-o /dev/stdout >> FILE` does."""
+    link = file.with_name("stdout")
+    with file.open("a") as redirected:
+        print("earlier", file=redirected, flush=True)
+        link.symlink_to(f"/dev/fd/{redirected.fileno()}")
+        app(f"export -o {link} /app")
+        print("later", file=redirected)
+    assert file.read_text() == f"earlier\n{app('export /app')}later\n"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from uuid import uuid4
 
@@ -10,11 +10,19 @@ import pytest
 
 from tests.integration.cli.conftest import Coord, Ran
 from tests.support.exports import PRIVATE, READ_ONLY, export_with_one_child
+from tests.support.threaded_server import ThreadedServer
 
 Run = Callable[[str], Ran]
 
 NO_PERMISSION = 4
 """The exit status."""
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[str]:
+    """These tests leave znodes that the tests of other modules could not read."""
+    with ThreadedServer() as running:
+        yield running.address
 
 
 @pytest.fixture(autouse=True)
@@ -77,3 +85,18 @@ def test_an_import_works_without_a_directory_for_the_secret(
     stop_halfway(run, file, root)
     assert "coord-import" not in ok(f"getAcl {root}")
     assert ok(f"import {file} {root}-2") == f"{root}-2: 2 created\n"
+
+
+@pytest.mark.parametrize("permissions", ["cdrwa", "cr"])
+def test_a_resumption_from_another_machine_removes_or_reports_the_entry(
+    run: Run, ok: Coord, tmp_path: Path, root: str, monkeypatch: pytest.MonkeyPatch, permissions: str
+) -> None:
+    file = tmp_path / "export"
+    stop_halfway(run, file, root, {**PRIVATE, "perms": permissions})
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "other"))
+    owner = "--auth digest:ann:secret"
+    resumed = run(f"{owner} import --on-conflict skip {file} {root}")
+    assert resumed.code == 0
+    is_kept = "a" not in permissions
+    assert ("coord-import" in ok(f"{owner} getAcl {root}")) == is_kept
+    assert ("coord-import" in resumed.err) == is_kept

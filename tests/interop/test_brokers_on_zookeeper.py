@@ -15,7 +15,7 @@ from recipes import Cache, TopicPartition, Topics, TopicsView
 from tests.support.proxy import open_proxy
 from tests.support.servers import Flavour, ServerProcess
 from tests.support.waiting import time_limit
-from tests.unit.recipes.kafka_cluster import ORDERS, broker, controlled, end_session, until_led
+from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, end_session, until_led
 
 pytestmark = pytest.mark.java
 

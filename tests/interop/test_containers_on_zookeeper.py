@@ -14,8 +14,8 @@ from recipes import Lock
 from tests.support.proxy import open_proxy
 from tests.support.servers import Flavour, ServerProcess
 from tests.support.waiting import until
+from tests.unit.recipes.base.test_container_parent import BLOCKS, NO_CHILDREN, use
 from tests.unit.recipes.faults import cancel_everywhere
-from tests.unit.recipes.test_container_parent import BLOCKS, NO_CHILDREN, use
 
 pytestmark = pytest.mark.java
 

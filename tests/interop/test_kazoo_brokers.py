@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 
 import coord
 from recipes import BrokerInfo, BrokerRegistry, Controller, TopicPartition, Topics
-from tests.unit.recipes.kafka_cluster import until_gone, until_led, until_view
+from tests.unit.recipes.kafka.kafka_cluster import until_gone, until_led, until_view
 
 ORDERS = TopicPartition("orders", 0)
 

@@ -18,7 +18,7 @@ from coord import ACL, Id, Perms, blocking
 from coord.wire.records import Op
 from tests.support.proxy import open_proxy
 from tests.support.waiting import WAIT_SECONDS
-from tests.unit.recipes.test_metadata_recovery import inventory, log
+from tests.unit.recipes.kafka.test_metadata_recovery import inventory, log
 
 
 def test_a_skipped_topic_fails_the_command_but_not_the_other_topics(run, tmp_path):

@@ -44,8 +44,8 @@ from coord.recipes import CURATOR, KAZOO, BrokerRegistry
 from tests.repository.released.server_interface import HOST, four_letter_word, running, serving
 from tests.support.archives import pack
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.unit.recipes.kafka_cluster import ORDERS, broker, controlled, until_view
-from tests.unit.recipes.test_replica_removals import cleaning, create_orders, move
+from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, until_view
+from tests.unit.recipes.kafka.test_replica_removals import cleaning, create_orders, move
 
 FIFTY_YEARS = timedelta(days=50 * 365)
 PAST = datetime(2020, 1, 1, tzinfo=UTC)

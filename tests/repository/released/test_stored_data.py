@@ -30,7 +30,7 @@ from tests.repository.released.stored_data import FIFTY_YEARS, coord_command
 from tests.support.archives import unpack
 from tests.support.servers import free_ports
 from tests.support.waiting import until, wait_until
-from tests.unit.recipes.test_replica_removals import cleaning
+from tests.unit.recipes.kafka.test_replica_removals import cleaning
 
 RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84", "a513bfd2", "0e95c5fa")
 """The releases that have samples, oldest first."""

@@ -1,4 +1,7 @@
-"""Text and `timedelta` in threads and asyncio. tests/unit/recipes/test_values.py covers each parameter."""
+"""Text and `timedelta` in threads and asyncio.
+
+tests/unit/recipes/test_arguments_and_errors.py covers each parameter.
+"""
 
 import asyncio
 from datetime import timedelta

@@ -1,4 +1,7 @@
-"""`Queue.run` with threads. `tests/unit/recipes/test_queue_run.py` tests the rules that all flavors share."""
+"""`Queue.run` with threads.
+
+`tests/unit/recipes/queues/test_queue_run.py` tests the rules that all flavors share.
+"""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ from coord.recipes.errors import LockLost
 from recipes import Lock, Topics
 from tests.support.waiting import until
 from tests.unit.client.conftest import LiveServer
-from tests.unit.recipes.kafka_cluster import ORDERS, broker, controlled
+from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled
 
 
 class Sdk:

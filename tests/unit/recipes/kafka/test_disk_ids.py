@@ -1,0 +1,250 @@
+"""A broker that returns with another disk is not elected for its old place in an ISR."""
+
+from __future__ import annotations
+
+import json
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+import coord
+from coord import ACL, Client, Id, NoAuth, Perms
+from coord.recipes.errors import BadRecord
+from coord.recipes.kafka.records import NO_LEADER, encode_state, state_path
+from coord.wire.records import Op
+from recipes import BrokerRegistry, PartitionState, TopicPartition, Topics
+from tests.support.proxy import open_proxy
+from tests.support.waiting import until
+from tests.unit.recipes.kafka.kafka_cluster import (
+    ORDERS,
+    broker,
+    controlled,
+    end_session,
+    until_led,
+    until_view,
+    written,
+)
+
+
+async def come_and_go(zk: Client, broker_id: int, *disk_ids: str | None) -> None:
+    for disk_id in disk_ids:
+        async with broker(zk, broker_id, disk_id=disk_id):
+            pass
+
+
+async def store_partition(zk: Client, leader: int, isr: tuple[int, ...], replicas=(3, 1, 2)) -> Topics:
+    """Create `ORDERS` in this state, without a controller. All brokers have run with the disk "first"."""
+    for broker_id in replicas:
+        await come_and_go(zk, broker_id, "first")
+    await Topics(zk).create("orders", {0: replicas})
+    await zk.create(state_path(*ORDERS), encode_state(PartitionState(leader, 5, 0, isr)), make_parents=True)
+    return Topics(zk)
+
+
+async def until_state(topics: Topics, leader: int, isr: tuple[int, ...]) -> None:
+    await until_view(
+        topics, lambda view: (view.states[ORDERS].leader, view.states[ORDERS].isr) == (leader, isr)
+    )
+
+
+async def settle(zk: Client) -> tuple[int, tuple[int, ...]]:
+    """Let a new controller do all its work, and return the partition's leader and ISR."""
+    registry = BrokerRegistry(zk)
+
+    async def control(term) -> None:
+        await Topics(zk).settle(term, await registry.brokers(), caught_up=())
+
+    await registry.run_controller(98, control)
+    state = await Topics(zk).state(ORDERS)
+    return state.leader, state.isr
+
+
+@pytest.mark.parametrize("leader", [3, NO_LEADER])
+async def test_the_last_in_sync_replica_waits_for_an_operator(zk: Client, caplog, leader: int) -> None:
+    topics = await store_partition(zk, leader, (3,))
+    async with broker(zk, 1, disk_id="first"), controlled(zk), broker(zk, 3, disk_id="second"):
+        await until_state(topics, NO_LEADER, ())
+        await until(lambda: "`coord topics elect`: orders-0" in caplog.text)
+        assert "broker 3 has returned with another disk" in caplog.text
+        ((subject, problem),) = (await topics.describe()).problems
+        assert subject == "orders-0"
+        assert "because the disk of its last in-sync replica has been replaced" in problem
+        assert "broker 3 got another disk at " in problem
+        assert "coord topics elect orders-0" in problem
+    async with broker(zk, 1, disk_id="first"), broker(zk, 3, disk_id="second"):
+        assert await settle(zk) == (NO_LEADER, ())
+        assert (await topics.elect_unclean(ORDERS)).leader == 1
+        assert await settle(zk) == (1, (1,))
+        assert (await topics.describe()).problems == []
+
+
+async def test_an_operator_can_elect_the_empty_broker(zk: Client) -> None:
+    topics = await store_partition(zk, 3, (3,))
+    async with broker(zk, 3, disk_id="second"):
+        await settle(zk)
+        await topics.elect_unclean(ORDERS, 3)
+    async with broker(zk, 3, disk_id="second"):
+        assert await settle(zk) == (3, (3,))
+
+
+async def test_the_partition_waits_for_another_member_of_the_isr(zk: Client) -> None:
+    topics = await store_partition(zk, 3, (3, 1, 2))
+    async with broker(zk, 3, disk_id="second"), controlled(zk):
+        await until_state(topics, NO_LEADER, (1, 2))
+        ((_, problem),) = (await topics.describe()).problems
+        assert "because no in-sync replica is registered: start brokers 1, 2, or elect" in problem
+        assert "broker 3 got another disk at " in problem
+        async with broker(zk, 2, disk_id="first"):
+            await until_state(topics, 2, (2,))
+
+
+async def test_a_replacement_counts_after_the_broker_has_left_again(zk: Client) -> None:
+    topics = await store_partition(zk, 3, (3,))
+    await come_and_go(zk, 3, "second", "second")
+    async with controlled(zk):
+        await until_state(topics, NO_LEADER, ())
+
+
+async def test_the_controller_notices_a_visit_that_it_has_missed(zk: Client) -> None:
+    topics = await store_partition(zk, 3, (3,))
+    async with controlled(zk):
+        await until_state(topics, NO_LEADER, (3,))
+        # One transaction stands for a registration that has ended before the controller reads again.
+        async with zk.transaction() as transaction:
+            transaction.set("/brokers/disks/3", b'{"version":1,"disk_id":"second"}')
+            transaction.create("/brokers/ids/3")
+            transaction.delete("/brokers/ids/3")
+        await until_state(topics, NO_LEADER, ())
+
+
+@pytest.mark.parametrize(("disk_id", "isr"), [("second", (1, 2)), ("first", (1, 3, 2))])
+async def test_a_leaders_write_does_not_hide_a_replacement(zk: Client, disk_id: str, isr) -> None:
+    topics = await store_partition(zk, 1, (1, 3))
+    async with broker(zk, 1, disk_id="first"), broker(zk, 2, disk_id="first"):
+        await zk.set(state_path(*ORDERS), encode_state(PartitionState(1, 6, 0, (1, 3))))
+        await come_and_go(zk, 3, disk_id)
+        assert (await topics.change_isr(ORDERS, leader=1, leader_epoch=6, add=[2])).isr == isr
+
+
+async def test_a_broker_leads_again_where_it_has_caught_up(zk: Client) -> None:
+    other = TopicPartition("orders", 1)
+
+    async def run_leader(task_status) -> None:
+        with trio.CancelScope() as scope:
+            async with broker(zk, 1, disk_id="first"):
+                task_status.started(scope)
+                await trio.sleep_forever()
+
+    async with controlled(zk) as topics, trio.open_nursery() as nursery:
+        leader = await nursery.start(run_leader)
+        async with broker(zk, 3, disk_id="first"):
+            await topics.create("orders", {0: [1, 3], 1: [1, 3]})
+            await until_led(topics, 1, other)
+        await until_state(topics, 1, (1,))
+        async with broker(zk, 3, disk_id="second") as me:
+            epoch = (await topics.state(ORDERS)).leader_epoch
+            await topics.change_isr(
+                ORDERS, leader=1, leader_epoch=epoch, add=[3], broker_epochs={3: me.epoch}
+            )
+            leader.cancel()
+            await until_state(topics, 3, (3,))
+        await until_state(topics, NO_LEADER, (3,))
+        async with broker(zk, 3, disk_id="second"):
+            await until_state(topics, 3, (3,))
+            assert (await topics.state(other)).leader == NO_LEADER
+
+
+@pytest.mark.parametrize("disk_id", ["first", None])
+async def test_the_same_disk_or_none_is_no_replacement(zk: Client, disk_id: str | None) -> None:
+    await store_partition(zk, 3, (3,))
+    async with broker(zk, 3, disk_id=disk_id):
+        assert await settle(zk) == (3, (3,))
+
+
+async def test_the_first_id_is_no_replacement(zk: Client) -> None:
+    await store_partition(zk, 3, (3,))
+    await zk.delete_recursive("/brokers/disks")
+    async with broker(zk, 3, disk_id="second"):
+        assert await settle(zk) == (3, (3,))
+    assert await written(zk, "/brokers/disks/3") == {"version": 1, "disk_id": "second"}
+
+
+async def test_a_new_session_is_no_replacement(hosts: str, zk: Client) -> None:
+    await come_and_go(zk, 3, "first")
+    async with coord.connect(hosts) as client, broker(client, 3, disk_id="second") as me:
+        stat = await zk.exists("/brokers/disks/3", linearizable=True)
+        epoch = me.epoch
+        await end_session(hosts, client)
+        await until(lambda: me.epoch > epoch)
+        assert await zk.exists("/brokers/disks/3", linearizable=True) == stat
+
+
+@pytest.mark.parametrize(("others", "leader"), [((1, 2), 1), ((), 3)])
+async def test_an_unclean_election_prefers_a_kept_disk(zk: Client, others, leader: int) -> None:
+    topics = await store_partition(zk, 3, (3,))
+    async with AsyncExitStack() as stack:
+        for broker_id in others:
+            await stack.enter_async_context(broker(zk, broker_id, disk_id="first"))
+        async with broker(zk, 3, disk_id="second"), controlled(zk, unclean=True):
+            await until_view(topics, lambda view: view.states[ORDERS].leader_epoch >= 7)
+            await until_state(topics, leader, (leader,))
+
+
+async def test_a_write_that_has_missed_the_replacement_fails(hosts: str, zk: Client) -> None:
+    topics = await store_partition(zk, 3, (3,))
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as far:
+
+        async def control(term) -> None:
+            nursery.start_soon(replace_disk, proxy.hold(Op.MULTI))
+            await Topics(far).settle(term, (), caught_up=())
+
+        async def replace_disk(held: trio.Event) -> None:
+            await held.wait()
+            await come_and_go(zk, 3, "second")
+            proxy.let_pass()
+
+        async with trio.open_nursery() as nursery:
+            await BrokerRegistry(far).run_controller(98, control)
+    assert (await topics.state(ORDERS)).isr == ()
+
+
+async def test_a_recovery_resets_the_ids(zk: Client) -> None:
+    topics = await store_partition(zk, 3, (3,), replicas=(3,))
+    topic_id = (await topics.view()).topics["orders"].topic_id
+    log = {"topic": "orders", "topic_id": topic_id, "partition": 0}
+    log |= {"leader_epoch": 9, "last_entry_epoch": 9, "length": 1}
+    cluster_id = await BrokerRegistry(zk).cluster_id()
+    inventory = {"version": 1, "cluster_id": cluster_id, "broker_id": 3, "replicas": [log]}
+    files = {"3.json": json.dumps(inventory).encode()}
+    await topics.recover(files, brokers=[3])
+    assert await zk.children("/brokers/disks") == ["3"]
+    await topics.recover(files, brokers=[3], execute=True)
+    async with broker(zk, 3, disk_id="newer than the backup"):
+        assert await settle(zk) == (3, (3,))
+
+
+@pytest.mark.parametrize("disk_id", ["", "id\n", b"id", 7, "x" * 1001])
+async def test_an_invalid_id_is_refused(zk: Client, disk_id) -> None:
+    with pytest.raises(ValueError, match="expected a disk ID"):
+        await come_and_go(zk, 3, disk_id)
+
+
+async def test_a_broker_does_not_run_without_the_protection_that_it_asks_for(zk: Client) -> None:
+    await come_and_go(zk, 3, "first")
+    await zk.set_acl("/brokers/ids", [ACL(Perms.ALL & ~Perms.WRITE, Id("world", "anyone"))])
+    with pytest.raises(NoAuth):
+        await come_and_go(zk, 3, "first")
+    await come_and_go(zk, 3, None)
+    await zk.set("/brokers/disks/3", b"{}")
+    with pytest.raises(BadRecord, match="/brokers/disks/3"):
+        await come_and_go(zk, 3, "first")
+
+
+@pytest.mark.parametrize("path", ["/brokers/disks", "/brokers/disks/3"])
+async def test_an_unreadable_record_does_not_stop_the_controller(zk: Client, caplog, path: str) -> None:
+    await store_partition(zk, 3, (3,))
+    await zk.set_acl(path, [ACL(Perms.ADMIN, Id("world", "anyone"))])
+    async with broker(zk, 3):
+        assert await settle(zk) == (3, (3,))
+    assert f"cannot read {path}," in caplog.text

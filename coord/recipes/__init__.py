@@ -138,11 +138,13 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.timetables.run import Run
     from coord.recipes.timetables.timetable import JobStatus, Timetable
 
+# fmt: off
 RECIPE_ERRORS: Final = (
-    *(CoordError, BadEntry, BadRecord),
-    *(trio.TooSlowError, trio.WouldBlock, trio.ClosedResourceError, trio.EndOfChannel),
+    CoordError, BadEntry, BadRecord,
+    trio.TooSlowError, trio.WouldBlock, trio.ClosedResourceError, trio.EndOfChannel,
 )
 """The exceptions that recipes raise at run time, for ``except RECIPE_ERRORS:``. They include `LockLost`."""
+# fmt: on
 
 if not TYPE_CHECKING:  # a type checker would accept every name
 

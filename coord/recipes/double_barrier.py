@@ -68,8 +68,8 @@ from coord.internal.proxy_markers import holds_grant, returns_grant
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, bytes_of
 from coord.recipes.base.acquire import SharedContextManager, acquire_method
-from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant
+from coord.recipes.base.kept_node import KeptNode
 from coord.recipes.base.names import checked_name, stripped_path
 from coord.recipes.base.participants import (
     Participant,
@@ -78,7 +78,7 @@ from coord.recipes.base.participants import (
     member_name,
     read_participants,
 )
-from coord.recipes.base.reentrancy import Claim
+from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BarrierLost, MemberNameTaken
 
@@ -124,7 +124,7 @@ class _Listing(NamedTuple):
         return unseen >= 2 and len(seen) + unseen > count  # our own znode and `ready` are among the unseen
 
 
-class _MemberNode(EphemeralNode):
+class _MemberNode(KeptNode):
     """A member's znode. If the member has lost an earlier znode, `before` is the listing that preceded it."""
 
     _enclosing_recipe = "DoubleBarrier"
@@ -230,14 +230,14 @@ class DoubleBarrier(SharedContextManager[Grant]):
         name, and RuntimeError if this task is already in the barrier.
         """
         limit = WaitLimit.start(timeout)
-        claim = Claim(self, self._zk, self.path)  # in-process, to detect self-deadlock
+        request = LockRequest(self, self._zk, self.path)  # in-process, to detect self-deadlock
         # `timeout` does not count as a limit here, because leaving would wait for the outer block.
-        if any(other.recipe is self for other in claim.enclosing) and claim.may_wait_forever(
+        if any(other.recipe is self for other in request.enclosing) and request.may_wait_forever(
             is_bounded=False
         ):
             raise RuntimeError(f"this task is already inside {self!r}")
-        claim.check_deadlock(is_bounded=False)
-        with claim:
+        request.check_deadlock(is_bounded=False)
+        with request:
             own_znode, horizon = await self._enter(bytes_of(self.data if data is None else data), limit)
             what = f"place in the double barrier {self.path}"
             async with hold_grant(
@@ -249,7 +249,7 @@ class DoubleBarrier(SharedContextManager[Grant]):
                 backing_znodes=[own_znode],
                 limit=limit,
             ) as grant:
-                claim.grant = grant
+                request.grant = grant
                 yield grant
                 grant.watch_over(())  # another member may delete our znode together with `ready`
                 horizon = await self._before_leaving(own_znode, horizon)

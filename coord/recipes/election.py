@@ -47,7 +47,7 @@ from coord.internal.retry import is_transient
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import allows_attempts, end_attempt
 from coord.recipes.base.contender_names import KAZOO, ContenderName, Layout
-from coord.recipes.base.contender_queue import Contender, ContenderQueue
+from coord.recipes.base.contender_queue import Contender, WaitQueue
 from coord.recipes.base.grant import REVOKE, Grant
 from coord.recipes.base.stopping import GracefulScope, checked_grace
 from coord.recipes.errors import GrantLost, LeadershipLost
@@ -63,7 +63,7 @@ _PREFERRED: Final = "preferred-"
 """A preferred candidate's znode prefix. It replaces ``_c_``, as Curator expects a GUID right after that."""
 
 
-class _YieldingQueue(ContenderQueue):
+class _YieldingQueue(WaitQueue):
     """The queue as an ordinary candidate uses it: at the front, it yields to waiting preferred candidates."""
 
     _passed: frozenset[str] = frozenset()
@@ -83,7 +83,7 @@ class _Candidacy(Lock):
     _what = "leadership of"
     _expects_long_waits = True
 
-    def __init__(self, zk: Client, path: str, data: bytes | str, policy: Loss, queue: ContenderQueue) -> None:
+    def __init__(self, zk: Client, path: str, data: bytes | str, policy: Loss, queue: WaitQueue) -> None:
         super().__init__(zk, path, data, policy=policy)
         self._queue = queue
 
@@ -114,7 +114,7 @@ class Election:
     ) -> None:
         self._zk = zk
         self.path = path
-        queue_class = ContenderQueue if preferred else _YieldingQueue
+        queue_class = WaitQueue if preferred else _YieldingQueue
         layout = replace(layout, head=_PREFERRED) if preferred else layout
         self._queue = queue_class(zk, path, layout, strict=strict, acl=acl, grant_policy=policy)
         self._candidacy = _Candidacy(zk, path, data, policy, self._queue)

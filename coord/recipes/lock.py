@@ -1,8 +1,8 @@
 """Exclusive locks, whose holder is cancelled when the lock can no longer be guaranteed.
 
-`Lock` waits in a `ContenderQueue` and then runs the user's block in `hold_grant`. `QueuedRecipe` connects
+`Lock` waits in a `WaitQueue` and then runs the user's block in `hold_grant`. `QueuedRecipe` connects
 these two steps, also for semaphores and elections. `MultiLock` acquires several locks together. To read the
-algorithm, start with `ContenderQueue._wait_for_front`.
+algorithm, start with `WaitQueue._wait_for_front`.
 
 - *Contenders*, the clients that want the lock, get it in order of arrival.
 - A `Lock` can be reused and shared by tasks, and each `async with` yields a new `Grant`, the holder's handle.
@@ -39,11 +39,11 @@ from coord.internal.proxy_markers import returns_grant, thread_safe_constructor
 from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.acquire import Acquirable, acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
-from coord.recipes.base.contender_queue import Contender, ContenderQueue, describe_holders
+from coord.recipes.base.contender_queue import Contender, WaitQueue, describe_holders
 from coord.recipes.base.grant import Grant, OwnZnode, hold_grant, release_znode
 from coord.recipes.base.hold_limit import check_hold_limit
 from coord.recipes.base.overload import enforce_in_queue
-from coord.recipes.base.reentrancy import Claim, is_grant_deadline, qualified_path
+from coord.recipes.base.reentrancy import LockRequest, is_grant_deadline, qualified_path
 from coord.recipes.base.timeouts import LongWait, WaitLimit, checked_timeout
 from coord.recipes.errors import GrantLost, LockLost
 
@@ -69,14 +69,14 @@ def check_options(data: bytes = b"", on_loss: OnLoss = "raise", hold_at_most: fl
 
 
 class QueuedRecipe(Acquirable[Grant]):
-    """The base of locks and semaphores, which wait in a contender queue and then hold a grant."""
+    """The base of locks and semaphores, which wait in a `WaitQueue` and then hold a grant."""
 
     _loss_error: type[GrantLost] = LockLost
     _what = "lock"
     _expects_long_waits = False
     _wait_for_release = True
 
-    def __init__(self, zk: Client, path: str, data: bytes | str, policy: Loss, queue: ContenderQueue) -> None:
+    def __init__(self, zk: Client, path: str, data: bytes | str, policy: Loss, queue: WaitQueue) -> None:
         super().__init__()
         self._zk = zk
         self.path = path
@@ -117,7 +117,7 @@ class QueuedRecipe(Acquirable[Grant]):
     @asynccontextmanager
     async def _hold(
         self,
-        claim: Claim,  # the in-process record of this request, which detects self-deadlock
+        request: LockRequest,  # exists only in this process, to detect self-deadlock
         take: Callable[[LongWait], Awaitable[list[OwnZnode]]],
         limit: WaitLimit,
         on_loss: OnLoss,
@@ -125,8 +125,8 @@ class QueuedRecipe(Acquirable[Grant]):
     ) -> AsyncIterator[Grant]:
         """Acquire znodes with `take`, and hold them. If they are lost before the block begins, requeue."""
         zk = self._zk
-        with claim:
-            while claim.grant is None:
+        with request:
+            while request.grant is None:
                 async with enforce_in_queue(limit, zk, self.path, self._held_by):
                     describe = partial(self._describe_wait, trio.current_effective_deadline())
                     first, *others = await take(LongWait(describe, expected=self._expects_long_waits))
@@ -146,10 +146,10 @@ class QueuedRecipe(Acquirable[Grant]):
                         release=release,
                         limit=limit,
                         wait_for_release=self._wait_for_release,
-                    ) as claim.grant:
-                        yield claim.grant
+                    ) as request.grant:
+                        yield request.grant
                 except GrantLost:
-                    if claim.grant is not None or trio.current_time() >= hold_deadline:
+                    if request.grant is not None or trio.current_time() >= hold_deadline:
                         raise
 
     async def _held_by(self, *, with_znode: bool = False) -> str:
@@ -197,7 +197,7 @@ class Lock(QueuedRecipe):
         timeout: Duration | None = None,
         wait_for_release: bool = True,
     ) -> None:
-        queue = ContenderQueue(zk, path, layout, self._kind, strict=strict, acl=acl, grant_policy=policy)
+        queue = WaitQueue(zk, path, layout, self._kind, strict=strict, acl=acl, grant_policy=policy)
         super().__init__(zk, path, data, policy, queue)
         self._set_default_timeout(timeout)
         self._reentrant = reentrant
@@ -231,33 +231,33 @@ class Lock(QueuedRecipe):
         data, hold_at_most = bytes_of(self.data if data is None else data), seconds_of(hold_at_most)
         limit = self._start_wait(wait, timeout)
         check_options(data, on_loss, hold_at_most)
-        claim = Claim(self, self._zk, self.path, self._kind)
-        if self._reentrant and (held := self._enclosing_grant(claim)) is not None:
+        request = LockRequest(self, self._zk, self.path, self._kind)
+        if self._reentrant and (held := self._enclosing_grant(request)) is not None:
             held.ensure()
             return nullcontext(held)
-        for other in claim.enclosing:
-            if self._excludes(other) and claim.may_wait_forever(limit.is_bounded):
-                raise RuntimeError(claim.conflict(other))
+        for other in request.enclosing:
+            if self._excludes(other) and request.may_wait_forever(limit.is_bounded):
+                raise RuntimeError(request.conflict(other))
         if limit.wait:
-            claim.check_deadlock(limit.is_bounded)
+            request.check_deadlock(limit.is_bounded)
 
         async def take(long_wait: LongWait) -> list[OwnZnode]:
-            if claim.enclosing and (nested := await self._join_enclosing(claim, data)) is not None:
+            if request.enclosing and (nested := await self._join_enclosing(request, data)) is not None:
                 return [nested]
             return [await self._queue.reach_front(data, wait=limit.wait, long_wait=long_wait)]
 
-        return self._hold(claim, take, limit, on_loss, hold_at_most)
+        return self._hold(request, take, limit, on_loss, hold_at_most)
 
-    def _excludes(self, enclosing: Claim) -> bool:
+    def _excludes(self, enclosing: LockRequest) -> bool:
         """Whether `enclosing` belongs to this object or its sibling, and keeps the task from entering it."""
         return enclosing.recipe in self._siblings
 
-    async def _join_enclosing(self, _claim: Claim, _data: bytes) -> OwnZnode | None:
+    async def _join_enclosing(self, _request: LockRequest, _data: bytes) -> OwnZnode | None:
         """Return a znode that holds the lock together with an enclosing block, or None to join the queue."""
         return None
 
-    def _enclosing_grant(self, claim: Claim) -> Grant | None:
-        held = [other for other in claim.enclosing if other.grant is not None and other.kind is self._kind]
+    def _enclosing_grant(self, request: LockRequest) -> Grant | None:
+        held = [other for other in request.enclosing if other.grant is not None and other.kind is self._kind]
         # Prefer this client's own grant, so that its loss is reported even if the task also holds the lock
         # through another client.
         held = [other for other in held if other.zk is self._zk] or held

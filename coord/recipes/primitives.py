@@ -11,14 +11,14 @@ from trio_util import AsyncBool
 from coord import ACL, Client, CoordError, NodeExists
 from coord.internal.proxy_markers import returns_grant
 from coord.internal.values import Duration, bytes_of
-from coord.recipes.base import ephemeral_node
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_queue import Contender
 from coord.recipes.base.grant import Grant
+from coord.recipes.base.kept_node import KeptNode
 from coord.recipes.read_write_lock import ReadWriteLock
 
 
-class _Node(ephemeral_node.EphemeralNode):
+class _Node(KeptNode):
     def _name_taken(self) -> CoordError:
         return NodeExists("the znode belongs to another owner: choose another path", path=self.path)
 

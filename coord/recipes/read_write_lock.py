@@ -40,7 +40,7 @@ from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout, downgraded_name, nested_reader_name
 from coord.recipes.base.contender_queue import Contender
 from coord.recipes.base.grant import Grant, OwnZnode
-from coord.recipes.base.reentrancy import Claim
+from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.timeouts import NO_LIMIT
 from coord.recipes.lock import Lock, OnLoss, check_options
 
@@ -52,18 +52,20 @@ class ReadLock(Lock):
     _observed_name = "Reading"  # the metrics label
     _kind = Kind.READ
 
-    def _excludes(self, enclosing: Claim) -> bool:
+    def _excludes(self, enclosing: LockRequest) -> bool:
         is_downgraded = enclosing.grant is not None and enclosing.grant.given_up
         return enclosing.kind is not Kind.READ and not is_downgraded and super()._excludes(enclosing)
 
-    async def _join_enclosing(self, claim: Claim, data: bytes) -> OwnZnode | None:
+    async def _join_enclosing(self, request: LockRequest, data: bytes) -> OwnZnode | None:
         # A lost grant counts, too: writers wait for its znode for as long as that exists.
-        grants = {outer: outer.grant for outer in claim.enclosing if outer.kind is Kind.READ and outer.grant}
+        grants = {
+            outer: outer.grant for outer in request.enclosing if outer.kind is Kind.READ and outer.grant
+        }
         if grants:
             with suppress(trio.WouldBlock):  # without a waiting writer, the order of arrival can be kept
                 return await self._queue.reach_front(data, wait=False)
         for outer, grant in reversed(grants.items()):
-            if not claim.is_still_inside(outer):
+            if not request.is_still_inside(outer):
                 continue
             if (znode := await self._create_beside(grant, data)) is not None:
                 return znode
@@ -169,9 +171,9 @@ class ReadWriteLock:
         if parent != self.path.rstrip("/") or self._layout.marker(Kind.WRITE) not in name:
             raise ValueError(f"{grant!r} is not a grant of {self.write!r}")
         path = f"{parent}/{downgraded_name(self._layout, uuid4(), name)}"
-        claim = Claim(self.read, self._zk, self.path, Kind.READ)
+        request = LockRequest(self.read, self._zk, self.path, Kind.READ)
         hold_at_most = inf if grant._hold_limit is None else grant._hold_limit.seconds
-        return self.read._hold(claim, lambda _: self._swap(grant, path), NO_LIMIT, on_loss, hold_at_most)
+        return self.read._hold(request, lambda _: self._swap(grant, path), NO_LIMIT, on_loss, hold_at_most)
 
     async def _swap(self, grant: Grant, path: str) -> list[OwnZnode]:
         """Replace the writer's znode by a reader's at `path`."""

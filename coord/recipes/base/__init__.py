@@ -2,5 +2,5 @@
 
 `acquire`, `reentrancy`, `timeouts` and `attempts` surround an acquisition.
 `fence` protects a holder's writes.
-`ephemeral_node` is the basis of the recipes for group membership.
+`kept_node` is the basis of the recipes for group membership.
 """

@@ -81,7 +81,7 @@ class Contender:
     kind: Kind
 
 
-class ContenderQueue:
+class WaitQueue:
     """The wait queue below one path. The contenders that this object adds are all of the given `kind`."""
 
     def __init__(

@@ -94,7 +94,7 @@ async def _enforce_deadline(
             return "too many contenders were ahead"  # the holder changes faster than it can be read
         return await held_by()
 
-    async with limit.enforce(zk, path, _FAILURE, reason=reason, grace=math.inf):
+    async with limit.enforce(zk, path, _FAILURE, reason=reason, extra_seconds=math.inf):
         try:
             with waits.limit(wait):
                 yield

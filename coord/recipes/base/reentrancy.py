@@ -1,8 +1,9 @@
 """Detects self-deadlocks: a task that waits for a lock or permit that it already holds.
 
-A recipe registers a `Claim` while it waits and while it holds the lock (the *grant*). Claims are indexed by
-owner, ensemble and path, so detection works across recipe objects and clients. The owner is the trio task or,
-with `coord.blocking` and `coord.aio`, the `Caller` for which that task works.
+A recipe registers a `LockRequest` while it waits and while it holds the lock (the *grant*). These records
+exist only in this process. They are indexed by owner, ensemble and path, so detection works across recipe
+objects and clients. The owner is the trio task or, with `coord.blocking` and `coord.aio`, the `Caller` for
+which that task works.
 
 Web frameworks serve many requests in one thread, and one request in several threads, each in its own
 `contextvars` context. A thread therefore counts as inside a block only if its current context has entered it.
@@ -82,8 +83,8 @@ _caller: ContextVar[tuple[Task, Caller] | None] = ContextVar("caller", default=N
 called_by: ContextVar[tuple[object, Task] | None] = ContextVar("called_by", default=None)
 """Set in a callback, such as that of `Election.run`: its runner, and the trio task that waits for it."""
 
-_claims: Final[dict[tuple[Task | Caller, str], list[Claim]]] = {}
-"""The registered claims, by owner and `qualified_path`."""
+_requests: Final[dict[tuple[Task | Caller, str], list[LockRequest]]] = {}
+"""The registered requests, by owner and `qualified_path`."""
 
 _warned: Final = WeakKeyDictionary[Client, set[str]]()
 """The paths already warned about. A producer that passes permits to threads would repeat the warning."""
@@ -120,7 +121,7 @@ def qualified_path(zk: Client, path: str) -> str:
     return f"{','.join(sorted(hosts))}{zk.chroot}{path.rstrip('/')}"
 
 
-class Claim:
+class LockRequest:
     """The current task's request for `permits` permits of `recipe`, registered during its `with` block."""
 
     def __init__(
@@ -133,20 +134,20 @@ class Claim:
         self.grant: Grant | None = None
         self._owner, self._where = current_owner(), qualified_path(zk, path)
         owners = self._owner.enclosing if isinstance(self._owner, Caller) else [self._owner]
-        self.enclosing = [claim for owner in owners for claim in _claims.get((owner, self._where), ())]
-        """The claims on the same path whose blocks enclose this one, outermost first."""
+        self.enclosing = [request for owner in owners for request in _requests.get((owner, self._where), ())]
+        """The requests on the same path whose blocks enclose this one, outermost first."""
 
     def __enter__(self) -> None:
-        _claims.setdefault((self._owner, self._where), []).append(self)
+        _requests.setdefault((self._owner, self._where), []).append(self)
 
     def __exit__(self, *_: object) -> None:
-        _claims[self._owner, self._where].remove(self)
-        if not _claims[self._owner, self._where]:
-            del _claims[self._owner, self._where]
+        _requests[self._owner, self._where].remove(self)
+        if not _requests[self._owner, self._where]:
+            del _requests[self._owner, self._where]
 
     @property
     def _has_ended(self) -> bool:
-        return self not in _claims.get((self._owner, self._where), ())
+        return self not in _requests.get((self._owner, self._where), ())
 
     @property
     def is_unbound(self) -> bool:
@@ -159,36 +160,36 @@ class Claim:
         return self.grant is not None and (self.grant.lost or self.grant.given_up)
 
     @property
-    def valid_enclosing(self) -> list[Claim]:
-        """The `enclosing` claims whose grants are still held."""
+    def valid_enclosing(self) -> list[LockRequest]:
+        """The `enclosing` requests whose grants are still held."""
         return [held for held in self.enclosing if held.grant and not (held.has_lapsed or held._has_ended)]
 
-    def is_still_inside(self, outer: Claim) -> bool:
-        """Whether `outer`, which is one of the `enclosing` claims, has not moved to another thread since."""
+    def is_still_inside(self, outer: LockRequest) -> bool:
+        """Whether `outer`, one of the `enclosing` requests, has not moved to another thread since."""
         if isinstance(self._owner, Caller) and isinstance(outer._owner, Caller):
             return self._owner.runner == outer._owner.runner
         return True
 
-    def conflict(self, held: Claim, advice: str = "") -> str:
-        """Return the error message for requesting this claim inside the block of `held`."""
+    def conflict(self, held: LockRequest, advice: str = "") -> str:
+        """Return the error message for making this request inside the block of `held`."""
         advice = advice or _ADVICE.get((held.kind, self.kind), "")
         return f"this task already holds or is waiting for {held.recipe!r}{advice}"
 
     def may_wait_forever(self, is_bounded: bool) -> bool:
-        """Whether no visible limit ends this claim's wait. `is_bounded` says whether the call has its own."""
+        """Whether no visible limit ends this request's wait. `is_bounded` says whether the call has one."""
         if is_bounded:
             return False
-        clients = [claim.zk for claim in (self, *self.enclosing)]
-        return not has_deadline(clients, _claimed_grants())
+        clients = [request.zk for request in (self, *self.enclosing)]
+        return not has_deadline(clients, _registered_grants())
 
     def is_known_to_wait_forever(self, is_bounded: bool) -> bool:
         """Like `may_wait_forever`, but false for an asyncio task, whose deadlines are not visible."""
         is_asyncio = isinstance(self._owner, Caller) and not self._owner.is_thread
         return not is_asyncio and self.may_wait_forever(is_bounded)
 
-    def report_deadlock(self, blocking: Sequence[Claim], waits_forever: bool, advice: str = "") -> None:
-        """Raise RuntimeError because the caller's own claims `blocking` keep this one from being granted. If
-        a deadline or another thread may end the wait, only log a warning."""
+    def report_deadlock(self, blocking: Sequence[LockRequest], waits_forever: bool, advice: str = "") -> None:
+        """Raise RuntimeError because the caller's own requests `blocking` keep this one from being granted.
+        If a deadline or another thread may end the wait, only log a warning."""
         path, why = getattr(self.recipe, "path", self._where), self.conflict(blocking[0], advice)
         is_stuck = not any(held.is_unbound for held in blocking)
         if is_stuck and waits_forever:
@@ -206,12 +207,12 @@ class Claim:
             self.report_deadlock(blocking, self.is_known_to_wait_forever(is_bounded))
         if isinstance(owner, Caller) and owner.blocks_loop and self.may_wait_forever(is_bounded):
             same_loop = [
-                claim
-                for (other, where), claims in _claims.items()
+                request
+                for (other, where), requests in _requests.items()
                 if where == self._where and isinstance(other, Caller) and other.runner == owner.runner
                 if not other.has_ended  # its release is already in progress
-                for claim in claims
-                if not claim.is_unbound
+                for request in requests
+                if not request.is_unbound
             ]
             if blocking := self._blocking(same_loop, limit):
                 raise RuntimeError(
@@ -219,18 +220,19 @@ class Claim:
                     "while `coord.blocking` blocks the loop: use `coord.aio` in asynchronous functions"
                 )
 
-    def _blocking(self, claims: Iterable[Claim], limit: int) -> list[Claim]:
-        """Return the `claims` that this one has to wait for. The list is empty if enough permits remain."""
-        valid = [held for held in claims if not held.has_lapsed]
+    def _blocking(self, requests: Iterable[LockRequest], limit: int) -> list[LockRequest]:
+        """Return the `requests` that this one has to wait for. The list is empty if enough permits remain."""
+        valid = [held for held in requests if not held.has_lapsed]
         blocking = [held for held in valid if held is not self and blocks(held.kind, self.kind)]
         return blocking if sum(held.permits for held in blocking) + self.permits > limit else []
 
 
 def is_grant_deadline(deadline: float) -> bool:
     """Whether `deadline` is a held grant's, which can stay fixed for minutes and look like a timeout."""
-    return any(grant.valid_until == deadline for grant in _claimed_grants())
+    return any(grant.valid_until == deadline for grant in _registered_grants())
 
 
-def _claimed_grants() -> list[Grant]:
-    claims = [claim for group in list(_claims.values()) for claim in group]  # other threads may add claims
-    return [claim.grant for claim in claims if claim.grant is not None]
+def _registered_grants() -> list[Grant]:
+    groups = list(_requests.values())  # a copy, because other threads may add requests
+    requests = [request for group in groups for request in group]
+    return [request.grant for request in requests if request.grant is not None]

@@ -151,27 +151,29 @@ class WaitLimit:
         failure: str,
         *,
         reason: Describe | None = None,
-        grace: float = 0.0,
+        extra_seconds: float = 0.0,
         contention: float = 0.0,
     ) -> AbstractAsyncContextManager[None]:
         """Apply the limit to a block. A timeout has the message "`path` `failure` within … s: `reason`".
 
         If the client is not connected, the message says so instead of calling `reason`. A block that applies
-        `deadline` to its own waits can get `grace` additional seconds. In an attempt, the block either raises
+        `deadline` to its own waits can get `extra_seconds` beyond it. In an attempt, the block either raises
         `trio.WouldBlock` itself, or is cancelled when it has waited for others for `contention` seconds.
         """
         if not self.is_bounded:
             return nullcontext()
-        return self._explain(zk, f"{path} {failure}", reason, self._bound(zk, path, grace, contention))
+        bound = self._bound(zk, path, extra_seconds, contention)
+        return self._explain(zk, f"{path} {failure}", reason, bound)
 
     def enforce_after_wait(self, zk: Client, path: str, failure: str) -> AbstractAsyncContextManager[None]:
         """Like `enforce`, for the requests that follow a successful wait. They get `margin` additional
         seconds, so that a call whose turn comes just before its deadline does not waste it."""
-        return self.enforce(zk, path, failure, reason=partial(_reason_after_wait, zk), grace=self.margin)
+        reason = partial(_reason_after_wait, zk)
+        return self.enforce(zk, path, failure, reason=reason, extra_seconds=self.margin)
 
     @contextmanager
-    def _bound(self, zk: Client, path: str, grace: float, contention: float) -> Iterator[None]:
-        with trio.fail_at(self.deadline + grace):
+    def _bound(self, zk: Client, path: str, extra_seconds: float, contention: float) -> Iterator[None]:
+        with trio.fail_at(self.deadline + extra_seconds):
             with trio.CancelScope() if self.wait else self._attempt(zk, contention) as scope:
                 yield
         if scope.cancelled_caught and self.timeout == 0:

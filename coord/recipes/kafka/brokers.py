@@ -52,8 +52,8 @@ from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import Retry, idempotent
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt
-from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import OwnZnode, new_attempt_id, release_znode
+from coord.recipes.base.kept_node import KeptNode
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BrokerIdTaken, ControllerMoved, EndpointTaken
@@ -121,7 +121,7 @@ class Registration:
         return None if self._registry is None else self._identity.id
 
 
-class _BrokerNode(EphemeralNode):
+class _BrokerNode(KeptNode):
     def __init__(
         self,
         registry: BrokerRegistry,

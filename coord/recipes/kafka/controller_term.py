@@ -29,7 +29,7 @@ from coord.recipes.base.grant import (
     new_attempt_id,
     release_shared_name,
 )
-from coord.recipes.base.reentrancy import Claim
+from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import ControllerMoved
 from coord.recipes.kafka.records import CONTROLLER, CONTROLLER_EPOCH, decode_epoch, encode_controller
@@ -136,13 +136,13 @@ async def as_controller(client: Client, chroot: str, broker_id: int, policy: Los
     """Wait to be elected, and be the controller for the block. Raises `ControllerMoved` if the term ends
     before the block."""
     term: Term | None = None
-    claim = Claim(chroot + CONTROLLER, client, chroot + CONTROLLER)  # to detect self-deadlock
-    claim.check_deadlock(is_bounded=False)
-    with claim, new_attempt_id() as attempt_id:
+    request = LockRequest(chroot + CONTROLLER, client, chroot + CONTROLLER)  # to detect self-deadlock
+    request.check_deadlock(is_bounded=False)
+    with request, new_attempt_id() as attempt_id:
         try:
             elected = await campaign(client, chroot, broker_id, attempt_id)
             with await confirmed_guard(client, policy) as guard:
-                term = claim.grant = Term(client, chroot, elected, guard)
+                term = request.grant = Term(client, chroot, elected, guard)
                 async with background_task(lambda: _watch_controller_znode(client, term, guard)):
                     term.ensure()
                     yield term

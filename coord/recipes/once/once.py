@@ -62,7 +62,7 @@ from coord.recipes.base.exit_status import RECORD_SECONDS, DelayedExit, call_job
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import RELEASE_SECONDS, Grant
 from coord.recipes.base.names import stripped_path
-from coord.recipes.base.reentrancy import Claim
+from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.lock import Lock
 from coord.recipes.once.layout import (
@@ -273,10 +273,10 @@ class Once:
     def _refuse_reentry(self, stack: AsyncExitStack, key: str, limit: WaitLimit) -> None:
         """Raise RuntimeError if this task would wait forever for its own turn. An exclusive lock checks that
         itself."""
-        claim = Claim(self, self._zk, f"{self._lock_path}/{key}")
-        if claim.enclosing and claim.may_wait_forever(limit.is_bounded):
+        request = LockRequest(self, self._zk, f"{self._lock_path}/{key}")
+        if request.enclosing and request.may_wait_forever(limit.is_bounded):
             raise RuntimeError(f"this task is already inside the same turn of {self.path}")
-        stack.enter_context(claim)
+        stack.enter_context(request)
 
     def _lock(self, key: str) -> Lock:
         layout = replace(KAZOO, head=f"{key}-")

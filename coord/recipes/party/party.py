@@ -1,6 +1,6 @@
 """`Party`: group membership, in which clients join a group, list its members and watch them change.
 
-Each member is an `EphemeralNode`. `party.layout` defines the names that kazoo and Curator use for them.
+Each member is a `KeptNode`. `party.layout` defines the names that kazoo and Curator use for them.
 
 - A membership outlives its session: the znode is restored with the latest data that the server accepted, and
   the block keeps running. `Membership.present` shows whether the znode exists.
@@ -50,8 +50,8 @@ from coord.internal.urgent_warning import warn
 from coord.internal.values import bytes_of
 from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import CURATOR, KAZOO, KAZOO_SHALLOW, Layout
-from coord.recipes.base.ephemeral_node import EphemeralNode
 from coord.recipes.base.grant import OwnZnode
+from coord.recipes.base.kept_node import KeptNode
 from coord.recipes.base.names import stripped_path
 from coord.recipes.errors import LayoutConflict
 from coord.recipes.party.layout import (
@@ -83,7 +83,7 @@ class Membership:
     """The zxid that created the current or most recent znode. It equals `Member.czxid`."""
     sessions: set[int] = field(default_factory=set)
     """The ids of all sessions in which the znode may have been created."""
-    _node: EphemeralNode | None = field(default=None, init=False, repr=False)
+    _node: KeptNode | None = field(default=None, init=False, repr=False)
     """None if the layout does not allow updates."""
 
     @property
@@ -103,7 +103,7 @@ class Membership:
         await self._node.update(lambda _: bytes_of(data))
 
 
-class _MemberNode(EphemeralNode):
+class _MemberNode(KeptNode):
     _enclosing_recipe = "Party"
 
     def __init__(self, party: Party, data: bytes, name: str | None, survives_refusals: bool) -> None:

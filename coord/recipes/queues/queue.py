@@ -72,7 +72,7 @@ from coord.internal.retry import Retry, idempotent
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_names import KAZOO, Layout
-from coord.recipes.base.contender_queue import ContenderQueue
+from coord.recipes.base.contender_queue import WaitQueue
 from coord.recipes.base.exit_status import DelayedExit
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import RELEASE_SECONDS, OwnZnode, hold_grant, release_znode
@@ -412,10 +412,10 @@ class Queue:
         limit = WaitLimit.start(timeout, wait=wait)
         if not wait:  # also with a timeout of 0
             limit = replace(limit, busy_error=trio.WouldBlock)
-        grace = CLAIM_SECONDS if self._is_connected else 0.0
+        extra_seconds = CLAIM_SECONDS if self._is_connected else 0.0
 
         async def claim_next() -> ItemClaim:
-            async with limit.enforce(self._zk, self.path, "had no item", grace=grace):
+            async with limit.enforce(self._zk, self.path, "had no item", extra_seconds=extra_seconds):
                 return await self._claim_next(limit.deadline, wait=limit.wait, may_ignore_backoff=not wait)
 
         claim = await admit_work(claim_next, limit, self.path)
@@ -442,7 +442,7 @@ class Queue:
             at_most=hold_seconds,
             backing_znodes=[claim.lock],
             release=release,
-            limit=limit.with_margin(grace),
+            limit=limit.with_margin(extra_seconds),
         ) as grant:
             await trio.lowlevel.checkpoint_if_cancelled()  # until `item` is set, the claim is refunded
             item = Item(self._zk, self._layout, claim, grant, self._dead_letters)
@@ -692,9 +692,7 @@ class _IdleConsumer:
 
     async def wait(self) -> None:
         """Wait until this consumer is the head of its wait queue."""
-        queue = ContenderQueue(
-            self._zk, f"{self._path}-{self._zk.session.id % IDLE_QUEUES}", KAZOO, acl=self._acl
-        )
+        queue = WaitQueue(self._zk, f"{self._path}-{self._zk.session.id % IDLE_QUEUES}", KAZOO, acl=self._acl)
         try:
             self._znode = await queue.reach_front(b"")
         except NoAuth:

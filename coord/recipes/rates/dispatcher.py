@@ -24,7 +24,7 @@ from coord import BadVersion, Client, NoNode
 from coord.internal.retry import Retry, idempotent
 from coord.internal.tasks import unwrap_group
 from coord.recipes.base.contender_names import KAZOO
-from coord.recipes.base.contender_queue import ContenderQueue
+from coord.recipes.base.contender_queue import WaitQueue
 from coord.recipes.base.grant import OwnZnode, release_znode
 from coord.recipes.base.run_dict import RunDict
 from coord.recipes.base.timeouts import LongWait
@@ -58,7 +58,7 @@ class Dispatcher:
         self._settings = settings
         self._log = PermitLog(zk, settings, wall_ms)
         self._mutex = trio.Lock()  # guards the log
-        self._queue = ContenderQueue(zk, settings.waiters_path, KAZOO)
+        self._queue = WaitQueue(zk, settings.waiters_path, KAZOO)
         self._waiting = PendingCalls(self._on_close)
         self._attempts = PendingCalls(self._on_close)
         self._observed_at = -math.inf

@@ -22,9 +22,9 @@ from coord import ACL, Client, Watch
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.contender_names import Layout, ahead_of, named
-from coord.recipes.base.contender_queue import ContenderQueue
+from coord.recipes.base.contender_queue import WaitQueue
 from coord.recipes.base.grant import OwnZnode
-from coord.recipes.base.reentrancy import Claim
+from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.timeouts import LongWait
 
 _COUNT_MAX: Final = 0xFFFFFF
@@ -72,7 +72,7 @@ def spare_permits(waiters: Iterable[Demand], limit: int) -> float:
     return spare
 
 
-class DemandQueue(ContenderQueue):
+class DemandQueue(WaitQueue):
     """A semaphore's queue, for one call that wants several permits or is nested in the block of another."""
 
     def __init__(
@@ -80,7 +80,7 @@ class DemandQueue(ContenderQueue):
         zk: Client,
         path: str,
         layout: Layout,
-        claim: Claim,
+        request: LockRequest,
         read_limit: Callable[[Watch], Awaitable[int]],
         *,
         is_bounded: bool,
@@ -89,16 +89,16 @@ class DemandQueue(ContenderQueue):
     ) -> None:
         """Create it in the task that will wait. `is_bounded` says whether the call has its own limit."""
         super().__init__(zk, path, layout, strict=strict, acl=acl)
-        self._claim = claim
+        self._request = request
         self._read_limit = read_limit
-        self._is_unbounded = bool(claim.enclosing) and claim.is_known_to_wait_forever(is_bounded)
-        self._demand = Demand(claim.permits)
+        self._is_unbounded = bool(request.enclosing) and request.is_known_to_wait_forever(is_bounded)
+        self._demand = Demand(request.permits)
 
     async def _enqueue(
         self, guid: UUID, data: bytes, *, is_first_try: bool
     ) -> tuple[OwnZnode | None, list[str] | None]:
-        held = _count_permits(self._bound_claims())  # for each try, because they are lost with the session
-        self._demand = Demand(self._claim.permits, held, self._is_unbounded and held > 0)
+        held = _count_permits(self._bound_requests())  # for each try, because they are lost with the session
+        self._demand = Demand(self._request.permits, held, self._is_unbounded and held > 0)
         return await super()._enqueue(self._demand.in_guid(guid), data, is_first_try=is_first_try)
 
     def _withdraw(self, guid: UUID, own_znode: OwnZnode | None) -> None:
@@ -107,7 +107,7 @@ class DemandQueue(ContenderQueue):
     async def _wait_for_front(
         self, own_znode: OwnZnode, names: list[str] | None, wait: bool, long_wait: LongWait | None
     ) -> OwnZnode | None:
-        if names == [own_znode.name] or not self._claim.valid_enclosing:
+        if names == [own_znode.name] or not self._request.valid_enclosing:
             return await super()._wait_for_front(own_znode, names, wait, long_wait)
         async with background_task(partial(self._report_deadlock, own_znode.name)):
             return await super()._wait_for_front(own_znode, names, wait, long_wait)
@@ -118,9 +118,9 @@ class DemandQueue(ContenderQueue):
             with Retry(), self._client.watch() as watch:
                 limit = await self._read_limit(watch)
                 spare = spare_permits(await self._demands_ahead_of(name), limit)
-                for blocking in (self._bound_claims(), self._claim.valid_enclosing):
+                for blocking in (self._bound_requests(), self._request.valid_enclosing):
                     if _count_permits(blocking) > spare:
-                        self._claim.report_deadlock(blocking, self._is_unbounded, _ADVICE)
+                        self._request.report_deadlock(blocking, self._is_unbounded, _ADVICE)
                         return
                 await watch.wait()
 
@@ -130,10 +130,10 @@ class DemandQueue(ContenderQueue):
         ahead = [] if mine is None else ahead_of(mine, queue)
         return [Demand.of_name(waiter.name) for waiter in reversed(ahead)]
 
-    def _bound_claims(self) -> list[Claim]:
-        """Return the caller's claims whose permits no other thread can release."""
-        return [held for held in self._claim.valid_enclosing if not held.is_unbound]
+    def _bound_requests(self) -> list[LockRequest]:
+        """Return the caller's requests whose permits no other thread can release."""
+        return [held for held in self._request.valid_enclosing if not held.is_unbound]
 
 
-def _count_permits(claims: Iterable[Claim]) -> int:
-    return sum(claim.permits for claim in claims)
+def _count_permits(requests: Iterable[LockRequest]) -> int:
+    return sum(request.permits for request in requests)

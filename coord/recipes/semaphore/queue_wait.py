@@ -20,7 +20,7 @@ import trio
 
 from coord import Client
 from coord.recipes.base.attempts import CONTENTION_SECONDS
-from coord.recipes.base.contender_queue import ContenderQueue
+from coord.recipes.base.contender_queue import WaitQueue
 from coord.recipes.base.timeouts import LongWait
 
 T = TypeVar("T")
@@ -33,7 +33,7 @@ class QueueWait(LongWait):
     """The `LongWait` of one attempt. `check_permits` raises `trio.WouldBlock` if too few permits are free."""
 
     def __init__(
-        self, zk: Client, path: str, queue: ContenderQueue, check_permits: Callable[[], Awaitable[None]]
+        self, zk: Client, path: str, queue: WaitQueue, check_permits: Callable[[], Awaitable[None]]
     ) -> None:
         super().__init__(path, FIRST_CHECK_SECONDS)
         self._path = path

@@ -1,6 +1,6 @@
 """A fair distributed semaphore. Each permit is an ephemeral znode, which kazoo and Curator call a lease.
 
-Clients wait in a `ContenderQueue`, like those of a lock, and the head of the queue takes permits.
+Clients wait in a `WaitQueue`, like those of a lock, and the head of the queue takes permits.
 
 - Only the head looks for free permits and watches them, so a released permit wakes one client.
 - The head creates its permits and leaves the queue in one transaction, which also checks that the limit has
@@ -53,14 +53,14 @@ from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
 from coord.recipes.base.contender_queue import (
     Contender,
-    ContenderQueue,
+    WaitQueue,
     find_created,
     read_contenders,
     wait_while_queued,
 )
 from coord.recipes.base.grant import Grant, OwnZnode
 from coord.recipes.base.open_path import warn_if_open
-from coord.recipes.base.reentrancy import Claim
+from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import LayoutConflict, PermitLost, SemaphoreMismatch
 from coord.recipes.lock import DEFAULT_TIMEOUT, OnLoss, QueuedRecipe, check_options
@@ -124,7 +124,7 @@ class Semaphore(QueuedRecipe):
         self._acl = acl = acl and tuple(acl)
         has_permits_below = self._paths.permits != self._paths.limit  # as in Curator's layout
         self._enclosing_recipe = "Semaphore" if has_permits_below else ""
-        queue = ContenderQueue(
+        queue = WaitQueue(
             zk, self._paths.queue, layout, strict=strict, acl=acl, enclosing_recipe=self._enclosing_recipe
         )
         super().__init__(zk, path, data, policy, queue)
@@ -172,20 +172,20 @@ class Semaphore(QueuedRecipe):
         check_options(data, on_loss, hold_at_most)
         if not self._is_limit_verified and self._limit is not None:
             self._refuse_too_many(permits, self._limit)
-        claim = Claim(self, self._zk, self._paths.queue, Kind.PERMIT, permits)
+        request = LockRequest(self, self._zk, self._paths.queue, Kind.PERMIT, permits)
 
         async def take(long_wait: LongWait) -> list[OwnZnode]:
             while True:
                 with Retry():
-                    await self._check_before_queueing(claim, wait_limit)
+                    await self._check_before_queueing(request, wait_limit)
                     break
             if permits > 1:  # a single permit is no larger than its contender
                 await self._refuse_too_large(permits, data)
             queue = self._queue
             if not wait_limit.wait:
                 long_wait = QueueWait(self._zk, self.path, queue, partial(self._check_free, permits))
-            elif permits > 1 or claim.enclosing:
-                queue = self._demand_queue(claim, wait_limit)
+            elif permits > 1 or request.enclosing:
+                queue = self._demand_queue(request, wait_limit)
             return await queue.serve_at_front(
                 data,
                 lambda znode: self._take_permits(znode, permits, data, wait_limit.wait, long_wait),
@@ -193,7 +193,7 @@ class Semaphore(QueuedRecipe):
                 long_wait,
             )
 
-        return self._hold(claim, take, wait_limit, on_loss, hold_at_most)
+        return self._hold(request, take, wait_limit, on_loss, hold_at_most)
 
     async def set_limit(self, limit: int) -> None:
         """Store a new limit for all clients. With 0, no permits are given out until it is raised again.
@@ -331,21 +331,21 @@ class Semaphore(QueuedRecipe):
 
     # -- taking permits -------------------------------------------------------------------------------
 
-    async def _check_before_queueing(self, claim: Claim, wait_limit: WaitLimit) -> None:
+    async def _check_before_queueing(self, request: LockRequest, wait_limit: WaitLimit) -> None:
         """Fail early if the request cannot succeed. A caller that waits rereads a known limit only if it is
         too low."""
         if not wait_limit.wait:
             await self._zk.sync(self._paths.permits)  # permits released before this call count as free
-            await self._check_free(claim.permits)
+            await self._check_free(request.permits)
             return
-        needed = claim.permits + sum(held.permits for held in claim.enclosing)  # plus those that we hold
+        needed = request.permits + sum(held.permits for held in request.enclosing)  # plus those that we hold
         if not self._is_limit_verified or needed > (self._limit or 0):
             limit = await self._current_limit()
-            self._refuse_too_many(claim.permits, max(limit.value, 1))
+            self._refuse_too_many(request.permits, max(limit.value, 1))
         if self._limit:  # a limit of 0 only pauses the semaphore
-            claim.check_deadlock(wait_limit.is_bounded, self._limit)
+            request.check_deadlock(wait_limit.is_bounded, self._limit)
 
-    def _demand_queue(self, claim: Claim, wait_limit: WaitLimit) -> DemandQueue:
+    def _demand_queue(self, request: LockRequest, wait_limit: WaitLimit) -> DemandQueue:
         async def read_limit(watch: Watch) -> int:
             return (await self._current_limit(watch)).value
 
@@ -353,7 +353,7 @@ class Semaphore(QueuedRecipe):
             self._zk,
             self._paths.queue,
             self._layout,
-            claim,
+            request,
             read_limit,
             is_bounded=wait_limit.is_bounded,
             strict=self._strict,

@@ -9,7 +9,7 @@ import trio
 
 import coord
 from coord.errors import ErrorCode
-from coord.recipes.base.contender_queue import ContenderQueue
+from coord.recipes.base.contender_queue import WaitQueue
 from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import KAZOO, EphemeralNode, Lock
@@ -80,7 +80,7 @@ async def test_a_predecessor_that_is_listed_but_cannot_be_read():
 async def test_a_holder_that_is_listed_but_cannot_be_read():
     async with clients() as (direct, relay, zk), Lock(direct, "/lock"):
         errors = {Op.GET_DATA: ErrorCode.NO_NODE, Op.MULTI_READ: ErrorCode.UNIMPLEMENTED}
-        await assert_backs_off(relay, errors, ContenderQueue(zk, "/lock", KAZOO).holders)
+        await assert_backs_off(relay, errors, WaitQueue(zk, "/lock", KAZOO).holders)
 
 
 @pytest.mark.parametrize("error", [ErrorCode.NO_NODE, ErrorCode.NODE_EXISTS], ids=lambda error: error.name)

@@ -1,6 +1,7 @@
 """An ephemeral znode that is recreated whenever it disappears, like Curator's PersistentNode.
 
-Parties, service discovery, the broker registry, the partitioner and the double barrier are built on it.
+Parties, service discovery, the broker registry, the partitioner, the double barrier and the public
+`EphemeralNode` are built on it.
 
 - Within `keep`, the znode is recreated in every new session and whenever another client deletes it.
 - `present` is true only while the znode is known to exist. It turns false before a server can expire the
@@ -84,7 +85,7 @@ class _Update:
     is_awaited: bool = True
 
 
-class EphemeralNode:
+class KeptNode:
     """The ephemeral znode at `path`. Use each object for one `keep` block, or for one `create` and `delete`.
 
     `takeover_seconds` limits the wait for another owner of the path. If it is None, the wait lasts until a

@@ -48,7 +48,7 @@ from coord.client.operations import ReadResult
 from coord.client.transaction import Result
 from coord.recipes.caches.cache import Event
 from coord.recipes.counter import Codec
-from coord.recipes.base.grant import OwnZnode
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.kafka.records import Replicas
 from coord.recipes.lock import OnLoss
 from coord.recipes.caches.tree import Change

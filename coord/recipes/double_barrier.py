@@ -68,9 +68,10 @@ from coord.internal.proxy_markers import holds_grant, returns_grant
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, bytes_of
 from coord.recipes.base.acquire import SharedContextManager, acquire_method
-from coord.recipes.base.grant import Grant, OwnZnode, hold_grant
+from coord.recipes.base.grant import Grant, hold_grant
 from coord.recipes.base.kept_node import KeptNode
 from coord.recipes.base.names import checked_name, stripped_path
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.participants import (
     Participant,
     describe_participants,

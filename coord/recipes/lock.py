@@ -40,10 +40,12 @@ from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.acquire import Acquirable, acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout
 from coord.recipes.base.contender_queue import Contender, WaitQueue, describe_holders
-from coord.recipes.base.grant import Grant, OwnZnode, hold_grant, release_znode
+from coord.recipes.base.grant import Grant, hold_grant
 from coord.recipes.base.hold_limit import check_hold_limit
 from coord.recipes.base.overload import enforce_in_queue
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.reentrancy import LockRequest, is_grant_deadline, qualified_path
+from coord.recipes.base.release import release_znode
 from coord.recipes.base.timeouts import LongWait, WaitLimit, checked_timeout
 from coord.recipes.errors import GrantLost, LockLost
 

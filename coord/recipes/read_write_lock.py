@@ -39,7 +39,8 @@ from coord.internal.values import Duration
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout, downgraded_name, nested_reader_name
 from coord.recipes.base.contender_queue import Contender
-from coord.recipes.base.grant import Grant, OwnZnode
+from coord.recipes.base.grant import Grant
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.timeouts import NO_LIMIT
 from coord.recipes.lock import Lock, OnLoss, check_options

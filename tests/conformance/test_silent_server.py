@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from coord import ConnectionLost
-from coord.recipes.base.grant import RELEASE_SECONDS
+from coord.recipes.base.release import RELEASE_SECONDS
 from coord.testing.conformance import assert_nothing_is_left
 from coord.testing.scene import SESSION_SECONDS, TIMEOUT_SECONDS
 from coord.wire.records import ACK_PROBE_PATH

@@ -58,8 +58,9 @@ from coord.recipes.base.contender_names import (
     parse_contenders,
     select_neighbors,
 )
-from coord.recipes.base.grant import REVOKE, OwnZnode
+from coord.recipes.base.grant import REVOKE
 from coord.recipes.base.names import stripped_path
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LayoutConflict
 from coord.wire.records import ChildSelector, in_hex

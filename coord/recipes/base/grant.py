@@ -1,6 +1,7 @@
-"""Holds and releases a *grant*: a lock, a leadership, a permit or a queue item, backed by an ephemeral znode.
+"""Holds a *grant*: a lock, a leadership, a permit or a queue item, backed by an ephemeral znode.
 
-A recipe obtains the znode, usually from `contender_queue`, and runs the user's block in `hold_grant`.
+A recipe obtains the znode, usually from a `WaitQueue`, and runs the user's block in `hold_grant`. When the
+block ends, the module `release` deletes the znode.
 
 - The block runs in the session's *guard*: a cancel scope whose deadline is extended only while the session is
   certain to be alive. There is no nursery around the block, so its exceptions propagate unchanged.
@@ -9,38 +10,22 @@ A recipe obtains the znode, usually from `contender_queue`, and runs the user's 
 - Deleting the znode ends the grant, because another client may acquire it immediately.
 - The loss of a grant is logged once, when it happens, and is raised without an exception group. The block's
   own exception takes precedence and gets a note. A cancellation from outside propagates unchanged.
-- Releasing never waits for a connection, or for a server that is known to be silent. Otherwise the client
-  makes one short, shielded attempt. Its *janitor* then retries in the background if needed. If the server
-  denies the delete, the block raises `NoAuth`, because the znode still excludes everyone else.
-- With ``wait_for_release=False``, the block waits only until the socket has accepted the delete. The janitor
-  awaits the reply, and logs a denial.
+- If the server denies the delete, the block raises `NoAuth`, because the znode still excludes everyone else.
 - Only the `Grant` object records what is held, and it is not valid after the block.
-
-All tasks of a client share its session, so a znode's owner does not identify the task that created it. If a
-name can be reused, each attempt to create it therefore writes a unique *attempt id* into the data, and
-releases only a znode that contains this id.
 """
 
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import (
-    AbstractContextManager,
-    asynccontextmanager,
-    contextmanager,
-    nullcontext,
-    suppress,
-)
-from dataclasses import dataclass, field, replace
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
+from dataclasses import dataclass, field
 from math import inf
 from typing import Final
-from uuid import uuid4
 
 import trio
 
-from coord import Client, CoordError, Guard, Loss, NoAuth, NoNode, SessionExpired
+from coord import Client, Guard, Loss, NoAuth, NoNode, SessionExpired
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.observer import Acquisition
 from coord.internal.proxy_markers import can_be_lost, internal_members
@@ -49,79 +34,19 @@ from coord.recipes.base.attempts import allows_attempts, wait_for_others
 from coord.recipes.base.fence import CollectedWrites, FencedTransaction
 from coord.recipes.base.hold_limit import HoldLimit
 from coord.recipes.base.nested_guard import NestedGuard
+from coord.recipes.base.own_znode import OwnZnode
+from coord.recipes.base.release import release_in_background, release_znode
 from coord.recipes.base.timeouts import NO_LIMIT, WaitLimit
 from coord.recipes.errors import GrantLost
 from coord.wire.records import in_hex
 
 logger = logging.getLogger("recipes")
 
-_ATTEMPT_ID: Final = re.compile(rb"attempt-[0-9a-f]{32}")
-
-_active_attempts: Final[set[bytes]] = set()
-"""The ids of this process's attempts that have not ended."""
-
-
-@contextmanager
-def new_attempt_id() -> Iterator[bytes]:
-    """Yield a unique attempt id, which is active until the block ends."""
-    attempt_id = f"attempt-{uuid4().hex}".encode()
-    _active_attempts.add(attempt_id)
-    try:
-        yield attempt_id
-    finally:
-        _active_attempts.discard(attempt_id)
-
-
-def abandoned_attempt_id(data: bytes) -> bytes | None:
-    """Return the attempt id in the data of a znode *of our own session*, if the attempt is no longer active.
-
-    Such an attempt has ended, or was made by an earlier process whose session this client has resumed.
-    Nothing else would delete its znode while the session lives, so the caller may.
-    """
-    match = _ATTEMPT_ID.search(data)
-    return None if match is None or match[0] in _active_attempts else match[0]
-
-
-RELEASE_SECONDS: Final = 1.0
-"""How long leaving a block may wait for the delete to be sent or answered."""
-
-PENDING_RELEASES_MAX: Final = 100
-"""With this many deletes in the background, even a release with ``wait_for_release=False`` waits."""
-
 REVOKE: Final = b"__REVOKE__"
 """What Curator's Revoker writes into a holder's znode to request its release."""
 
 SHUTDOWN: Final = "coord is shutting down"
 """The reason for losses at interpreter exit. They are not logged: a program may hold a lock until then."""
-
-
-@dataclass(frozen=True, slots=True)
-class OwnZnode:
-    """An ephemeral znode of this session that backs a grant."""
-
-    path: str
-    czxid: int
-    session_id: int
-    attempt_id: bytes | None = None
-    """A unique value in the znode's data. It is needed if other clients may reuse the name."""
-    token: int = 0
-    """The fencing token if it is inherited from an earlier grant. 0 means that the token is `czxid`."""
-    deletion_watch: DeletionWatch | None = field(default=None, compare=False, repr=False)
-
-    @property
-    def name(self) -> str:
-        return self.path.rpartition("/")[2]
-
-    def watched(self, client: Client) -> OwnZnode:
-        """Return this znode with a `deletion_watch`."""
-        if self.deletion_watch is not None:
-            return self
-        return replace(self, deletion_watch=DeletionWatch(client, self.path, self.czxid))
-
-    @property
-    def is_deleted(self) -> bool:
-        """Whether its watch, if it has one, has reported its deletion."""
-        return self.deletion_watch is not None and self.deletion_watch.deleted
 
 
 @dataclass(slots=True)
@@ -413,27 +338,8 @@ async def _release_unless_given_up(
 ) -> NoAuth | None:
     if grant is not None and grant.given_up:
         return None
-    if not wait and _can_release_in_background(client, own_znode):
-        with suppress(CoordError):  # the client is being closed, or belongs to the parent process
-            await _send_release(client, own_znode)
-        return None
-    return await release_znode(client, own_znode)
-
-
-async def _send_release(client: Client, own_znode: OwnZnode) -> None:
-    """Give the delete to the socket, because the program may exit or block its event loop next."""
-    sent = client.janitor.send_delete(own_znode.path)
-    if sent.is_set():
-        return
-    with trio.move_on_after(RELEASE_SECONDS, shield=True) as wait:
-        await sent.wait()
-    if wait.cancelled_caught:
-        client.session.note_silence()
-
-
-def _can_release_in_background(client: Client, own_znode: OwnZnode) -> bool:
-    is_connected = client.session.id == own_znode.session_id and client.session.is_responsive()
-    return is_connected and client.janitor.pending < PENDING_RELEASES_MAX
+    release = release_znode if wait else release_in_background
+    return await release(client, own_znode)
 
 
 def _log_refused_release(what: str, own_znode: OwnZnode, refusal: NoAuth) -> None:
@@ -461,67 +367,3 @@ def _is_more_than_loss(failure: BaseException, grant: Grant) -> bool:
 def _is_only_loss(failure: BaseException, path: str) -> bool:
     """Whether the exception, or each one in its group, is the loss of the grant with the znode `path`."""
     return all(isinstance(error, GrantLost) and error.path == path for error in leaf_exceptions(failure))
-
-
-async def release_znode(
-    client: Client, own_znode: OwnZnode, seconds: float = RELEASE_SECONDS, *, other_paths: Sequence[str] = ()
-) -> NoAuth | None:
-    """Delete our znode and `other_paths`. If the server does not reply within `seconds`, the janitor retries.
-
-    This never raises, cannot be cancelled, and returns at once unless the server is responsive. If the
-    server denies the delete, this returns `NoAuth`, and the znodes stay until the session ends.
-    """
-    if client.session.id != own_znode.session_id:
-        return None  # the server deletes the znodes of an ended session
-    paths = (own_znode.path, *other_paths)
-    if client.session.is_responsive():
-        with trio.move_on_after(seconds, shield=True) as wait:
-            try:
-                if other_paths:  # permits, whose names no other client uses
-                    async with client.transaction() as transaction:
-                        for path in paths:
-                            transaction.delete(path)
-                elif own_znode.attempt_id is None or await _has_attempt_id(
-                    client, own_znode, own_znode.attempt_id
-                ):
-                    await client.delete(own_znode.path)
-                return None
-            except NoNode:
-                if not other_paths:
-                    return None
-            except NoAuth as refusal:
-                return refusal
-            except CoordError:
-                pass
-        if wait.cancelled_caught:
-            client.session.note_silence()
-    for path in paths:
-        client.janitor.delete(path, mark=own_znode.attempt_id)
-    return None
-
-
-async def _has_attempt_id(client: Client, own_znode: OwnZnode, attempt_id: bytes) -> bool:
-    data, _ = await client.get(own_znode.path)
-    return attempt_id in data and client.session.id == own_znode.session_id
-
-
-async def release_shared_name(client: Client, path: str, attempt_id: bytes = b"") -> None:
-    """Like `release_znode`, for a name that other clients also use. The znode is deleted only if our session
-    owns it and its data contains `attempt_id`. This also works if the reply to the create was never read."""
-    session_id = client.session.id
-    if client.session.is_responsive():
-        with trio.move_on_after(RELEASE_SECONDS, shield=True) as wait:
-            try:
-                # A linearizable read: the connected server may not have seen the create yet.
-                stat = await client.exists(path, linearizable=True)
-                ours = stat is not None and stat.ephemeral_owner == session_id == client.session.id
-                if ours and (not attempt_id or attempt_id in (await client.get(path))[0]):
-                    await client.delete(path)
-                return
-            except NoNode:
-                return
-            except CoordError:
-                pass
-        if wait.cancelled_caught:
-            client.session.note_silence()
-    client.janitor.delete(path, mark=attempt_id)

@@ -48,15 +48,11 @@ from coord.client.versions import identity_of
 from coord.internal.backoff import Backoff
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
-from coord.recipes.base.grant import (
-    OwnZnode,
-    abandoned_attempt_id,
-    confirmed_guard,
-    release_shared_name,
-    release_znode,
-)
+from coord.recipes.base.grant import confirmed_guard
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.open_path import warn_if_open
+from coord.recipes.base.own_znode import OwnZnode
+from coord.recipes.base.release import abandoned_attempt_id, release_shared_name, release_znode
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import MemberNameTaken
 from coord.wire.records import in_hex

@@ -52,9 +52,10 @@ from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import Retry, idempotent
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import CONTENTION_SECONDS, allows_attempts, end_attempt
-from coord.recipes.base.grant import OwnZnode, new_attempt_id, release_znode
 from coord.recipes.base.kept_node import KeptNode
 from coord.recipes.base.names import stripped_path
+from coord.recipes.base.own_znode import OwnZnode
+from coord.recipes.base.release import new_attempt_id, release_znode
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BrokerIdTaken, ControllerMoved, EndpointTaken
 from coord.recipes.kafka.cleanup import Cleanup

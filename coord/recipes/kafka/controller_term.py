@@ -21,15 +21,10 @@ from coord import BadVersion, Client, Guard, Loss, NodeExists, NoNode, SessionEx
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.fence import FencedTransaction
-from coord.recipes.base.grant import (
-    Grant,
-    OwnZnode,
-    abandoned_attempt_id,
-    confirmed_guard,
-    new_attempt_id,
-    release_shared_name,
-)
+from coord.recipes.base.grant import Grant, confirmed_guard
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.reentrancy import LockRequest
+from coord.recipes.base.release import abandoned_attempt_id, new_attempt_id, release_shared_name
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import ControllerMoved
 from coord.recipes.kafka.records import CONTROLLER, CONTROLLER_EPOCH, decode_epoch, encode_controller

@@ -24,7 +24,8 @@ from trio_util import AsyncBool
 from coord import Client, Guard, Loss, NotReadOnly, SessionExpired
 from coord.internal.retry import Retry
 from coord.internal.tasks import unwrap_group
-from coord.recipes.base.grant import SHUTDOWN, OwnZnode, confirmed_guard
+from coord.recipes.base.grant import SHUTDOWN, confirmed_guard
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LeadershipLost, NotLeader
 from coord.recipes.kafka.batches import split

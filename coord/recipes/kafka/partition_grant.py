@@ -21,8 +21,9 @@ from coord.client.compound_operations import read_or_watch
 from coord.internal.proxy_markers import internal_members
 from coord.internal.values import Duration
 from coord.recipes.base.fence import CollectedWrites
-from coord.recipes.base.grant import Grant, OwnZnode
+from coord.recipes.base.grant import Grant
 from coord.recipes.base.nested_guard import NestedGuard
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.errors import BadRecord, LeadershipLost, NotLeader
 from coord.recipes.kafka.follower_tracker import LONG_MAX, BrokerWatch, FollowerTracker, checked_max_lag
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter

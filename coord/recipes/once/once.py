@@ -60,9 +60,10 @@ from coord.recipes.base.contender_names import KAZOO, Kind, at_front, in_order, 
 from coord.recipes.base.contender_queue import describe_holders, read_contenders
 from coord.recipes.base.exit_status import RECORD_SECONDS, DelayedExit, call_job
 from coord.recipes.base.fence import CollectedWrites
-from coord.recipes.base.grant import RELEASE_SECONDS, Grant
+from coord.recipes.base.grant import Grant
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.reentrancy import LockRequest
+from coord.recipes.base.release import RELEASE_SECONDS
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.lock import Lock
 from coord.recipes.once.layout import (

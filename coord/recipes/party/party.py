@@ -50,9 +50,9 @@ from coord.internal.urgent_warning import warn
 from coord.internal.values import bytes_of
 from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import CURATOR, KAZOO, KAZOO_SHALLOW, Layout
-from coord.recipes.base.grant import OwnZnode
 from coord.recipes.base.kept_node import KeptNode
 from coord.recipes.base.names import stripped_path
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.errors import LayoutConflict
 from coord.recipes.party.layout import (
     PARTY_LAYOUTS,

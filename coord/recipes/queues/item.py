@@ -24,7 +24,8 @@ from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import can_be_lost
 from coord.internal.retry import Retry, idempotent
 from coord.recipes.base.fence import CollectedWrites, Write
-from coord.recipes.base.grant import Grant, OwnZnode
+from coord.recipes.base.grant import Grant
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.errors import BadEntry, OutcomeUnknown
 from coord.recipes.queues.layout import QueueLayout, child_path
 from coord.recipes.queues.retries import DeadLetters

@@ -75,9 +75,11 @@ from coord.recipes.base.contender_names import KAZOO, Layout
 from coord.recipes.base.contender_queue import WaitQueue
 from coord.recipes.base.exit_status import DelayedExit
 from coord.recipes.base.fence import CollectedWrites
-from coord.recipes.base.grant import RELEASE_SECONDS, OwnZnode, hold_grant, release_znode
+from coord.recipes.base.grant import hold_grant
 from coord.recipes.base.hold_limit import check_hold_limit
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.reentrancy import Caller, current_owner
+from coord.recipes.base.release import RELEASE_SECONDS, release_znode
 from coord.recipes.base.stopping import admit_work, checked_grace, working_on_item
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import ItemLost, LayoutConflict

@@ -25,7 +25,8 @@ from coord.internal.retry import Retry, idempotent
 from coord.internal.tasks import unwrap_group
 from coord.recipes.base.contender_names import KAZOO
 from coord.recipes.base.contender_queue import WaitQueue
-from coord.recipes.base.grant import OwnZnode, release_znode
+from coord.recipes.base.own_znode import OwnZnode
+from coord.recipes.base.release import release_znode
 from coord.recipes.base.run_dict import RunDict
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.rates.pending_calls import Call, PendingCalls

@@ -23,7 +23,7 @@ from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.contender_names import Layout, ahead_of, named
 from coord.recipes.base.contender_queue import WaitQueue
-from coord.recipes.base.grant import OwnZnode
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.timeouts import LongWait
 

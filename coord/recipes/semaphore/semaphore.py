@@ -58,8 +58,9 @@ from coord.recipes.base.contender_queue import (
     read_contenders,
     wait_while_queued,
 )
-from coord.recipes.base.grant import Grant, OwnZnode
+from coord.recipes.base.grant import Grant
 from coord.recipes.base.open_path import warn_if_open
+from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import LayoutConflict, PermitLost, SemaphoreMismatch

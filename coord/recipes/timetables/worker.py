@@ -36,11 +36,10 @@ from coord.internal.tasks import background_task
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.exit_status import RECORD_SECONDS, call_job, is_deliberate_exit, is_successful_exit
 from coord.recipes.base.fence import FencedTransaction
-from coord.recipes.base.grant import (
-    Grant,
-    OwnZnode,
+from coord.recipes.base.grant import Grant, hold_grant
+from coord.recipes.base.own_znode import OwnZnode
+from coord.recipes.base.release import (
     abandoned_attempt_id,
-    hold_grant,
     new_attempt_id,
     release_shared_name,
     release_znode,

@@ -11,7 +11,7 @@ import trio
 import coord
 from coord import ACL, Id, Perms
 from coord.limits import PENDING_REQUESTS_MAX
-from coord.recipes.base.grant import PENDING_RELEASES_MAX, RELEASE_SECONDS
+from coord.recipes.base.release import PENDING_RELEASES_MAX, RELEASE_SECONDS
 from coord.testing import embedded_ensemble
 from coord.wire.records import Op
 from recipes import Lock, LockLost, Once, ReadWriteLock, with_lock

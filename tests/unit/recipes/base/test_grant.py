@@ -11,7 +11,9 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 import coord
 from coord import Client, Loss
 from coord.client.connection.host_provider import PAUSE_SECONDS_MAX
-from coord.recipes.base.grant import OwnZnode, hold_grant, release_shared_name
+from coord.recipes.base.grant import hold_grant
+from coord.recipes.base.own_znode import OwnZnode
+from coord.recipes.base.release import release_shared_name
 from coord.wire.records import Op
 from recipes import Election, Grant, Lock, LockLost, ReadWriteLock
 from tests.support.proxy import open_proxy

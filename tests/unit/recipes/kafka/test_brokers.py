@@ -16,7 +16,7 @@ import trio.testing
 
 import coord
 from coord import Client
-from coord.recipes.base.grant import new_attempt_id
+from coord.recipes.base.release import new_attempt_id
 from coord.recipes.kafka.records import encode_broker
 from coord.wire.records import Op
 from recipes import BrokerIdTaken, BrokerInfo, BrokerRegistry, BrokerView, Controller, EndpointTaken

@@ -15,7 +15,7 @@ import trio.testing
 
 import coord
 from coord import BadVersion, Client
-from coord.recipes.base.grant import new_attempt_id
+from coord.recipes.base.release import new_attempt_id
 from coord.recipes.kafka.controller_term import campaign
 from coord.recipes.kafka.records import encode_controller
 from coord.wire.records import Op

@@ -2,6 +2,8 @@
 
 A format string accepts only values whose text is the same in every process, so that all compute one path.
 Equal values have the same text, because an instance of a subclass is formatted as its plain value.
+
+`call_binding` finds the parameters that the arguments of a call belong to, with the help of `wrapper_source`.
 """
 
 from __future__ import annotations
@@ -22,8 +24,8 @@ from uuid import UUID
 from coord import Client
 from coord.internal.callbacks import check_synchronous
 from coord.internal.znode_names import znode_name
-from coord.recipes.base.call_binding import ADVICE, CallBinder
 from coord.recipes.base.names import checked_path
+from coord.recipes.decorators.call_binding import ADVICE, CallBinder
 from coord.recipes.lock import Lock
 from coord.recipes.semaphore.declared_limit import DeclaredLimit
 from coord.recipes.semaphore.layout import whole_number

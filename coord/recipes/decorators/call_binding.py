@@ -15,7 +15,7 @@ from functools import cached_property
 from inspect import BoundArguments, Parameter, Signature
 from typing import Any, Final
 
-from coord.recipes.base.wrapper_source import argument_shift
+from coord.recipes.decorators.wrapper_source import argument_shift
 
 logger = logging.getLogger("recipes")
 

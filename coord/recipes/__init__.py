@@ -46,8 +46,8 @@ What they have in common:
   server refuses the transaction once the grant is gone.
 - **Nothing is left behind.** If the reply to a create is lost, the znode is found again. If a wait is
   cancelled, the client deletes its znode. Leaving a block never waits for a reconnect.
-- **No callbacks, no threads, no state outside a block.** To follow changes, iterate over states, starting
-  with the current one. A slow reader may miss intermediate states, but never the last one.
+- **Changes arrive as states.** To follow changes, iterate over states, starting with the current one. A slow
+  reader may miss intermediate states, but never the last one.
 
 Synopsis::
 

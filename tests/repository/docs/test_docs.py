@@ -39,6 +39,7 @@ from tests.support.tools import require_module
 ROOT = Path(__file__).parents[3]
 DOCS = ROOT / "docs"
 PAGES = sorted(file for file in DOCS.rglob("*.md") if "_build" not in file.parts)
+DESIGN_INDEX = DOCS / "design" / "index.md"
 NOT_RUN_MAX = 4
 DRAWN = "mermaid"
 """These diagrams are rendered when the site is built, which warns of invalid ones."""
@@ -290,6 +291,28 @@ def test_the_api_index_has_every_public_name() -> None:
     listed = set(re.findall(r"^- \*\*`(?:async )?(\w+)", page, re.MULTILINE))
     for module in ("coord", "recipes", "coord.blocking", "coord.aio", "coord.testing"):
         assert set(import_module(module).__all__) - listed == set()
+
+
+@pytest.mark.parametrize("index", [DOCS / "index.md", DESIGN_INDEX], ids=name_of)
+def test_the_table_of_contents_lists_every_page(index: Path) -> None:
+    """A Git host shows a toctree as raw text, so a visible list repeats its pages, in the same order."""
+    text = text_of(index)
+    links = re.findall(r"^- \[(.+)\]\((\S+\.md)\)$", text, re.MULTILINE)
+    listed = [index.parent / target for _, target in links]
+    assert sorted(listed) == [page for page in PAGES if index_of(page) == index]
+
+    toctrees = "".join(block.text for block in blocks(text) if block.language == "{toctree}")
+    assert listed == [index.parent / f"{name}.md" for name in toctrees.split() if "*" not in name]
+
+    for (title, _), page in zip(links, listed, strict=True):
+        assert page == DESIGN_INDEX or f"# {title}" in text_of(page).splitlines(), page
+
+
+def index_of(page: Path) -> Path | None:
+    """Return the page whose table of contents must list `page`."""
+    if page.parent == DESIGN_INDEX.parent and page != DESIGN_INDEX:
+        return DESIGN_INDEX
+    return None if page == DOCS / "index.md" else DOCS / "index.md"
 
 
 def test_every_key_of_zoo_cfg_has_a_meaning() -> None:

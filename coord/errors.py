@@ -50,18 +50,21 @@ class ErrorCode(IntEnum):
 class CoordError(Exception):
     """The base class of all errors that coord raises.
 
-    `path` is the znode that the operation named, as the caller wrote it, without the chroot. `operation` is
-    the operation's name, such as ``"create"``. Both are "" if there is none. `detail` is the message without
-    the operation and the path.
+    The attributes `operation`, `path` and `detail` hold the parts of its message.
     """
 
     code: ErrorCode = ErrorCode.SYSTEM_ERROR
+    """ZooKeeper's code for this error."""
     explanation: str = "the operation failed"
+    """The default `detail` of this class."""
 
     def __init__(self, explanation: str = "", *, path: str = "", operation: str = "") -> None:
         self.path = path
+        """The znode as the caller named it, without the chroot; "" if the operation has none."""
         self.operation = operation
+        """The operation's name, such as ``"create"``; "" if there is none."""
         self.detail = explanation or self.explanation
+        """The message without the operation and the path."""
         super().__init__(self._format_message())
 
     def _format_message(self) -> str:
@@ -83,6 +86,7 @@ class RequestFailed(CoordError):
     """
 
     results: tuple[CoordError, ...] = ()
+    """An error for each operation of a failed transaction; empty for other requests."""
 
 
 class ConfigError(CoordError):
@@ -116,6 +120,7 @@ class RequestTooLarge(ConnectionLost):
             operation=operation,
         )
         self.size = size
+        """The size of the request in bytes."""
 
 
 class LocalServerFailed(CoordError):

@@ -6,47 +6,108 @@ repr of an arbitrary object, and no docstring or member that was defined outside
 
 from __future__ import annotations
 
+import ast
 import inspect
 import re
 import sys
+from collections.abc import Iterable, Iterator
 from enum import Enum
+from functools import cache
 from importlib import import_module
+from itertools import pairwise
 from types import ModuleType
 from typing import Any
 
 import coord
 import recipes
+from coord import blocking
+from coord.internal.proxy_markers import internal_members_of
 from docs.extensions.api import constant_docstring, export_groups, public_names
 
 MODULES = (
     "coord",
     "recipes",
-    "coord.errors",
     "coord.testing",
     "coord.blocking",
     "coord.aio",
     "coord.opentelemetry",
 )
 _MIRRORED = frozenset({*coord.__all__, *recipes.__all__})
+_UNMARKED: dict[type, tuple[str, ...]] = {coord.Client: ("SINGLES",), coord.Janitor: ("run",)}
+"""Internal members that are not marked with `internal_members`."""
 
 
 def api_index() -> str:
     """Return a section for each module, without the names that an earlier section has."""
     modules = [import_module(name) for name in MODULES]
-    public = {name for module in modules for name in public_names(module)}
     parts = []
     for module in modules:
         omitted = () if module in (coord, recipes) else _MIRRORED
         parts.append(f"## `{module.__name__}`")
         for heading, names in (export_groups(module) or {"": sorted(public_names(module))}).items():
-            lines = [line for name in names if name not in omitted for line in _entry(module, name, public)]
+            lines = [line for name in names if name not in omitted for line in _entry(module, name)]
             if heading and lines:
                 parts.append(f"### {heading}")
             parts.append("\n".join(lines))
     return "\n\n".join(filter(None, parts))
 
 
-def _entry(module: ModuleType, name: str, public: set[str]) -> list[str]:
+def additions_for_threads() -> str:
+    """Return the methods and parameters, except `timeout`, that only the classes of `coord.blocking` have."""
+    lines = []
+    for name in sorted(_MIRRORED):
+        original, proxy = _public()[name], getattr(blocking, name, None)
+        if inspect.isclass(original) and proxy not in (None, original):
+            members = [member for member in dir(proxy) if member[0] != "_"]
+            lines += filter(None, (_addition(original, proxy, member) for member in members))
+    return "\n".join(lines)
+
+
+def _addition(original: type, proxy: type, name: str) -> str:
+    """Return an item if the proxy's method is new or has new parameters, and otherwise an empty string."""
+    method = getattr(proxy, name)
+    base = _public_base(original)
+    is_inherited = base is not None and getattr(getattr(blocking, base.__name__), name, None) is method
+    if is_inherited or not inspect.isfunction(method):
+        return ""
+    title = f"`{original.__name__}.{_call(name, method)}`"
+    if not hasattr(original, name):
+        return _item(title, method.__doc__ or f"The equivalent of `a{name}`.")
+    known = {"self", "timeout", *inspect.signature(getattr(original, name)).parameters}
+    added = [parameter for parameter in inspect.signature(method).parameters if parameter not in known]
+    return _item(title, f"It also takes {_listed(added)}.") if added else ""
+
+
+def exception_hierarchy() -> str:
+    """Return the exceptions of `coord` and `recipes` as a nested list, each below its first public base."""
+    values = [_public()[name] for name in sorted(_MIRRORED)]
+    errors = [value for value in values if inspect.isclass(value) and issubclass(value, BaseException)]
+
+    def subtree(parent: type | None, indent: str) -> Iterator[str]:
+        for error in errors:
+            if _public_base(error) is parent:
+                others = [base for base in error.__bases__ if not (parent and issubclass(base, parent))]
+                names = _listed(base.__name__ for base in others)
+                yield f"{indent}- `{error.__name__}`" + (f" (a subclass of {names})" if others else "")
+                yield from subtree(error, indent + "  ")
+
+    return "\n".join(subtree(None, ""))
+
+
+@cache
+def _public() -> dict[str, Any]:
+    """Return all public objects by name. A mirrored name stands for the object of `coord` or `recipes`."""
+    modules = map(import_module, reversed(MODULES))
+    return {name: getattr(module, name) for module in modules for name in public_names(module)}
+
+
+def _public_base(cls: type) -> type | None:
+    """Return the nearest base class that has its own entry."""
+    bases = (base for base in cls.__mro__[1:] if _is_own(base) and _public().get(base.__name__) is base)
+    return next(bases, None)
+
+
+def _entry(module: ModuleType, name: str) -> list[str]:
     value = getattr(module, name)
     if not (inspect.isclass(value) or inspect.isroutine(value)):
         docstring = constant_docstring(module, name).replace("`\\ ", "`")
@@ -55,17 +116,28 @@ def _entry(module: ModuleType, name: str, public: set[str]) -> list[str]:
         return [_item(f"**`{name}`**", f"The same as `{value.__module__}.{name}`.")]
     if not inspect.isclass(value):
         return [_item(f"**`{_call(name, value)}`**", value.__doc__)]
-    title = name + _parameters(value) if _has_public_constructor(value, public) else name
-    docstring = value.__doc__ or ""
-    is_automatic = docstring.startswith(f"{name}(")  # dataclasses and named tuples generate a docstring
-    return [_item(f"**`{title}`**", "" if is_automatic else docstring), *_members(value)]
+    title = name + _parameters(value) if _has_public_constructor(value) else name
+    item = _item(f"**`{title}`**", _class_docstring(value))
+    if (base := _public_base(value)) and not issubclass(value, BaseException):
+        item += f" It also has the members of `{base.__name__}`."
+    return [item, *(f"  {member}" for member in _members(value))]
+
+
+def _class_docstring(cls: type) -> str:
+    """Return the docstring of a class, or the default message of an exception that has none."""
+    docstring = cls.__doc__ or ""
+    if docstring.startswith(f"{cls.__name__}("):  # dataclasses and named tuples generate a docstring
+        return ""
+    if not docstring and (explanation := vars(cls).get("explanation")):
+        return f"{explanation[0].upper()}{explanation[1:]}."
+    return docstring
 
 
 def _is_own(value: Any) -> bool:
     return str(getattr(value, "__module__", "")).partition(".")[0] == "coord"
 
 
-def _has_public_constructor(cls: type, public: set[str]) -> bool:
+def _has_public_constructor(cls: type) -> bool:
     """Return whether users can instantiate the class: no required parameter has an internal type."""
     if issubclass(cls, BaseException | Enum) or getattr(cls, "_is_protocol", False):
         return False
@@ -74,25 +146,77 @@ def _has_public_constructor(cls: type, public: set[str]) -> bool:
     parameters = inspect.signature(cls).parameters.values()
     required = " ".join(str(each.annotation) for each in parameters if each.default is each.empty)
     scope = vars(sys.modules[cls.__module__])
-    types = [scope.get(word) for word in re.findall(r"\w+", required) if word not in public]
+    types = [scope.get(word) for word in re.findall(r"\w+", required) if word not in _public()]
     return not any(inspect.isclass(each) and _is_own(each) for each in types)
 
 
 def _members(cls: type) -> list[str]:
-    """Return the items for the documented methods and properties, including inherited ones."""
-    names = {name for base in cls.__mro__ if _is_own(base) for name in vars(base) if name[0] != "_"}
-    if {"encode", "read"} <= names:  # the wire format is internal
-        names -= {"encode", "read"}
-    lines = []
-    for name in sorted(names):
+    """Return the items for the members of a class, except those that its public base class lists."""
+    if issubclass(cls, Enum):
+        return [f"- Its members are {_listed(cls.__members__)}."]
+    base = _public_base(cls)
+    inherited = _docstrings(base) if base else {}
+    arguments = inspect.signature(cls).parameters if _has_public_constructor(cls) else {}
+    lines, stored_arguments = [], []
+    for name, docstring in sorted(_docstrings(cls).items()):
         member = getattr(cls, name, None)
-        function = member.fget if isinstance(member, property) else member
-        if not inspect.isroutine(function) or not _is_own(function):
+        title = _call(name, member) if inspect.isroutine(member) else name
+        if name in inherited and docstring == inherited[name]:
             continue
-        if docstring := inspect.getdoc(member):
-            title = name if isinstance(member, property) else _call(name, member)
-            lines.append("  " + _item(f"`{title}`", docstring))
+        if name in arguments and not docstring:
+            stored_arguments.append(name)
+        else:
+            lines.append(_item(f"`{title}`", docstring))
+    if stored_arguments:
+        subject = "Each attribute" if len(stored_arguments) > 1 else "This attribute"
+        lines.insert(0, f"- {_listed(stored_arguments)}: {subject} holds the argument of the same name.")
     return lines
+
+
+def _docstrings(cls: type) -> dict[str, str]:
+    """Return the docstring of each public method, property and attribute, including inherited ones."""
+    found: dict[str, str] = {}
+    for base in filter(_is_own, reversed(cls.__mro__)):
+        for name, docstring in _attributes(base):
+            found[name] = docstring or found.get(name, "")
+        for name, member in vars(base).items():
+            if name[0] != "_" and (inspect.isroutine(member) or isinstance(member, property)):
+                found[name] = inspect.getdoc(getattr(cls, name)) or ""
+    hidden = {*internal_members_of(cls), *(name for base in cls.__mro__ for name in _UNMARKED.get(base, ()))}
+    if {"encode", "read"} <= found.keys():  # the wire format is internal
+        hidden |= {"encode", "read"}
+    return {name: docstring for name, docstring in found.items() if name[0] != "_" and name not in hidden}
+
+
+@cache
+def _attributes(cls: type) -> list[tuple[str, str]]:
+    """Return the attributes that the body or the constructor of a class defines, with their docstrings."""
+    definition = ast.parse(inspect.getsource(cls)).body[0]
+    assert isinstance(definition, ast.ClassDef)
+    statements = list(definition.body)
+    for method in definition.body:
+        if isinstance(method, ast.FunctionDef) and method.name == "__init__":
+            statements += method.body
+    attributes = []
+    for statement, following in pairwise([*statements, None]):
+        match statement:
+            case ast.AnnAssign(target=target) | ast.Assign(targets=[target]):
+                owner, _, name = ast.unparse(target).rpartition(".")
+                if owner == "self" or statement in definition.body:
+                    attributes.append((name, _string(following)))
+    return attributes
+
+
+def _string(statement: ast.stmt | None) -> str:
+    """Return the text of a statement that is a string literal, and otherwise an empty string."""
+    match statement:
+        case ast.Expr(value=ast.Constant(value=str(text))):
+            return text
+    return ""
+
+
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
 
 
 def _call(name: str, function: Any) -> str:

@@ -16,7 +16,7 @@ from unittest.mock import patch
 
 from coord.__main__ import main
 from coord.cli.command_line import cli
-from docs.api_index import api_index
+from docs.api_index import additions_for_threads, api_index, exception_hierarchy
 from docs.settings_tables import other_keys, supported_keys
 
 DIRECTORY = Path(__file__).parent / "reference"
@@ -63,7 +63,11 @@ def _with_short_usage(text: str) -> str:
 PAGES: dict[str, dict[str, Callable[[], str]]] = {
     "zoo_cfg.md": {"supported keys": supported_keys, "other keys": other_keys},
     "commands.md": {"commands": commands},
-    "api_index.md": {"API index": api_index},
+    "api_index.md": {
+        "API index": api_index,
+        "additions for threads": additions_for_threads,
+        "exception hierarchy": exception_hierarchy,
+    },
 }
 """For each page, the label of each generated part and the function that generates it."""
 

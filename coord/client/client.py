@@ -112,6 +112,7 @@ class Client(Operations, AsyncWithOnly):
         self._janitor_scope = trio.CancelScope(shield=True)
         self._janitor_stopped = trio.Event()
         self.janitor = Janitor(self)
+        """The `Janitor` that deletes znodes for this client in the background."""
 
     @property
     def session(self) -> LiveSession:

@@ -94,6 +94,7 @@ class LiveConfig(Generic[T]):
 
     @property
     def value(self) -> T:
+        """The latest valid value."""
         return self._values.value.value
 
     @allows_attempts()

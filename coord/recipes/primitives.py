@@ -40,6 +40,7 @@ class EphemeralNode:
         self._node, self._is_used = _Node(zk, path, bytes_of(data), acl=acl and tuple(acl)), False
         self.path = path
         self.present: AsyncBool = self._node.present
+        """An `AsyncBool` that is true while the znode is known to exist."""
 
     @asynccontextmanager
     async def keep(self) -> AsyncIterator[Self]:

@@ -78,6 +78,7 @@ class EmbeddedServer:
     """A server in this trio loop, with methods to stop it, start it and inject faults."""
 
     host = HOST
+    """The address on which the server listens."""
 
     def __init__(
         self,
@@ -88,6 +89,7 @@ class EmbeddedServer:
     ) -> None:
         """`other_ports` are the ports on which an ensemble member listens for its peers."""
         self.config = config
+        """The server's configuration."""
         self.server: Server | None = None
         """The running server, or None while it is stopped."""
         self._nursery = nursery
@@ -101,14 +103,17 @@ class EmbeddedServer:
 
     @property
     def port(self) -> int:
+        """The port for clients."""
         return self._ports[0].number
 
     @property
     def connect_string(self) -> str:
+        """The address for clients: host and port."""
         return f"{HOST}:{self.port}"
 
     @property
     def running(self) -> bool:
+        """Whether the server is running."""
         return self.server is not None
 
     # -- start and stop -------------------------------------------------------------------------------

@@ -58,6 +58,7 @@ class EmbeddedMember(EmbeddedServer):
 
     @property
     def id(self) -> int:
+        """The member's id."""
         return self.config.my_id
 
     @property
@@ -83,12 +84,14 @@ class EmbeddedEnsemble:
             EmbeddedMember(config, nursery, MemberEnvironment(self._gates_of(config.my_id)), member_ports)
             for config, member_ports in zip(configs, ports, strict=True)
         )
+        """The members, sorted by their ids."""
 
     def __repr__(self) -> str:
         return f"<EmbeddedEnsemble {self.connect_string}>"
 
     @property
     def connect_string(self) -> str:
+        """The address for clients: host and port of each member."""
         return ",".join(member.connect_string for member in self.members)
 
     def _gates_of(self, member: int) -> dict[int, Gate]:

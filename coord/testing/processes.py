@@ -32,7 +32,9 @@ class LocalServer:
 
     def __init__(self, member: LocalMember) -> None:
         self.id = member.my_id
+        """The member's id."""
         self.port = member.client_port
+        """The port for clients."""
         self._member = member
         self._process: trio.Process | None = None
 
@@ -72,7 +74,9 @@ class LocalEnsemble:
 
     def __init__(self, members: list[LocalMember]) -> None:
         self.servers = [LocalServer(member) for member in members]
+        """The servers, sorted by their ids."""
         self.connect_string = connect_string(members)
+        """The address for clients: host and port of each server."""
 
     async def start(self) -> None:
         """Start all servers; returns when one leads and the others follow."""

@@ -109,14 +109,17 @@ class ServerHandle(_Controls):
     """A server in a background thread, with methods to stop it, start it and inject faults."""
 
     host = HOST
+    """The address on which the server listens."""
     _inner: EmbeddedServer
 
     @property
     def port(self) -> int:
+        """The port for clients."""
         return self._inner.port
 
     @property
     def running(self) -> bool:
+        """Whether the server is running."""
         return self._inner.running
 
     def start(self) -> None:
@@ -160,6 +163,7 @@ class MemberHandle(ServerHandle):
 
     @property
     def id(self) -> int:
+        """The member's id."""
         return self._inner.id
 
 

@@ -228,6 +228,8 @@ session is alive. A coord server replies with `ACK_PROBE_REPLY`, whereas ZooKeep
 
 
 class Perms(IntEnum):
+    """The permission bits of an `ACL` entry, which can be combined with ``|``."""
+
     READ = 1
     WRITE = 2
     CREATE = 4
@@ -251,6 +253,8 @@ def format_perms(perms: int) -> str:
 
 
 class CreateMode(IntEnum):
+    """The kind of a new znode, as in ZooKeeper's ``CreateMode``."""
+
     PERSISTENT = 0
     EPHEMERAL = 1
     PERSISTENT_SEQUENTIAL = 2
@@ -261,6 +265,8 @@ class CreateMode(IntEnum):
 
 
 class EventType(IntEnum):
+    """The kind of change that a `WatchEvent` reports."""
+
     NONE = -1
     CREATED = 1
     DELETED = 2

@@ -24,6 +24,7 @@ from typing import Any, Final
 from sphinx.application import Sphinx
 
 import recipes
+from coord.internal.proxy_markers import internal_members_of
 
 DIRECTORY: Final = Path("reference", "api")
 CONTRIB: Final = "coord.contrib"
@@ -230,8 +231,11 @@ def _directive(module: ModuleType, name: str) -> list[str]:
     ]
     if issubclass(value, BaseException):
         lines = lines[:2]
+    internal = sorted(internal_members_of(value))
     if hasattr(value, "encode") and hasattr(value, "read"):  # the wire format is internal
-        lines.append("   :exclude-members: encode, read")
+        internal += ["encode", "read"]
+    if internal:
+        lines.append(f"   :exclude-members: {', '.join(internal)}")
     if issubclass(value, Enum) or hasattr(value, "_fields"):
         lines.append("   :undoc-members:")
     return [*lines, ""]

@@ -113,8 +113,10 @@ class Guard:
         self, session: LiveSession, policy: Loss, suspension: SuspensionDetector, deadline: float = inf
     ) -> None:
         self.policy = policy
+        """The `Loss` policy, which decides when the guard is lost."""
         self._suspension = suspension
-        self.generation = session.generation  # the number of the session that the guard is bound to
+        self.generation = session.generation
+        """The number of the session that the guard is bound to."""
         self.scope = trio.CancelScope(deadline=deadline)
         self.reason = ""
         """Why the guard was lost, or "" if it is not lost."""
@@ -324,6 +326,7 @@ class LiveSession:
         self._guard_deadline = -inf  # shared by all guards
         self._silence_noted_at = -inf
         self.state: AsyncValue[SessionState] = AsyncValue(core.state)
+        """An `AsyncValue` that holds the current `SessionState`, and lets you wait for another."""
         self.is_moving = False  # a move to a preferred server does not count as a lost connection
         self.server = ""
         """The connected server as ``host:port``, or "" without a connection."""

@@ -24,6 +24,8 @@ _FAILED_OPERATION: Final = Struct(">i").pack(Op.ERROR)  # how the reply to a fai
 
 
 class SessionState(Enum):
+    """The state of a client's session and connection, as in `LiveSession.state`."""
+
     CONNECTED = auto()
     CONNECTED_READ_ONLY = auto()
     """The server has no quorum. Writes fail, reads may be stale, and the session may expire unnoticed."""

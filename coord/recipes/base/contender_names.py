@@ -58,6 +58,7 @@ class Layout:
         return name if globals().get(name) is self else (Layout, astuple(self))
 
     def guid(self, guid: UUID) -> str:
+        """Return a GUID as it appears in the names of this layout."""
         return str(guid) if self.dashes else guid.hex
 
     def marker(self, kind: Kind) -> str:

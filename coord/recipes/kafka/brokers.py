@@ -113,6 +113,7 @@ class Registration:
 
     @property
     def epoch(self) -> int:
+        """The broker's current epoch."""
         return self.epochs.value
 
     @property

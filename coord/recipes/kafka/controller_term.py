@@ -46,9 +46,13 @@ class Term(Grant):
         what = f"controller {elected.broker_id} in epoch {elected.epoch}"
         super().__init__(client, elected.own_znode, guard, ControllerMoved, what)
         self.broker_id: Final = elected.broker_id
+        """The id of the broker that is the controller."""
         self.epoch: Final = elected.epoch
+        """The controller epoch."""
         self.zk_version: Final = elected.zk_version
+        """The version of `/controller_epoch` that the term's transactions check."""
         self.chroot: Final = chroot
+        """The znode below which the cluster is stored, or "" for the root."""
 
     def transaction(self) -> FencedTransaction:
         """A transaction that the server refuses once another controller has been elected."""

@@ -85,6 +85,7 @@ class PartitionGrant(Grant):
         self.nested_guard: Final = NestedGuard(broker.guard)
         super().__init__(broker.zk, znode, self.nested_guard, LeadershipLost, what)
         self.partition: Final = partition
+        """The partition that this broker leads."""
         self.leader_epoch: Final = state.leader_epoch
         """The partition's leader epoch. Followers must reject a leader with an earlier one."""
         self.topic_id: Final = topic_id

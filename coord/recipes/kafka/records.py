@@ -68,6 +68,7 @@ class Listener(_ListenerFields):
 
     @property
     def endpoint(self) -> str:
+        """The listener as ``name://host:port``."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{self.name}://{host}:{self.port}"
 
@@ -101,6 +102,7 @@ class BrokerInfo:
 
     @property
     def port(self) -> int:
+        """The port of the first PLAINTEXT listener, or -1 if there is none."""
         return next((listener.port for listener in self.endpoints if listener.protocol == "PLAINTEXT"), -1)
 
 
@@ -212,6 +214,8 @@ def _listener(text: str, protocols: Mapping[str, str]) -> Listener:
 
 
 class TopicPartition(NamedTuple):
+    """One partition of a topic, identified by the topic's name and the partition's number."""
+
     topic: str
     partition: int
 

@@ -39,6 +39,7 @@ class PartitionReport:
 
     @property
     def is_moving(self) -> bool:
+        """Whether the partition is being reassigned."""
         return self.target is not None
 
 
@@ -59,14 +60,17 @@ class ClusterReport:
 
     @property
     def offline(self) -> list[TopicPartition]:
+        """The partitions that are offline."""
         return [key for key, partition in self.partitions.items() if partition.is_offline]
 
     @property
     def under_replicated(self) -> list[TopicPartition]:
+        """The partitions that are under-replicated."""
         return [key for key, partition in self.partitions.items() if partition.is_under_replicated]
 
     @property
     def moving(self) -> list[TopicPartition]:
+        """The partitions that are being reassigned."""
         return [key for key, partition in self.partitions.items() if partition.is_moving]
 
     @property

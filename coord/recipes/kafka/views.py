@@ -58,6 +58,7 @@ class BrokerView:
 
     @property
     def ids(self) -> frozenset[int]:
+        """The ids of the registered brokers."""
         return frozenset(self.brokers)
 
     @property
@@ -118,6 +119,7 @@ class TopicsView(_SessionSlot):
         return session.id != session_id or session.state.value is not SessionState.CONNECTED
 
     def led_by(self, broker_id: int) -> list[TopicPartition]:
+        """Return the partitions that this broker leads."""
         return [partition for partition, state in self.states.items() if state.leader == broker_id]
 
     @property

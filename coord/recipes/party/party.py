@@ -88,6 +88,7 @@ class Membership:
 
     @property
     def name(self) -> str:
+        """The name of the member's znode."""
         return self.path.rpartition("/")[2]
 
     async def update(self, data: bytes | str) -> None:

@@ -221,9 +221,11 @@ class Item:
         self, zk: Client, entries: QueueLayout, claim: ItemClaim, grant: Grant, aside: DeadLetters
     ) -> None:
         self.name: Final = claim.name
+        """The item's name in the queue."""
         self.raw: Final = claim.raw
         """The entry's bytes, including the framing that some layouts add to the data."""
         self.token: Final = grant.token
+        """The fencing token."""
         self._zk = zk
         self._layout = entries
         self._grant = grant

@@ -55,10 +55,12 @@ class RunRecord(NamedTuple):
 
     @property
     def due(self) -> datetime:
+        """The scheduled time, in UTC."""
         return datetime.fromtimestamp(self.due_s, UTC)
 
     @property
     def began(self) -> datetime:
+        """The time at which the run began, in UTC."""
         return datetime.fromtimestamp(self.began_ms / 1000, UTC)
 
     @property
@@ -67,6 +69,7 @@ class RunRecord(NamedTuple):
         return (self.ended_ms - self.began_ms) / 1000 if self.ended_ms else None
 
     def encode(self) -> bytes:
+        """Return the record in its stored format."""
         return encode_json(self._asdict())
 
     @classmethod

@@ -146,11 +146,13 @@ class Run:
 
     def __init__(self, job: Job, record: RunRecord, grant: Grant, znode: JobZnode) -> None:
         self.job: Final = job.name
+        """The job's name."""
         self.due: Final[datetime] = record.due.astimezone(job.schedule.zone)
         """The scheduled time in the job's time zone. For a manual run, it is the start time."""
         self.attempt: Final = record.attempt
         """The attempt number for this scheduled time, starting at 1."""
         self.token: Final = grant.token
+        """The fencing token."""
         self.grant: Final = grant
         """The handle of the job's lock, which excludes other workers."""
         self.timed_out = False

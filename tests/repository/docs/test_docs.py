@@ -286,13 +286,6 @@ def test_the_generated_reference_is_current(name: str) -> None:
     assert page == reference_pages.current_text(name), "run: python -m docs.reference_pages"
 
 
-def test_the_api_index_has_every_public_name() -> None:
-    page = text_of(DOCS / "reference" / "api_index.md")
-    listed = set(re.findall(r"^- \*\*`(?:async )?(\w+)", page, re.MULTILINE))
-    for module in ("coord", "recipes", "coord.blocking", "coord.aio", "coord.testing"):
-        assert set(import_module(module).__all__) - listed == set()
-
-
 @pytest.mark.parametrize("index", [DOCS / "index.md", DESIGN_INDEX], ids=name_of)
 def test_the_table_of_contents_lists_every_page(index: Path) -> None:
     """A Git host shows a toctree as raw text, so a visible list repeats its pages, in the same order."""

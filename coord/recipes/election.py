@@ -177,7 +177,7 @@ class Election:
         fn, pause = AsyncFunction(fn, "Election.run"), seconds_of(pause)
         if not 0 <= pause < math.inf:
             raise ValueError(f"pause must be a finite number of seconds, at least 0, got {pause}")
-        timeout = 0 if end_attempt() else None
+        timeout = 0 if end_attempt() else None  # `coord.blocking` starts an attempt for its `timeout=0`
         with GracefulScope(checked_grace(grace)) as scope:
             self._run_scopes.add(scope)
             try:

@@ -23,6 +23,7 @@ RECORD_SECONDS: Final = 5.0
 """How long a cancellation is delayed to record a completed job. `docker stop` waits for 10 seconds."""
 
 in_job: Final = ContextVar("in_job", default=False)
+"""Whether the current code belongs to a job that `call_job` runs."""
 
 _STOP_SIGNALS: Final = [number for number in signal.Signals if number.name in ("SIGHUP", "SIGINT", "SIGTERM")]
 

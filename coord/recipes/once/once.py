@@ -188,7 +188,8 @@ class Once:
         """Return ``await fn(grant)``, or None if the turn is already done. Raises TypeError if `fn` is not
         async. If that shows only after `fn` has run, the turn is recorded first."""
         job = AsyncFunction(fn, "Once.run")
-        async with self.turn(name, timeout=0 if end_attempt() else None) as grant:
+        timeout = 0 if end_attempt() else None  # `coord.blocking` starts an attempt for its `timeout=0`
+        async with self.turn(name, timeout=timeout) as grant:
             try:
                 return None if grant is None else await call_job(job, grant)
             except TypeError as error:

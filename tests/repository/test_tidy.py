@@ -389,6 +389,38 @@ def _unlimited_polling(node: ast.AST) -> Iterator[int]:
         yield from _unlimited_polling(child)
 
 
+def test_no_module_imports_from_a_conftest() -> None:
+    """pytest loads these files itself. Move the code that other modules need to an ordinary module."""
+    offenders = [
+        f"{module.path.relative_to(ROOT)}:{line}"
+        for module in _modules(*PRODUCT, "tests")
+        if "conftest" in module.text
+        for line in _conftest_imports(module.tree)
+    ]
+    assert offenders == []
+
+
+@pytest.mark.parametrize(
+    ("source", "lines"),
+    [
+        ("from tests.unit.conftest import name", [1]),
+        ("from tests.unit import conftest", [1]),
+        ("from .conftest import name", [1]),
+        ("from . import conftest", [1]),
+        ("def f():\n import tests.conftest as shared", [2]),
+        ("from tests.support import waiting  # not a conftest", []),
+    ],
+)
+def test_imports_from_a_conftest_are_found(source: str, lines: list[int]) -> None:
+    assert list(_conftest_imports(ast.parse(source))) == lines
+
+
+def _conftest_imports(tree: ast.AST) -> Iterator[int]:
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import | ast.ImportFrom) and re.search(r"\bconftest\b", ast.unparse(node)):
+            yield node.lineno
+
+
 # -- documents ----------------------------------------------------------------------------------------
 
 

@@ -10,27 +10,13 @@ import pytest
 
 from coord import blocking
 from coord.testing import server_in_thread
+from tests.integration.browser.questions import Questions
 from tests.support.tools import require
 from tests.support.waiting import WAIT_SECONDS
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     item.add_marker(pytest.mark.browser)
-
-
-class Questions:
-    """Handles the browser's native confirmation dialogs. A test that expects one sets `answer`."""
-
-    def __init__(self) -> None:
-        self.answer: bool | None = None
-        self.asked: list[str] = []
-        self.unexpected: list[object] = []
-
-    def reply(self, dialog: Any) -> None:
-        self.asked.append(dialog.message)
-        if self.answer is None:
-            self.unexpected.append(dialog.message)
-        (dialog.accept if self.answer else dialog.dismiss)()
 
 
 @pytest.fixture(scope="session")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.integration.browser.conftest import Questions
 from tests.integration.browser.console_thread import expect
+from tests.integration.browser.questions import Questions
 
 
 def test_it_asks_before_it_locks_its_user_out(

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from tests.integration.browser.conftest import Questions
 from tests.integration.browser.console_thread import expect
+from tests.integration.browser.questions import Questions
 from tests.integration.browser.test_editor import hold
 
 COUNTING = re.compile(r"/api/below\b")

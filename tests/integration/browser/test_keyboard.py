@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.integration.browser.conftest import Questions
 from tests.integration.browser.console_thread import expect, row
+from tests.integration.browser.questions import Questions
 
 GUID = "0" * 32
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.integration.browser.conftest import Questions
 from tests.integration.browser.console_thread import expect, row
+from tests.integration.browser.questions import Questions
 
 CHANGES = re.compile(r"/api/znode\b")
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from coord import CREATOR_ACL, blocking
-from tests.integration.browser.conftest import Questions
 from tests.integration.browser.console_thread import NARROW, console_in_thread, expect, row
+from tests.integration.browser.questions import Questions
 
 
 def test_markup_in_names_and_data_stays_text(page: Any, address: str, zk: Any, root: str) -> None:

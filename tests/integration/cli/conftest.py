@@ -14,12 +14,10 @@ import trio
 from trio.testing import MockClock
 
 from coord.__main__ import main
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.support.ensemble.fixtures import ensemble, shared_processes  # noqa: F401 (pytest finds them here)
 from tests.support.servers import HOST
 from tests.support.threaded_server import ThreadedServer
-
-Coord = Callable[[str], str]
-Refused = Callable[[str], tuple[int, str]]
 
 
 @pytest.fixture(scope="session")
@@ -55,13 +53,6 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
 def jumping_clock(clock: MockClock) -> None:
     """For commands without a server: all timeouts pass immediately."""
     clock.autojump_threshold = 0
-
-
-class Ran:
-    """The exit code and output of a command."""
-
-    def __init__(self, code: int, out: str, err: str) -> None:
-        self.code, self.out, self.err = code, out, err
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ import pytest
 
 from coord.storage.backup_file import load
 from coord.testing import server_in_thread
-from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.results import Coord, Ran, Refused
 
 
 @pytest.fixture(scope="module")

@@ -24,7 +24,7 @@ from coord.__main__ import main
 from coord.cli.bench import benchmark, engine
 from coord.cli.bench.workload import OPERATIONS
 from coord.client.connection.probes import send_four_letter_word
-from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.integration.cli.terminal import CTRL_C, Terminal
 from tests.support.ensemble.processes import EnsembleProcesses
 from tests.support.servers import free_port

@@ -12,7 +12,7 @@ from click.shell_completion import ShellComplete
 
 from coord.cli.command_line import cli
 from coord.cli.shell.commands import COMMANDS, parse
-from tests.integration.cli.conftest import Ran, Refused
+from tests.integration.cli.results import Ran, Refused
 from tests.support.waiting import WAIT_SECONDS
 
 CHILD_WORDS = ["-n", "-s", "-w", "5", "-q", "--verbose", "--data", "x", "--json", "--", "--help", "-h", "-Z"]

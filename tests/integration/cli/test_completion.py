@@ -13,7 +13,7 @@ from click.shell_completion import ShellComplete
 
 from coord.cli.command_line import cli
 from coord.cli.completion import TIMEOUT_SECONDS, fetch_children, matching_paths
-from tests.integration.cli.conftest import Coord, Refused
+from tests.integration.cli.results import Coord, Refused
 from tests.integration.cli.terminal import CTRL_U, ENTER, TAB, Terminal
 from tests.support.threaded_server import ThreadedServer
 from tests.support.tools import missing_program, require

@@ -35,7 +35,7 @@ from coord.cli.runner import NO_CONNECTION
 from coord.client.connection.hosts import parse_connect_string
 from coord.security.sasl_settings import SaslSettings
 from coord.security.tls_context import create_server_context
-from tests.integration.cli.conftest import Ran
+from tests.integration.cli.results import Ran
 from tests.support.certificates import Authority
 from tests.support.servers import HOST
 from tests.support.threaded_server import ThreadedServer

@@ -16,7 +16,7 @@ import pytest
 from coord.__main__ import PROGRAMS, main
 from coord.cli import static_help
 from coord.cli.command_line import cli
-from tests.integration.cli.conftest import Coord, Ran
+from tests.integration.cli.results import Coord, Ran
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 LINES = {

@@ -23,9 +23,9 @@ from coord.tools.subtrees.commands import delete_all
 from coord.tools.subtrees.export_format import FORMATS
 from coord.tools.subtrees.exporter import ZnodeKind, kind_of
 from coord.tools.subtrees.importer import ON_CONFLICT, ImportFile, OnConflict, import_subtree
-from tests.integration.cli.conftest import Coord, Ran, Refused
 from tests.integration.cli.many import cancel_after_steps, create_many
 from tests.integration.cli.recorder import Recorder
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import time_limit
 

@@ -8,7 +8,7 @@ from uuid import uuid4
 
 import pytest
 
-from tests.integration.cli.conftest import Coord, Ran
+from tests.integration.cli.results import Coord, Ran
 from tests.support.exports import PRIVATE, READ_ONLY, export_with_one_child
 from tests.support.threaded_server import ThreadedServer
 

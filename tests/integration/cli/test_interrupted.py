@@ -16,8 +16,8 @@ import trio
 
 from coord.client.connection.probes import send_four_letter_word
 from coord.testing import embedded_server
-from tests.integration.cli.conftest import Coord
 from tests.integration.cli.many import create_many
+from tests.integration.cli.results import Coord
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
 

@@ -21,7 +21,7 @@ from coord.cli.command_line import COMMAND_EQUIVALENTS, cli
 from coord.cli.shell.commands import COMMANDS, TRANSACTION_COMMANDS, parse
 from coord.errors import how_to_install
 from coord.testing import server_in_thread
-from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.integration.cli.terminal import CTRL_C, Terminal
 from tests.support.waiting import WAIT_SECONDS
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from trio.testing import MockClock
 
-from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.support.threaded_server import ThreadedServer
 
 

@@ -24,7 +24,7 @@ from coord.cli.timetables import options as zones
 from coord.console.recipe_views import send_job_command
 from coord.recipes.timetables.layout import CLAIM, STATE, Command, JobState
 from recipes import Run, RunRecord, Timetable
-from tests.integration.cli.conftest import Refused
+from tests.integration.cli.results import Refused
 from tests.support.extent import nightly_only
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import WAIT_SECONDS, wait_until

@@ -18,7 +18,7 @@ import pytest
 
 from coord import blocking
 from coord.wire.records import in_hex
-from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.support.waiting import wait_until
 
 OWNER = f"{socket.gethostname()}:{os.getpid()}"

@@ -15,7 +15,7 @@ import pytest
 
 from coord.__main__ import main
 from coord.config.values import Member
-from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.support.servers import HOST, free_port
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import WAIT_SECONDS, wait_until

@@ -18,7 +18,7 @@ from trio.testing import MockClock
 
 from coord.wire.records import in_hex
 from recipes import Contender, Election, Lock
-from tests.integration.cli.conftest import Coord, Refused
+from tests.integration.cli.results import Coord, Refused
 from tests.integration.cli.terminal import CTRL_C, Terminal
 from tests.support.extent import nightly_only
 from tests.support.threaded_server import ThreadedServer

@@ -12,7 +12,7 @@ import pytest
 
 from coord import ACL, Id, Perms, blocking
 from coord.__main__ import main
-from tests.integration.cli.conftest import Coord, Refused
+from tests.integration.cli.results import Coord, Refused
 from tests.support.servers import Flavour, ServerProcess
 
 OPEN = [{"scheme": "world", "id": "anyone", "perms": "cdrwa"}]

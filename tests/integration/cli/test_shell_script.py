@@ -16,7 +16,7 @@ import trio
 
 import coord
 from coord.cli.shell.terminal import HISTORY_BYTES_MAX, open_history
-from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.support.waiting import WAIT_SECONDS
 
 Script = Callable[..., "subprocess.CompletedProcess[str]"]

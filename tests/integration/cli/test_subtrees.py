@@ -19,9 +19,9 @@ from coord.tools.command_io import Advance
 from coord.tools.subtrees.commands import delete_all, delete_batch, list_all, set_all_acls
 from coord.tools.subtrees.walk import CANCEL_GRACE_SECONDS, Pipeline
 from coord.wire.digest_ids import digest_id
-from tests.integration.cli.conftest import Coord, Refused
 from tests.integration.cli.many import cancel_after_steps, create_many
 from tests.integration.cli.recorder import Recorder
+from tests.integration.cli.results import Coord, Refused
 from tests.support.waiting import time_limit
 
 COUNT = 2500

@@ -8,7 +8,7 @@ import pytest
 
 from coord.cli.runner import error_line
 from coord.tools.results import escape_for_terminal
-from tests.integration.cli.conftest import Ran
+from tests.integration.cli.results import Ran
 from tests.integration.cli.terminal import Terminal
 
 TITLE = "\x1b]0;owned\x07"

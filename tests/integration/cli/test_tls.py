@@ -10,7 +10,7 @@ import pytest
 from trio.testing import MockClock
 
 from coord.security.tls_context import create_server_context
-from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.support.certificates import Authority
 from tests.support.tls_servers import TlsFront
 from tests.support.waiting import WAIT_SECONDS

@@ -9,8 +9,8 @@ import pytest
 import coord
 from coord.cli.subtree_commands import TreeResult, tree
 from coord.testing import embedded_server
-from tests.integration.cli.conftest import Coord, Refused
 from tests.integration.cli.recorder import Recorder
+from tests.integration.cli.results import Coord, Refused
 
 
 def test_the_tree_shows_totals(ok: Coord, refused: Refused) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from coord import ACL, Perms, blocking
 from coord.wire.records import ANYONE, in_hex
-from tests.integration.cli.conftest import Coord, Ran, Refused
+from tests.integration.cli.results import Coord, Ran, Refused
 from tests.integration.cli.test_run_locked import begin, ended, in_line
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import wait_until

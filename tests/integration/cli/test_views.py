@@ -43,8 +43,8 @@ from recipes import (
     Semaphore,
     Topics,
 )
-from tests.integration.cli.conftest import Coord
 from tests.integration.cli.recorder import Recorder
+from tests.integration.cli.results import Coord
 from tests.integration.cli.terminal import CTRL_C, Terminal
 from tests.support.servers import Flavour, ServerProcess
 from tests.support.waiting import WAIT_SECONDS, time_limit, until

@@ -22,7 +22,7 @@ from pathlib import Path
 
 import trio
 
-from tests.integration.local.conftest import kill_servers, servers_of
+from tests.integration.local.local_servers import kill_servers, servers_of
 from tests.robustness.recipe_soak.contender_process import Contender
 from tests.robustness.recipe_soak.records import FinalState, find_violations
 from tests.robustness.recipe_soak.spec import KAZOO_PATH, ContenderSpec, Workload

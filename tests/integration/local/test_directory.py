@@ -19,7 +19,7 @@ from coord.client.local.launcher import check_owner
 from coord.client.local.local_server import open_stream
 from coord.internal.local_directory import AUTOSTART_MARKER, LOCAL_EPOCHS, SOCKET, is_marked_local, mark_local
 from recipes import Lock
-from tests.integration.local.conftest import ask_until_answered, kill_servers, refused, servers_of
+from tests.integration.local.local_servers import ask_until_answered, kill_servers, refused, servers_of
 from tests.support.waiting import WAIT_SECONDS, until, wait_until
 
 SERVICE = 12345

@@ -14,7 +14,7 @@ import pytest
 import trio
 
 import coord
-from tests.integration.local.conftest import PROGRAM
+from tests.integration.local.local_servers import PROGRAM
 from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = pytest.mark.slow

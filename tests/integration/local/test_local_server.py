@@ -19,7 +19,13 @@ from coord.operating.commands.local_server import MODULE
 from coord.storage import metadata_files
 from recipes import Lock
 from tests.integration.local import kills
-from tests.integration.local.conftest import PROGRAM, ask_until_answered, kill_servers, refused, servers_of
+from tests.integration.local.local_servers import (
+    PROGRAM,
+    ask_until_answered,
+    kill_servers,
+    refused,
+    servers_of,
+)
 from tests.support.extent import NIGHTLY
 from tests.support.servers import errors_in
 from tests.support.tools import require_module

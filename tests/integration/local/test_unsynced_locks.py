@@ -10,7 +10,7 @@ import pytest
 import coord
 from coord.storage.segments import scan_segment
 from recipes import Lock
-from tests.integration.local.conftest import ask_until_answered, servers_of
+from tests.integration.local.local_servers import ask_until_answered, servers_of
 from tests.support.waiting import until
 
 

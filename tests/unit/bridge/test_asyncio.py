@@ -19,7 +19,7 @@ from coord.aio import Client, Grant, Lock, LockLost
 from coord.bridge import asyncio_cancel
 from coord.testing import advance
 from tests.support.waiting import WAIT_SECONDS, until
-from tests.unit.bridge.conftest import World, join
+from tests.unit.bridge.world import World, join
 
 Body = Callable[[World, Client], Awaitable[None]]
 

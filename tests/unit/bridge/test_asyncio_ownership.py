@@ -10,7 +10,7 @@ import pytest
 
 from coord import aio, blocking
 from tests.support.waiting import wait_until
-from tests.unit.bridge.conftest import World, with_and_without_direct_read
+from tests.unit.bridge.world import World, with_and_without_direct_read
 
 pytestmark = with_and_without_direct_read
 

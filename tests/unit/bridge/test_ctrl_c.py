@@ -22,7 +22,7 @@ from coord.blocking import Client, Lock, connect, move_on_after
 from coord.bridge.portal import Portal
 from coord.bridge.thread_side import exit_innermost_block
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.unit.bridge.conftest import World
+from tests.unit.bridge.world import World
 
 
 class Interruption:

@@ -8,7 +8,7 @@ from contextvars import copy_context
 import pytest
 
 from coord.blocking import Lock, connect, fail_after
-from tests.unit.bridge.conftest import join
+from tests.unit.bridge.world import join
 
 
 @pytest.fixture

@@ -22,9 +22,9 @@ from coord.bridge import fast_path
 from coord.bridge.portal import Portal, as_default
 from coord.client.connection.direct_read import DIRECT_READ_CONNECTIONS_MAX
 from tests.support.waiting import wait_until
-from tests.unit.bridge.conftest import World, join, needs_direct_read, with_and_without_direct_read
 from tests.unit.bridge.test_ctrl_c import interruptions
 from tests.unit.bridge.test_fast_path import busy_trio_thread, has_new_calls, signals_to_send
+from tests.unit.bridge.world import World, join, needs_direct_read, with_and_without_direct_read
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 

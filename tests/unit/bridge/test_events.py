@@ -13,8 +13,8 @@ import coord
 from coord import aio, blocking
 from coord.client.watching import EventQueue, NextEvent
 from tests.support.waiting import wait_until
-from tests.unit.bridge.conftest import World, join, with_and_without_direct_read
 from tests.unit.bridge.test_fast_path import busy_trio_thread, has_new_calls
+from tests.unit.bridge.world import World, join, with_and_without_direct_read
 
 pytestmark = with_and_without_direct_read
 

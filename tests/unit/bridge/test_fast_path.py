@@ -22,7 +22,7 @@ from coord.bridge import fast_path
 from coord.bridge.portal import Portal
 from coord.bridge.thread_side import run_fast_call
 from tests.support.waiting import wait_until
-from tests.unit.bridge.conftest import World, join, with_and_without_direct_read
+from tests.unit.bridge.world import World, join, with_and_without_direct_read
 
 pytestmark = with_and_without_direct_read
 

@@ -21,7 +21,7 @@ from coord.bridge import rebinding
 from coord.bridge.garbage_collection import collector
 from coord.bridge.thread_grants import THREAD_RETRY_SECONDS
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.unit.bridge.conftest import join
+from tests.unit.bridge.world import join
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import recipes
 from coord import aio, blocking
 from coord.testing import server_in_thread
 from tests.support.waiting import wait_until
-from tests.unit.bridge.conftest import join
+from tests.unit.bridge.world import join
 
 
 class Table:

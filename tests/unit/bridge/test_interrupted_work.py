@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from coord.blocking import Client, Lock, Once, Queue, connect
-from tests.unit.bridge.conftest import World
+from tests.unit.bridge.world import World
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ import coord
 from coord import Observer, aio, blocking
 from coord.blocking import Client, GrantLost, Lock, MultiLock, connect
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.unit.bridge.conftest import World
+from tests.unit.bridge.world import World
 
 
 @pytest.fixture

@@ -16,8 +16,8 @@ import recipes
 from coord import aio, blocking
 from coord.testing import embedded_server, server_in_thread
 from tests.support.waiting import WAIT_SECONDS
-from tests.unit.bridge.conftest import join
 from tests.unit.bridge.scenarios import SCENARIOS, for_threads
+from tests.unit.bridge.world import join
 
 FLAVORS = pytest.mark.parametrize("api", [coord, aio, blocking], ids=lambda api: api.__name__)
 

@@ -29,7 +29,7 @@ from coord.internal.proxy_markers import (
     returns_grant,
 )
 from coord.recipes import Grant, Lock
-from tests.unit.bridge.conftest import World
+from tests.unit.bridge.world import World
 
 on_both_sides = pytest.mark.parametrize("side", [ThreadSideWithGrants, AsyncioSide])
 

@@ -12,7 +12,7 @@ from trio.testing import wait_all_tasks_blocked
 from coord import aio, blocking
 from coord.blocking import LockLost, ReadWriteLock, Semaphore, connect
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.unit.bridge.conftest import join
+from tests.unit.bridge.world import join
 
 PATH = "/nested"
 

@@ -9,7 +9,7 @@ from contextvars import ContextVar, copy_context
 import coord
 from coord import aio, blocking
 from tests.support.recording import Recorder
-from tests.unit.bridge.conftest import World
+from tests.unit.bridge.world import World
 
 TOLD = [
     *(("wait_began", "Lock", "/lock"), ("granted", "Lock", "/lock")),

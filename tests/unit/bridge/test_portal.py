@@ -22,7 +22,7 @@ from coord.bridge.portal import Portal, as_default, default_portal
 from coord.bridge.thread_side import wrap_context_manager
 from coord.testing import embedded_server
 from tests.support.waiting import wait_until
-from tests.unit.bridge.conftest import World, join
+from tests.unit.bridge.world import World, join
 
 
 @pytest.fixture

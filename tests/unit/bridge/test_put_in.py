@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from coord.blocking import Election, GrantLost, Lock, Queue, connect
-from tests.unit.bridge.conftest import join
+from tests.unit.bridge.world import join
 
 FENCES = {
     "lock": (lambda zk: Lock(zk, "/lock"), "transaction"),

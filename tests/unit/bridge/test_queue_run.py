@@ -17,7 +17,7 @@ from coord.bridge.calls import INTERRUPT_GRACE_SECONDS
 from coord.recipes.base.exit_status import RECORD_SECONDS
 from tests.support.threaded_service import GRACE, SIGNALS, for_each_request, for_each_signal
 from tests.support.waiting import wait_until
-from tests.unit.bridge.conftest import join
+from tests.unit.bridge.world import join
 
 for_each_stop = pytest.mark.parametrize("kind", ["Queue.stop", "timeout", *SIGNALS])
 

@@ -13,8 +13,8 @@ import coord
 import recipes
 from coord import aio, blocking
 from coord.bridge.proxied_classes import PROXIED_CLASSES, RECIPES
-from tests.unit.bridge.conftest import World
 from tests.unit.bridge.scenarios import SCENARIOS, Scenario, for_threads
+from tests.unit.bridge.world import World
 
 TEXT = "".join(inspect.getsource(scenario) for scenario in SCENARIOS.values())
 

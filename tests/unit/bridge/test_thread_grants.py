@@ -18,7 +18,7 @@ from coord import blocking
 from coord.blocking import Client, Grant, Lock, LockLost, connect
 from coord.testing import server_in_thread
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.unit.bridge.conftest import World, join
+from tests.unit.bridge.world import World, join
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 

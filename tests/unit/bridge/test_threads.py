@@ -21,8 +21,8 @@ from coord import aio, blocking
 from coord.blocking import Client, Grant, Lock, LockLost, connect, fail_after, move_on_after
 from coord.bridge.thread_side import call, wrap_context_manager
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.unit.bridge.conftest import World, join
 from tests.unit.bridge.test_fast_path import busy_trio_thread
+from tests.unit.bridge.world import World, join
 
 InThread = Callable[[Callable[[], object]], threading.Thread]
 

@@ -12,7 +12,7 @@ import trio
 import coord
 import recipes
 from coord import aio, blocking
-from tests.unit.bridge.conftest import World
+from tests.unit.bridge.world import World
 
 
 async def misuse(acquire: Any) -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from coord.blocking import Client, Grant, Lock, Once, PermitLost, Semaphore, connect
 from coord.bridge import thread_side
-from tests.unit.bridge.conftest import World, join
+from tests.unit.bridge.world import World, join
 
 
 @pytest.fixture

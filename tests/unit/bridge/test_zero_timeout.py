@@ -8,7 +8,7 @@ import trio
 from coord import blocking
 from coord.recipes.base.attempts import CONTENTION_SECONDS
 from tests.support.waiting import wait_until
-from tests.unit.bridge.conftest import join
+from tests.unit.bridge.world import join
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import coord
 from coord import SessionState
 from coord.testing import server_in_thread
 from tests.support.recording import Recorder
-from tests.unit.client.conftest import LiveServer
+from tests.unit.client.live_server import LiveServer
 
 
 async def test_requests_are_reported_with_path_time_and_error(server: LiveServer) -> None:

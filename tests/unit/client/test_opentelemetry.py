@@ -20,7 +20,7 @@ from coord.opentelemetry import OpenTelemetry
 from coord.recipes.errors import LockLost
 from recipes import Lock, Topics
 from tests.support.waiting import until
-from tests.unit.client.conftest import LiveServer
+from tests.unit.client.live_server import LiveServer
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled
 
 

@@ -11,7 +11,7 @@ import trio
 
 import coord
 from coord import ACL, Client, Id, Perms
-from tests.unit.client.conftest import LiveServer
+from tests.unit.client.live_server import LiveServer
 
 # -- create ---------------------------------------------------------------------------------------------
 

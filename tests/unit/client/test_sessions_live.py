@@ -15,7 +15,7 @@ from coord.wire.records import Op
 from tests.support.proxy import open_proxy
 from tests.support.servers import Flavour
 from tests.support.waiting import until
-from tests.unit.client.conftest import LiveServer
+from tests.unit.client.live_server import LiveServer
 
 
 @pytest.fixture

@@ -13,10 +13,7 @@ import coord
 from coord.console.app import open_console
 from coord.testing import EmbeddedServer, embedded_server
 from tests.support.virtual_time import pytest_itemcollected  # noqa: F401 (pytest calls it)
-
-ADDRESS = "http://127.0.0.1:8090"
-OWN = {"origin": ADDRESS, "content-type": "application/json"}
-"""What a browser sends from the console's own page."""
+from tests.unit.console.http_client import browser
 
 
 @pytest.fixture
@@ -42,9 +39,3 @@ async def page(app: Starlette) -> AsyncIterator[httpx2.AsyncClient]:
     """Sends requests as the console's page does."""
     async with browser(app) as page:
         yield page
-
-
-def browser(app: Starlette, path: str = "/") -> httpx2.AsyncClient:
-    return httpx2.AsyncClient(
-        transport=httpx2.ASGITransport(app), base_url=ADDRESS + path, headers=OWN, timeout=None
-    )

@@ -22,7 +22,7 @@ from coord.testing import EmbeddedServer
 from coord.tools.subtrees import search_walk
 from recipes import BrokerInfo, BrokerRegistry, Lock, Once, Run, Timetable, Topics, assign
 from tests.support.waiting import until
-from tests.unit.console.conftest import browser
+from tests.unit.console.http_client import browser
 
 
 def encoded(data: bytes) -> str:

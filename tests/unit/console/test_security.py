@@ -5,7 +5,7 @@ from __future__ import annotations
 import httpx2
 import pytest
 
-from tests.unit.console.conftest import ADDRESS
+from tests.unit.console.http_client import ADDRESS
 
 
 @pytest.mark.parametrize(

@@ -1,19 +1,19 @@
 """A network of several hosts with DNS inside one process, which needs no privileges.
 
 The standard library's socket functions are patched, so that code that runs on a host binds to that host's
-addresses and connects from them, and so that names resolve through `Network.records`. All traffic stays on
-loopback. Connections that are open stay open when an address changes.
+addresses and connects from them, and so that names resolve through `MultiHostNetwork.records`. All traffic
+stays on loopback. Connections that are open stay open when an address changes.
 
 A host has one of two kinds of address:
 
-- An address from `Network.new_address` is a real one in 127.0.2.0/24, which Linux provides. Other hosts see
-  it as the source of a connection.
+- An address from `MultiHostNetwork.new_address` is a real one in 127.0.2.0/24, which Linux provides. Other
+  hosts see it as the source of a connection.
 - Any other address, such as 192.0.2.1, stands for 127.0.0.1, so the host needs ports of its own. Only the
   host itself sees the address as the source of a connection.
 
 Synopsis::
 
-    network = Network()
+    network = MultiHostNetwork()
     host = network.add_host("zk1.test")
     with network.installed(), host.current():
         ...  # a server that listens on 0.0.0.0:3888 listens on host.address only
@@ -108,7 +108,7 @@ class Host:
         return ip if ip in self.addresses else self.address
 
 
-class Network(trio.abc.HostnameResolver):
+class MultiHostNetwork(trio.abc.HostnameResolver):
     def __init__(self) -> None:
         self.hosts: list[Host] = []
         self.records: dict[str, list[str]] = {}

@@ -102,7 +102,7 @@ class Host:
         self._namespaces.wait()
 
 
-class Network:
+class NamespaceNetwork:
     def __init__(self) -> None:
         self.names: dict[str, list[IPv4Address]] = {}
         """The records of the DNS server."""
@@ -148,14 +148,14 @@ def _mount() -> None:
 
 
 @asynccontextmanager
-async def open_network() -> AsyncIterator[Network]:
+async def open_network() -> AsyncIterator[NamespaceNetwork]:
     """Create the network. This works only inside the function that `main` runs."""
     run("ip", "link", "set", "lo", "up")
     run("ip", "link", "add", "hub", "type", "bridge")
     run("ip", "address", "add", f"{HUB}/16", "dev", "hub")
     run("ip", "link", "set", "hub", "up")
     _mount()
-    network = Network()
+    network = NamespaceNetwork()
     with trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM) as sock:
         await sock.bind((str(HUB), 53))
         async with trio.open_nursery() as nursery:

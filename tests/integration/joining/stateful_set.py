@@ -25,7 +25,7 @@ import trio
 import trustme
 import yaml
 
-from tests.integration.joining.hosts import DOMAINS, HUB, Host, Network
+from tests.integration.joining.hosts import DOMAINS, HUB, Host, NamespaceNetwork
 from tests.support.waiting import WAIT_SECONDS, until
 
 MANIFEST: Final = Path(__file__).parents[3] / "contrib" / "kubernetes" / "scalable.yaml"
@@ -88,7 +88,7 @@ class Pod:
 class StatefulSet:
     """The simulated controller. Its methods work only while `run` is running."""
 
-    def __init__(self, directory: Path, network: Network, dns_seconds: float = 0.5) -> None:
+    def __init__(self, directory: Path, network: NamespaceNetwork, dns_seconds: float = 0.5) -> None:
         """A pod's name appears in DNS `dns_seconds` after its start."""
         self.manifest = MANIFEST.read_text()
         """A pod uses the text that is here when it starts."""

@@ -21,7 +21,7 @@ from coord.operating.joining.advertised_address import (
 from coord.operating.joining.discovery import Discovery, non_member_info, parse_join_name
 from tests.integration.joining.test_joining import HURRY, Machine, World
 from tests.support.certificates import Authority
-from tests.support.network import SERVICE_NAME, Network, Ports
+from tests.support.network import SERVICE_NAME, MultiHostNetwork, Ports
 from tests.support.waiting import until
 from tests.unit.server.members import configs_of, running_ensemble
 
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.slow
 class NetworkedMachine(Machine):
     """A machine in the virtual network. It has no `--advertise` until `advertise` is called."""
 
-    def __init__(self, machine: Machine, network: Network, number: int) -> None:
+    def __init__(self, machine: Machine, network: MultiHostNetwork, number: int) -> None:
         place = machine.place
         super().__init__(machine.directory, f"{SERVICE_NAME}:{place.election_port}", place._replace(host=""))
         self.timings = HURRY._replace(
@@ -62,7 +62,7 @@ class Site(World):
 
     def __init__(self, directory, nursery, machines: int) -> None:
         super().__init__(directory, nursery, machines)
-        self.network = Network()
+        self.network = MultiHostNetwork()
         self.machines = [
             NetworkedMachine(machine, self.network, at) for at, machine in enumerate(self.machines)
         ]
@@ -301,7 +301,7 @@ async def test_a_static_member_listens_on_the_new_address_of_its_name() -> None:
             sock.bind(("127.0.0.2", 0))
         except OSError:
             pytest.skip("this system has only one loopback address")
-    network, configs = Network(), configs_of(2)
+    network, configs = MultiHostNetwork(), configs_of(2)
     named = {member: line._replace(host=SERVICE_NAME) for member, line in configs[1].members.items()}
     network.records[SERVICE_NAME] = ["127.0.0.1"]
     with network.installed():

@@ -29,7 +29,7 @@ from tests.robustness.recipe_exploration.server import (
     NO_REQUEST,
     NO_SESSION,
     MemoryServer,
-    Network,
+    ScheduledNetwork,
 )
 
 TIMEOUT_SECONDS: Final = 600.0
@@ -50,7 +50,7 @@ def run_schedule(recipe: str, contenders: int, schedule: Schedule) -> CriticalSe
 
 async def _run_contenders(recipe: str, contenders: int, schedule: Schedule, section: CriticalSection) -> None:
     contend, prepare, _ = CONTENDERS[recipe]
-    network = Network(contenders, MemoryServer())
+    network = ScheduledNetwork(contenders, MemoryServer())
     async with trio.open_nursery() as serving, AsyncExitStack() as stack:
         serving.start_soon(_run_expiry_ticks, network)
         serving.start_soon(_deliver_requests, network)
@@ -84,13 +84,13 @@ async def _contend(contend: Contend, client: Client, number: int, section: Criti
             pass
 
 
-async def _run_expiry_ticks(network: Network) -> None:
+async def _run_expiry_ticks(network: ScheduledNetwork) -> None:
     while True:
         await trio.sleep(EXPIRY_TICK_SECONDS)
         network.expiry_tick()
 
 
-async def _deliver_requests(network: Network) -> None:
+async def _deliver_requests(network: ScheduledNetwork) -> None:
     """Deliver one request whenever all tasks are blocked."""
     last = FIRST_CLIENT
     while True:

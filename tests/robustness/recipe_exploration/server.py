@@ -56,7 +56,7 @@ class MemoryServer(ReplicaMember):
 class ClientStream(trio.abc.Stream):
     """One connection of a client."""
 
-    def __init__(self, network: Network, link: Link) -> None:
+    def __init__(self, network: ScheduledNetwork, link: Link) -> None:
         self._network = network
         self.link = link
         self._frames = FrameBuffer(1 << 20)
@@ -99,7 +99,7 @@ class ClientStream(trio.abc.Stream):
         self._readable.set()
 
 
-class Network:
+class ScheduledNetwork:
     """The connections of all clients."""
 
     def __init__(self, clients: int, server: MemoryServer) -> None:

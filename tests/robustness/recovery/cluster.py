@@ -47,7 +47,7 @@ from tests.support.network import (
     CLIENT_PORT,
     ELECTION_PORT,
     PEER_PORT,
-    Network,
+    MultiHostNetwork,
     current_host,
 )
 from tests.support.waiting import time_limit
@@ -197,7 +197,13 @@ class Machine:
 
 class Cluster:
     def __init__(
-        self, directory: Path, nursery: trio.Nursery, network: Network, *, joined: bool, name: str = "zk"
+        self,
+        directory: Path,
+        nursery: trio.Nursery,
+        network: MultiHostNetwork,
+        *,
+        joined: bool,
+        name: str = "zk",
     ) -> None:
         self.name = name
         self.join_name = f"{name}.test"
@@ -292,7 +298,7 @@ def copy_directory(source: Path, target: Path) -> None:
 
 def run_cluster(scenario: Callable[[Cluster], Awaitable[Result]], directory: Path, *, joined: bool) -> Result:
     """Run the scenario with three machines. It prints their logs, which pytest shows on failure."""
-    network = Network()
+    network = MultiHostNetwork()
 
     async def main() -> Result:
         with network.installed():

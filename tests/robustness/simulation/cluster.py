@@ -31,7 +31,7 @@ from tests.robustness.simulation.consensus_checker import ConsensusChecker, requ
 from tests.robustness.simulation.disk_faults import RESTART_TICKS, DiskFaults
 from tests.robustness.simulation.faults import Faults
 from tests.robustness.simulation.member import Member
-from tests.robustness.simulation.network import Conditions, Endpoint, Network
+from tests.robustness.simulation.network import ClusterNetwork, Conditions, Endpoint
 from tests.robustness.simulation.timeline import Timeline
 
 FAULT_PHASE_TICKS = 600
@@ -69,7 +69,7 @@ class Cluster:
         self.disks = DiskFaults(self)
         self.disk_timeout = random.choice([10, 60])
         """The number of ticks after which an unfinished write marks its disk as unresponsive."""
-        self.network = Network(self.timeline, random)
+        self.network = ClusterNetwork(self.timeline, random)
         self.network.conditions = Conditions(
             random.choice([0.02, 0.1, 0.5, 1.5]), random.choice([0, 0, 0.1, 0.3]), random.choice([0, 0.1])
         )

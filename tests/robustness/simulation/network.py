@@ -78,7 +78,7 @@ class Endpoint:
         self.other: Endpoint
 
 
-class Network:
+class ClusterNetwork:
     def __init__(self, timeline: Timeline, random: Random) -> None:
         self.conditions = Conditions()
         self.links: list[tuple[Endpoint, Endpoint]] = []

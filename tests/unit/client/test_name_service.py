@@ -24,7 +24,7 @@ OLD = "127.0.0.2"
 NEW = "127.0.0.3"
 
 
-class Network(trio.abc.HostnameResolver):
+class StubNameService(trio.abc.HostnameResolver):
     """A stub name service for `zk.test` and its SRV record, and the servers at its addresses."""
 
     def __init__(self, server, hosts):
@@ -67,11 +67,11 @@ class Network(trio.abc.HostnameResolver):
 
 
 @pytest.fixture(params=["zk.test", "dns-srv://_zookeeper._tcp.zk.test"])
-async def network(request, nursery, monkeypatch, autojump_clock):
-    network = Network(ScriptedServer(nursery), request.param)
-    trio.socket.set_custom_hostname_resolver(network)
-    monkeypatch.setattr(dns.asyncresolver, "resolve", network.resolve_srv)
-    return network
+async def name_service(request, nursery, monkeypatch, autojump_clock):
+    name_service = StubNameService(ScriptedServer(nursery), request.param)
+    trio.socket.set_custom_hostname_resolver(name_service)
+    monkeypatch.setattr(dns.asyncresolver, "resolve", name_service.resolve_srv)
+    return name_service
 
 
 async def assert_resumes(zk, seconds):
@@ -82,75 +82,75 @@ async def assert_resumes(zk, seconds):
 
 @pytest.mark.parametrize("seconds", [0, 1000])
 @pytest.mark.parametrize("downtime", [0, 1])
-async def test_the_session_resumes_at_the_last_known_address(network, seconds, downtime):
-    async with network.client() as zk:
-        network.break_lookups(seconds)
-        network.server.refusing = True
-        await network.server.drop()
+async def test_the_session_resumes_at_the_last_known_address(name_service, seconds, downtime):
+    async with name_service.client() as zk:
+        name_service.break_lookups(seconds)
+        name_service.server.refusing = True
+        await name_service.server.drop()
         await trio.sleep(downtime)
-        network.server.refusing = False
+        name_service.server.refusing = False
         await assert_resumes(zk, 2)
-        assert len(network.server.attempts) < 12
+        assert len(name_service.server.attempts) < 12
 
 
 @pytest.mark.parametrize("seconds", [0, 20])
 @pytest.mark.parametrize("foreign_server_zxid", [0, 1000])
 async def test_another_ensemble_at_the_old_address_does_not_end_the_session(
-    network, nursery, seconds, foreign_server_zxid
+    name_service, nursery, seconds, foreign_server_zxid
 ):
     foreign_server = ScriptedServer(nursery)
     foreign_server.last_zxids["zk.test"] = foreign_server_zxid
-    async with network.client() as zk:
+    async with name_service.client() as zk:
         await zk.get("/a")
-        network.break_lookups(seconds)
-        network.servers = {OLD: foreign_server, NEW: network.server}
-        await network.server.drop()
+        name_service.break_lookups(seconds)
+        name_service.servers = {OLD: foreign_server, NEW: name_service.server}
+        await name_service.server.drop()
         await trio.sleep(60)
         assert foreign_server.handshakes > 0
         assert not foreign_server.sessions
-        network.ip = NEW
-        network.seconds = 0
-        network.fails = False
+        name_service.ip = NEW
+        name_service.seconds = 0
+        name_service.fails = False
         await assert_resumes(zk, 30)
 
 
 @pytest.mark.parametrize("seconds", [0, 0.3])
-async def test_a_successful_lookup_wins_over_an_old_address_that_does_not_answer(network, seconds):
-    async with network.client() as zk:
-        network.servers = {NEW: network.server}
-        network.ip = NEW
-        network.seconds = seconds
-        await network.server.drop()
+async def test_a_successful_lookup_wins_over_an_old_address_that_does_not_answer(name_service, seconds):
+    async with name_service.client() as zk:
+        name_service.servers = {NEW: name_service.server}
+        name_service.ip = NEW
+        name_service.seconds = seconds
+        await name_service.server.drop()
         await assert_resumes(zk, 1)
 
 
 @pytest.mark.parametrize("loses_data", [False, True])
-async def test_slow_lookups_confirm_the_end_of_a_session(network, loses_data):
-    async with network.client() as zk:
+async def test_slow_lookups_confirm_the_end_of_a_session(name_service, loses_data):
+    async with name_service.client() as zk:
         await zk.get("/a")
-        network.seconds = 1
+        name_service.seconds = 1
         if loses_data:
-            network.server.last_zxids["zk.test"] = 0
+            name_service.server.last_zxids["zk.test"] = 0
         else:
-            network.server.sessions = {7}
-        await network.server.drop()
+            name_service.server.sessions = {7}
+        await name_service.server.drop()
         await trio.sleep(60)
         assert zk.session.generation == 2
 
 
-async def test_no_session_is_opened_at_an_unconfirmed_address(network):
-    network.server.refusing = True
+async def test_no_session_is_opened_at_an_unconfirmed_address(name_service):
+    name_service.server.refusing = True
     async with trio.open_nursery() as nursery:
 
         async def connect():
-            async with network.client():
-                assert not network.fails
+            async with name_service.client():
+                assert not name_service.fails
 
         nursery.start_soon(connect)
         await trio.sleep(5)
-        network.break_lookups(0)
-        network.server.refusing = False
+        name_service.break_lookups(0)
+        name_service.server.refusing = False
         await trio.sleep(60)
-        assert network.server.handshakes == 0
-        network.fails = False
-    assert network.server.sessions == {1}
+        assert name_service.server.handshakes == 0
+        name_service.fails = False
+    assert name_service.server.sessions == {1}

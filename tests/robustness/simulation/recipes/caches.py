@@ -28,7 +28,7 @@ from coord.wire.paths import parent_of
 from coord.wire.peer_messages import Proposal
 from coord.wire.records import ACL, Id, Perms
 from coord.zab.interfaces import WriteBatch
-from tests.robustness.simulation.recipes.network import SESSION_SECONDS, Network
+from tests.robustness.simulation.recipes.network import SESSION_SECONDS, ClientNetwork
 from tests.robustness.simulation.recipes.run import TICK_SECONDS, RecipeRun
 from tests.support.waiting import until
 
@@ -58,12 +58,12 @@ class CacheRun(RecipeRun):
         self._note(f"the history has {size} KiB")
         async with embedded_ensemble(tick_time=TICK_SECONDS, watch_history_size_kb=size) as ensemble:
             readers = RefusingNetwork(ensemble, choices, self._note, self.injected)
-            writers = Network(ensemble, choices, self._note, self.injected)
+            writers = ClientNetwork(ensemble, choices, self._note, self.injected)
             self.messages = readers.messages
             await Rounds(readers, writers, self._done).run()
 
 
-class RefusingNetwork(Network):
+class RefusingNetwork(ClientNetwork):
     """A network that can keep its clients disconnected."""
 
     refuses_connections = False
@@ -75,7 +75,7 @@ class RefusingNetwork(Network):
 
 
 class Rounds:
-    def __init__(self, readers: RefusingNetwork, writers: Network, done: Counter[str]) -> None:
+    def __init__(self, readers: RefusingNetwork, writers: ClientNetwork, done: Counter[str]) -> None:
         self._readers = readers
         self._writers = writers
         self._done = done

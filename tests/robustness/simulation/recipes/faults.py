@@ -8,7 +8,7 @@ from typing import Final
 import trio
 
 from coord.testing import EmbeddedMember
-from tests.robustness.simulation.recipes.network import SESSION_SECONDS, Network
+from tests.robustness.simulation.recipes.network import SESSION_SECONDS, ClientNetwork
 from tests.support.ensemble.lag import lagging
 
 FAULTY_SECONDS: Final = 60.0
@@ -18,7 +18,7 @@ FAULTY_SECONDS: Final = 60.0
 class Faults:
     """Injects faults. Each seed chooses its own mix, so some seeds have only one kind."""
 
-    def __init__(self, network: Network) -> None:
+    def __init__(self, network: ClientNetwork) -> None:
         self._network = network
         self._ensemble = network.ensemble
         self._random = network.random

@@ -43,7 +43,7 @@ MOVE_REFUSAL_PROBABILITY: Final = 0.2
 _REPLY_HEADER: Final = struct.Struct(">iqi")
 
 
-class Network:
+class ClientNetwork:
     """Creates clients, and decides the fate of their connections."""
 
     def __init__(
@@ -101,7 +101,7 @@ class Connection(trio.abc.Stream):
 
     def __init__(
         self,
-        network: Network,
+        network: ClientNetwork,
         name: str,
         stream: trio.SocketStream,
         session: LiveSession,

@@ -24,7 +24,7 @@ from coord.internal.tasks import leaf_exceptions
 from coord.server import environment
 from coord.testing import EmbeddedEnsemble, embedded_ensemble
 from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS, Faults
-from tests.robustness.simulation.recipes.network import HOSTS, SESSION_SECONDS, Network
+from tests.robustness.simulation.recipes.network import HOSTS, SESSION_SECONDS, ClientNetwork
 from tests.robustness.simulation.recipes.scenarios import SCENARIOS
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
 from tests.support.leftovers import leftovers
@@ -81,7 +81,7 @@ class RecipeRun:
             embedded_ensemble(tick_time=TICK_SECONDS, container_check_interval_ms=SCAN_MS) as ensemble,
             AsyncExitStack() as stack,
         ):
-            network = Network(ensemble, random.Random(self._seed), self._note, self.injected)
+            network = ClientNetwork(ensemble, random.Random(self._seed), self._note, self.injected)
             self.messages = network.messages
             clients = []
             for number in range(CLIENTS):

@@ -12,7 +12,7 @@ import trio
 from coord import BadVersion, Client, ConnectionLost, SessionExpired
 from recipes import Grant, GrantLost, Item, Retry
 from tests.robustness.recipe_exploration.contenders import CriticalSection
-from tests.robustness.simulation.recipes.network import Network
+from tests.robustness.simulation.recipes.network import ClientNetwork
 
 CLIENTS: Final = 4
 REGISTERS: Final = [f"/registers/{number}" for number in range(CLIENTS)]
@@ -54,7 +54,7 @@ class Register:
 
 
 class Workload:
-    def __init__(self, network: Network, clients: list[Client], done: Counter[str]) -> None:
+    def __init__(self, network: ClientNetwork, clients: list[Client], done: Counter[str]) -> None:
         self.network = network
         self.random = network.random
         self.clients = clients

@@ -11,11 +11,11 @@ import trio
 import coord
 from coord.testing import embedded_ensemble
 from recipes import Barrier, DoubleBarrier, Lock, Semaphore
-from tests.robustness.simulation.recipes.network import Network
+from tests.robustness.simulation.recipes.network import ClientNetwork
 from tests.support.ensemble.lag import lagging
 
 
-class Routed(Network):
+class Routed(ClientNetwork):
     """Connects every client to `member`."""
 
     def __init__(self, ensemble, member):

@@ -11,7 +11,7 @@ from trio.testing import wait_all_tasks_blocked
 from coord.zab.configuration import Configuration, Majority
 from recipes import Lock, ReadWriteLock
 from tests.robustness.exploration.replica_member import ReplicaMember
-from tests.robustness.recipe_exploration.server import FIRST_CLIENT, Network
+from tests.robustness.recipe_exploration.server import FIRST_CLIENT, ScheduledNetwork
 
 PATH = "/line"
 FOLLOWER, LEADER = 1, 3
@@ -19,7 +19,10 @@ HOLDER, WAITER, LAST = range(FIRST_CLIENT, FIRST_CLIENT + 3)
 
 
 class Ensemble:
-    """A server for `Network`. `WAITER` is connected to `FOLLOWER`, and the other clients to the leader."""
+    """A server for `ScheduledNetwork`.
+
+    `WAITER` is connected to `FOLLOWER`, and the other clients are connected to the leader.
+    """
 
     def __init__(self):
         configuration = Configuration(Majority([1, 2, 3]), frozenset())
@@ -77,7 +80,7 @@ async def deliver(network, delayed):
 
 async def test_a_waiter_does_not_trust_a_follower_that_missed_the_deletion_of_its_znode():
     ensemble, delayed, holders = Ensemble(), set(), []
-    network = Network(3, ensemble)
+    network = ScheduledNetwork(3, ensemble)
     release = {client: trio.Event() for client in network.numbers}
 
     async def hold(client):
@@ -126,7 +129,7 @@ async def test_a_waiter_does_not_trust_a_follower_that_missed_the_deletion_of_it
 
 async def test_a_nested_read_does_not_trust_a_follower_that_missed_the_deletion_of_the_outer_znode():
     ensemble = Ensemble()
-    network = Network(3, ensemble)
+    network = ScheduledNetwork(3, ensemble)
     writer_may_leave = trio.Event()
     entered = []
 

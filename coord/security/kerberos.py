@@ -1,4 +1,5 @@
-"""The SASL mechanism GSSAPI (RFC 4752), which is Kerberos, and the mapping of principals to names in ACLs.
+"""The server's side of the SASL mechanism GSSAPI (RFC 4752), which is Kerberos, and the mapping of principals
+to names in ACLs.
 
 Only authentication is offered: messages are neither signed nor encrypted. The package `gssapi` is imported on
 first use, because it needs the system's Kerberos library.
@@ -117,39 +118,6 @@ class KerberosServer:
         if authorization_id not in ("", principal, user, principal.partition("@")[0]):
             raise SaslFailed(f"{principal} asks to act as another user")
         self.user, self._is_finished = user, True
-
-
-class KerberosClient:
-    """The client's side of one exchange, with the tickets from `kinit` or the keytab in $KRB5_CLIENT_KTNAME.
-
-    The first step blocks while it requests a ticket from the KDC.
-    """
-
-    def __init__(self, host: str, service: str = "zookeeper") -> None:
-        self.user = ""
-        gssapi = _library()
-        self._error = gssapi.exceptions.GSSError
-        name = gssapi.Name(f"{service}@{host}", gssapi.NameType.hostbased_service)
-        self._context = gssapi.SecurityContext(name=name, usage="initiate", mech=gssapi.MechType.kerberos)
-        self._chosen = False
-
-    def step(self, token: bytes) -> bytes | None:
-        """Return the next token, or None once the server has accepted. Raises `SaslFailed`."""
-        try:
-            if not self._context.complete:
-                return self._context.step(token or None) or b""
-            if not self._chosen:
-                return self._choose(self._context.unwrap(token).message)
-        except self._error as error:
-            raise SaslFailed(_reason(error)) from None
-        self.user = str(self._context.initiator_name)
-        return None
-
-    def _choose(self, offer: bytes) -> bytes:
-        if len(offer) != 4 or not offer[0] & _NO_LAYER[0]:
-            raise SaslFailed("the server requires signed or encrypted messages")
-        self._chosen = True
-        return bytes(self._context.wrap(_NO_LAYER, False).message)
 
 
 def _reason(error: Exception) -> str:

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from coord.errors import ConfigError
-from coord.security.kerberos import TOKEN_BYTES_MAX, KerberosAcceptor, KerberosClient
+from coord.security.kerberos import TOKEN_BYTES_MAX, KerberosAcceptor
 from coord.security.sasl_settings import KerberosSettings, SaslFailed
+from tests.support.kerberos_client import KerberosClient
 from tests.support.kerberos_realm import BOB, SERVER, kerberos_realm
 from tests.support.tools import require_module
 

@@ -70,7 +70,7 @@ from coord.bridge.thread_deadlines import Cancelled, Timeout, earliest_deadline,
 from coord.bridge.thread_pool import ThreadPool
 from coord.internal.callbacks import check_synchronous
 from coord.internal.proxy_markers import is_stoppable
-from coord.internal.tasks import background_task
+from coord.internal.tasks import cancel_when, move_on_when
 from coord.internal.urgent_warning import warn
 from coord.internal.usage_hints import ASYNC_WITH_HINT
 from coord.internal.values import Duration
@@ -540,14 +540,12 @@ class StoppableGrant(Proxy):
         self.ensure(even_if_ending=even_if_ending)
 
         async def verify() -> None:
-            with trio.CancelScope() as scope:
-                async with background_task(partial(_cancel_after, self._real.wait_lost, scope)):
-                    if self._callback is None or even_if_ending:
-                        await self._real.verify()
-                        return
-                    wait_for_stop = self._callback.stop_requested.wait
-                    async with background_task(partial(_cancel_after, wait_for_stop, scope)):
-                        await self._real.verify()
+            async with move_on_when(self._real.wait_lost):
+                if self._callback is None or even_if_ending:
+                    await self._real.verify()
+                    return
+                async with move_on_when(self._callback.stop_requested.wait):
+                    await self._real.verify()
 
         call(
             self._portal, verify, "verify", timeout_seconds(timeout), target=self._real, result_notifies=True
@@ -570,7 +568,7 @@ class StoppableGrant(Proxy):
             async with trio.open_nursery() as nursery:
                 if self._callback is not None:
                     wait_for_stop = self._callback.stop_requested.wait
-                    nursery.start_soon(_cancel_after, wait_for_stop, nursery.cancel_scope)
+                    nursery.start_soon(cancel_when, wait_for_stop, nursery.cancel_scope)
                 lost = await self._real.wait_lost()
                 nursery.cancel_scope.cancel()
             return lost or self._stop_requested
@@ -594,11 +592,6 @@ class StoppableGrant(Proxy):
         if stopped and self._callback is not None:
             self._callback.record_notification(seen)
         return stopped
-
-
-async def _cancel_after(wait: Callable[[], Awaitable[object]], scope: trio.CancelScope) -> None:
-    await wait()
-    scope.cancel()
 
 
 class ThreadClientMixin(Proxy):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from typing import Any, Final, TypeVar
 
 import trio
@@ -68,14 +69,15 @@ async def background_task(work: Callable[[], Awaitable[object]]) -> AsyncIterato
 @asynccontextmanager
 async def move_on_when(wait: Callable[[], Awaitable[object]]) -> AsyncIterator[None]:
     """Cancel the block when ``await wait()`` returns. As in `background_task`, errors get no group."""
-
-    async def cancel_after_wait() -> None:
-        await wait()
-        scope.cancel()
-
     with trio.CancelScope() as scope:
-        async with background_task(cancel_after_wait):
+        async with background_task(partial(cancel_when, wait, scope)):
             yield
+
+
+async def cancel_when(wait: Callable[[], Awaitable[object]], scope: trio.CancelScope) -> None:
+    """Cancel `scope` when ``await wait()`` returns. Code without its own nursery uses `move_on_when`."""
+    await wait()
+    scope.cancel()
 
 
 @contextmanager

@@ -33,7 +33,7 @@ from coord.errors import ConfigError, CoordError
 from coord.internal.local_directory import DEFAULT_DATA_DIR
 from coord.internal.logs import FORMATS, LEVELS, fields, set_up
 from coord.internal.signals import shutdown_signals
-from coord.internal.tasks import leaf_exceptions
+from coord.internal.tasks import cancel_when, leaf_exceptions
 from coord.operating.hooks import OperatorHooks, view_of
 from coord.operating.local_directory_control import replace_local_server
 from coord.operating.readers.processes import ReadReplicas
@@ -198,7 +198,7 @@ async def serve(
             nursery.start_soon(supervisor.run)
             _start_status_reporting(nursery, supervisor)
             nursery.start_soon(read_replicas.run)
-            nursery.start_soon(_cancel_after, until, nursery.cancel_scope)
+            nursery.start_soon(cancel_when, until, nursery.cancel_scope)
             draining = False
             async for number in signals:
                 log.info("shutting down on %s", signal.Signals(number).name)
@@ -234,11 +234,6 @@ async def _drain(
 ) -> None:
     await read_replicas.stop()  # Stop these first, because their last requests may need this server.
     await supervisor.drain()
-    scope.cancel()
-
-
-async def _cancel_after(until: Callable[[], Awaitable[object]], scope: trio.CancelScope) -> None:
-    await until()
     scope.cancel()
 
 

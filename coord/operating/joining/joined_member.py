@@ -26,6 +26,7 @@ from coord.config.properties import parse
 from coord.config.security_features import members_need_certificates
 from coord.errors import ConfigError, CoordError, NewConfigNoQuorum
 from coord.internal.logs import fields
+from coord.internal.tasks import cancel_when
 from coord.operating.hooks import OperatorHooks
 from coord.operating.joining.advertised_address import AdvertisedAddress, parse_advertised_address
 from coord.operating.joining.bootstrap import REMINDER_SECONDS, CannotBootstrap, answering_probes
@@ -161,7 +162,7 @@ class JoinedMember:
         async def until_either() -> None:
             async with trio.open_nursery() as nursery:
                 for condition in (until, self._until_removed):
-                    nursery.start_soon(_cancel_after, condition, nursery.cancel_scope)
+                    nursery.start_soon(cancel_when, condition, nursery.cancel_scope)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._serve_commands)
@@ -328,11 +329,6 @@ class JoinedMember:
             assert self._reconciler is not None
             self._reconciler.expect_removal()
         await zk.reconfig(leaving=str(member))
-
-
-async def _cancel_after(condition: StopCondition, scope: trio.CancelScope) -> None:
-    await condition()
-    scope.cancel()
 
 
 def create_joined_member(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from coord.client.client import Client
 from coord.client.protocol.calls import Call
 from coord.client.protocol.missing_operations import unsupported_error
-from coord.client.protocol.request_gate import is_from_coord, new_probe
 from coord.errors import NotReadOnly, Unimplemented
 from coord.internal.retry import idempotent
 from coord.wire.records import Op, RaiseTokensRequest
@@ -15,7 +14,7 @@ async def require_coord_server(zk: Client, op: Op) -> None:
     """Raise `Unimplemented` for the operation `op` unless the client is connected to a coord server."""
     connector = zk._connector
     try:
-        is_coord = connector.is_coord_server or is_from_coord(await connector.request(new_probe()))
+        is_coord = await connector.detect_coord_server(connector.request)
     except NotReadOnly:
         is_coord = False
     if not is_coord:

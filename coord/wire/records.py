@@ -221,10 +221,6 @@ class Xid(IntEnum):
 SHUTDOWN_NOTICE_ERROR: Final = ErrorCode.CONNECTION_LOSS
 """The error code of an unsolicited ping reply with which a coord server announces its shutdown. The server
 has not executed any unanswered request, and never will. Other clients ignore this error code."""
-ACK_PROBE_PATH: Final = "/zookeeper/acks"
-ACK_PROBE_REPLY: Final = "/zookeeper/acks/count"
-"""A client syncs `ACK_PROBE_PATH`, which need not exist, to learn whether the server's replies prove that the
-session is alive. A coord server replies with `ACK_PROBE_REPLY`, whereas ZooKeeper echoes the path."""
 
 
 class Perms(IntEnum):
@@ -615,6 +611,22 @@ class BackupRequest(Record):
 class BackupReply(Record):
     data: Buffer
     """The next bytes. None means that the client should ask again soon, and b"" ends the backup."""
+
+
+# -- the probe for a coord server ---------------------------------------------------------------------
+
+ACK_PROBE_PATH: Final = "/zookeeper/acks"
+ACK_PROBE_REPLY: Final = "/zookeeper/acks/count"
+"""A client syncs `ACK_PROBE_PATH`, which need not exist, to learn whether the server's replies prove that the
+session is alive. A coord server replies with `ACK_PROBE_REPLY`, whereas ZooKeeper echoes the path."""
+ACK_PROBE_BODY: Final = PathRequest(ACK_PROBE_PATH).encode()
+"""The body of that sync."""
+_ACK_PROBE_REPLY_BODY: Final = PathReply(ACK_PROBE_REPLY).encode()
+
+
+def is_from_coord(probe_reply: bytes) -> bool:
+    """Whether a coord server has sent this reply to the probe. The reply includes its header."""
+    return probe_reply[REPLY_HEADER_BYTES:] == _ACK_PROBE_REPLY_BODY
 
 
 # -- the operations -----------------------------------------------------------------------------------

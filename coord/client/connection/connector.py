@@ -55,7 +55,7 @@ from coord.client.protocol.calls import (
     reply_of,
 )
 from coord.client.protocol.lease import PING_TIMEOUT
-from coord.client.protocol.request_gate import ServerKind
+from coord.client.protocol.request_gate import ServerKind, new_probe
 from coord.client.protocol.resumption import ResumptionCheck
 from coord.client.protocol.session import Session
 from coord.client.protocol.watch_table import WatchReceiver, WatchTable
@@ -66,7 +66,7 @@ from coord.internal.signal_safe import Scheduler, current_scheduler
 from coord.internal.tasks import sole_exception
 from coord.internal.urgent_warning import warn
 from coord.wire.client_names import name_of_process
-from coord.wire.records import REPLY_HEADER_BYTES, WRITES, Op, in_hex
+from coord.wire.records import REPLY_HEADER_BYTES, WRITES, Op, in_hex, is_from_coord
 
 if TYPE_CHECKING:
     from coord.client.cleanup.registration import Registration
@@ -360,6 +360,11 @@ class Connector:
         """Submit `call` and wait for its reply. A caller that is already cancelled does not send it."""
         await trio.lowlevel.checkpoint_if_cancelled()
         return await self.wait(self.submit(call))
+
+    async def detect_coord_server(self, request: Callable[[Call], Awaitable[bytes]]) -> bool:
+        """Return whether the server is a coord server. Unless `is_coord_server` is already true, this sends
+        the probe through `request`, and raises its errors."""
+        return self.is_coord_server or is_from_coord(await request(new_probe()))
 
     async def refuses_size(self, size: int) -> bool:
         """Return whether the latest server is known to refuse a request of `size` bytes. A refusal closes

@@ -15,7 +15,7 @@ each preferred host probes it. Once a server is stable, a *move* takes these ste
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
@@ -28,7 +28,6 @@ from coord.client.connection.session_guard import LiveSession
 from coord.client.connection.transport import Transport
 from coord.client.protocol.calls import Call
 from coord.client.protocol.liveness import NOOP_WRITE
-from coord.client.protocol.request_gate import is_from_coord, new_probe
 from coord.client.protocol.session import Session
 from coord.errors import AuthFailed, CoordError
 from coord.wire.handshake import LOCAL_SESSION_BIT, zookeeper_password
@@ -59,8 +58,7 @@ class _Connector(Protocol):
     session: LiveSession
     closed: bool
 
-    @property
-    def is_coord_server(self) -> bool: ...
+    async def detect_coord_server(self, request: Callable[[Call], Awaitable[bytes]]) -> bool: ...
 
     def send_soon(self) -> None: ...
 
@@ -255,7 +253,7 @@ class Mover:
         if self._is_local is not None:
             return False
         try:
-            if not (self._connector.is_coord_server or is_from_coord(await self._request(new_probe()))):
+            if not await self._connector.detect_coord_server(self._request):
                 return False
             is_marked = core.id & LOCAL_SESSION_BIT and core.password != zookeeper_password(core.id)
             if is_marked and not await self._owns_ephemeral_znode():

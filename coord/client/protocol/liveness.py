@@ -43,15 +43,13 @@ from coord.client.protocol.lease import (
 )
 from coord.errors import ConnectionLost, ErrorCode
 from coord.wire.records import (
-    ACK_PROBE_PATH,
-    ACK_PROBE_REPLY,
+    ACK_PROBE_BODY,
     REPLY_HEADER_BYTES,
     CheckVersionRequest,
     Op,
-    PathReply,
-    PathRequest,
     decode_multi_reply,
     encode_multi,
+    is_from_coord,
 )
 
 TOUCH_DELAY: Final = 1 / 4
@@ -194,7 +192,6 @@ class LivenessCheck:
         return self.lease.timeout * TOUCH_DELAY + TOUCH_SLACK_SECONDS
 
 
-_ACKS_RELIABLE_REPLY: Final = PathReply(ACK_PROBE_REPLY).encode()
 NOOP_WRITE: Final = encode_multi([(Op.CHECK, CheckVersionRequest("/", -1))])
 """A transaction that changes nothing, but is committed like any write."""
 _NOT_COMMITTED: Final = (ErrorCode.SESSION_EXPIRED, ErrorCode.SESSION_MOVED)
@@ -226,7 +223,7 @@ class LivenessRequests:
     def _step(self, now: float) -> Call | None:
         if not self.check.in_flight:
             self.check.sync_sent(now)
-            return self._new_call(Op.SYNC, PathRequest(ACK_PROBE_PATH).encode())
+            return self._new_call(Op.SYNC, ACK_PROBE_BODY)
         if self.check.on_timeout(now):
             raise ConnectionLost("the server cannot reach its leader")
         return None
@@ -243,7 +240,7 @@ class LivenessRequests:
             results = decode_multi_reply(frame, REPLY_HEADER_BYTES)
             # `results[0][1]` is the error code of the transaction's only operation.
             self.check.write_answered(bool(results) and results[0][1] not in _NOT_COMMITTED, now)
-        elif frame[REPLY_HEADER_BYTES:] == _ACKS_RELIABLE_REPLY:
+        elif is_from_coord(frame):
             self.check.no_check_needed()
         else:
             self.check.sync_answered(now)

@@ -26,15 +26,12 @@ from coord.limits import FRAME_BYTES_MAX
 from coord.wire.handshake import COORD_PROTOCOL_VERSION, zookeeper_password
 from coord.wire.jute import INT
 from coord.wire.records import (
-    ACK_PROBE_PATH,
-    ACK_PROBE_REPLY,
-    REPLY_HEADER_BYTES,
+    ACK_PROBE_BODY,
     ChildrenSelectionRequest,
     ChildSelector,
     ConnectReply,
     Op,
-    PathReply,
-    PathRequest,
+    is_from_coord,
 )
 from coord.wire.resumption import plain_add_watch_length
 
@@ -42,9 +39,6 @@ FAILED_TRIALS_MAX: Final = 2
 """A single failure may be a coincidence, but each one can cost a session."""
 TRIAL_TIMEOUT: Final = 1 / 3
 """A server may also ignore a request. This limits the wait, as a fraction of the session timeout."""
-
-_PROBE: Final = PathRequest(ACK_PROBE_PATH).encode()
-_COORD_REPLY: Final = PathReply(ACK_PROBE_REPLY).encode()
 
 
 class ServerKind(Enum):
@@ -56,11 +50,7 @@ class ServerKind(Enum):
 
 
 def new_probe() -> Call:
-    return Call(Op.SYNC, _PROBE, operation="sync", repeatable=True)
-
-
-def is_from_coord(probe_reply: bytes) -> bool:
-    return probe_reply[REPLY_HEADER_BYTES:] == _COORD_REPLY
+    return Call(Op.SYNC, ACK_PROBE_BODY, operation="sync", repeatable=True)
 
 
 def _kind_in_handshake(reply: ConnectReply) -> ServerKind:

@@ -14,11 +14,10 @@ from itertools import groupby
 from coord.wire.client_names import read_announcement
 from coord.wire.jute import INT
 from coord.wire.log_entry import Identities
-from coord.wire.records import ACK_PROBE_PATH, WRITES, Op, PathRequest
+from coord.wire.records import ACK_PROBE_BODY, WRITES, Op
 
 _SYNC = int(Op.SYNC)
 _NOOP = int(Op.NOOP)
-_PROBE = PathRequest(ACK_PROBE_PATH).encode()
 _SHOW_NO_WRITES = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.SET_WATCHES, Op.SET_WATCHES2})
 
 
@@ -194,5 +193,5 @@ def may_show_writes(op: int, body: bytes) -> bool:
     if op == Op.EXISTS:
         return not read_announcement(body)
     if op == Op.SYNC:
-        return body != _PROBE
+        return body != ACK_PROBE_BODY
     return op not in _SHOW_NO_WRITES

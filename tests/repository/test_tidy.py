@@ -22,8 +22,15 @@ PRODUCT = ("coord", "recipes", "demos", "pytest_coord", "benchmarks")
 LINES_MAX = 700
 FUNCTION_LINES_MAX = 50
 
-TABLES = {"coord.wire.records"}
-"""Modules that may be long because they are one list, as long as the protocol it writes down."""
+LONG_MODULES = {
+    "coord.replica.clients.connection": (
+        "It keeps one client's requests in order. Its methods share the pipeline and the outbox, and a split "
+        "would add calls to every request."
+    ),
+    "coord.wire.records": "It lists the records of ZooKeeper's protocol, so it is as long as that protocol.",
+}
+"""The modules that may exceed `LINES_MAX`, each with the reason. If a long module has several jobs, extract
+one of them. If it has only one, add it here instead of moving unrelated lines to its neighbors."""
 
 CLIENT_API = ("coord", "coord.recipes")
 CLIENT_INTERNALS = (
@@ -304,8 +311,13 @@ def test_only_the_command_line_and_views_import_the_cli_extra() -> None:
 
 
 def test_modules_stay_short() -> None:
-    lengths = {module.name: module.length() for module in MODULES if module.name not in TABLES}
+    lengths = {module.name: module.length() for module in MODULES if module.name not in LONG_MODULES}
     assert {name: lines for name, lines in lengths.items() if lines > LINES_MAX} == {}
+
+
+def test_every_exception_to_the_line_limit_is_needed_and_has_a_reason() -> None:
+    long_modules = {module.name for module in MODULES if module.length() > LINES_MAX}
+    assert [name for name, reason in LONG_MODULES.items() if name not in long_modules or not reason] == []
 
 
 def body_length(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:

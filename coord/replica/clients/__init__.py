@@ -2,5 +2,5 @@
 
 Start with `connection`, which serves one client, and `context`, the state that all connections share.
 `handshake` opens sessions, `session_tracker` expires them, `request_router` passes writes to the leader, and
-`scheduler` divides the server's time among the clients.
+`scheduler` divides the server's time among the clients. `shutdown` ends a connection when the server stops.
 """

@@ -10,15 +10,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from coord.config import Config
-from coord.errors import ErrorCode, ProtocolError
+from coord.errors import ErrorCode
 from coord.limits import IDENTITIES_BYTES_MAX
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.stats import ServerStats
 from coord.state.acl import SUPER, digest_identities
-from coord.wire.frames import FrameBuffer
-from coord.wire.jute import Reader, pack_buffer
 from coord.wire.log_entry import Identities
-from coord.wire.records import AuthPacket, Id, Op, RequestHeader
+from coord.wire.records import AuthPacket, Id, Op
 
 if TYPE_CHECKING:
     from coord.replica.clients.sasl import SaslExchange  # few servers need it
@@ -114,31 +112,6 @@ class Authenticator:
             client.close(answer.failure)
         elif not fits:
             client.close(_TOO_MANY_IDENTITIES)
-
-    def serve_during_shutdown(self, client: AuthenticatingClient, frames: FrameBuffer) -> bool:
-        """Answer the authentication requests in `frames`, even without a leader. Return True at the first
-        other request, which is discarded.
-
-        While kazoo authenticates, it stops for good if it receives anything but the reply, such as the
-        shutdown notice. With SASL, it also stops for good if the connection is closed."""
-        context = client.context
-        try:
-            while (frame := frames.take()) is not None:  # closing the connection empties `frames`
-                reader = Reader(frame)
-                header = RequestHeader.decode(reader)
-                body = frame[reader.position :]
-                if header.op == Op.AUTH:
-                    if self.receive_packet(client, header.xid, body):
-                        self.answer_packet(client, header.xid, body, context.now_ms)
-                elif header.op != Op.SASL:
-                    return True
-                elif context.begin_sasl is not None:
-                    self.answer_sasl(client, header.xid, body)
-                else:  # without SASL, ZooKeeper answers with no token
-                    client.reply(header.xid, Op.SASL, 0, 0, pack_buffer(None), context.now_ms)
-        except ProtocolError as error:
-            client.close(f"the client violated the protocol: {error}")
-        return False
 
 
 def _add(client: AuthenticatingClient, identities: Identities) -> bool:

@@ -58,7 +58,7 @@ from coord.replica.clients.long_reads import (
     restore_watches,
 )
 from coord.replica.clients.passwords import NO_PASSWORD
-from coord.replica.clients.pipeline import Pipeline, PipelineEntry, may_show_writes
+from coord.replica.clients.pipeline import Pipeline, PipelineEntry
 from coord.replica.clients.request_limits import (
     has_many_quotas,
     is_at_ephemeral_limit,
@@ -66,6 +66,7 @@ from coord.replica.clients.request_limits import (
     requested_data_bytes,
     write_cost,
 )
+from coord.replica.clients.shutdown import ShutdownNotice
 from coord.replica.clients.write_inspection import inspect_write, log_exceeded_limit
 from coord.replica.interfaces import UNIX_SOCKET_HOST, ConnectionPhase, Transport
 from coord.replica.stats import ConnectionStats, RecentCounts
@@ -84,9 +85,9 @@ from coord.wire.handshake import CLIENT_MARKER, COORD_PROTOCOL_VERSION
 from coord.wire.jute import Reader, pack_buffer
 from coord.wire.log_entry import Identities
 from coord.wire.records import (
+    ACK_PROBE_BODY,
     ACK_PROBE_PATH,
     ACK_PROBE_REPLY,
-    SHUTDOWN_NOTICE_ERROR,
     WRITES,
     ConnectReply,
     ConnectRequest,
@@ -117,6 +118,7 @@ _SET_DATA = int(Op.SET_DATA)
 _SASL = int(Op.SASL)
 _SESSION_MOVED = int(ErrorCode.SESSION_MOVED)
 _EXISTS = int(Op.EXISTS)
+_SHOW_NO_WRITES = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.SET_WATCHES, Op.SET_WATCHES2})
 _NO_REPLIES: dict[bytes, bytes] = {}
 _HEADER_BYTES = 8
 _unpack_header = struct.Struct(">ii").unpack_from
@@ -131,8 +133,6 @@ class Connection:
     """The opcodes that go through the log for this kind of session."""
     client_name = b""
     """The name that the client has announced, or else its address. It is empty until the first request."""
-    _accepts_notice = False  # the client is coord's, or has sent a request other than authentication
-    _is_notice_deferred = False  # the shutdown notice waits only for `_accepts_notice`
     _needs_noop = False
     """Whether the first read is still to come, and must wait for the writes of an earlier connection."""
 
@@ -159,7 +159,7 @@ class Connection:
         self._stats = ConnectionStats(established_ms=context.wall_ms)
         self._recent = RecentCounts()  # not in the statistics yet
         self.close_reason = ""
-        self.is_drained = False  # closed by a graceful shutdown; the transport discards further input
+        self.shutdown_notice = ShutdownNotice()
         self.is_dirty = False  # the connection awaits a flush
         self.sends_read_only = False  # the client's handshake has a readOnly field
         self._protocol_version = 0  # for the ConnectReply
@@ -181,7 +181,7 @@ class Connection:
     @property
     def congested(self) -> bool:
         """Whether the transport should stop reading, so that requests do not pile up."""
-        if self.phase is _OPENING or (self.context.draining and not self._is_notice_deferred):
+        if self.phase is _OPENING or (self.context.draining and not self.shutdown_notice.is_deferred):
             return True
         if self._outbox_full:  # keep receiving the client's pings
             return len(self._frames) >= RECEIVE_BYTES_MAX
@@ -295,7 +295,7 @@ class Connection:
         self._frames.receive(data)
         if self.context.draining:
             self.stalled = True
-            if self._is_notice_deferred and self.phase is _OPEN:
+            if self.shutdown_notice.is_deferred and self.phase is _OPEN:
                 self._finish_draining()
             return
         try:
@@ -373,7 +373,7 @@ class Connection:
     def _name_client(self, op: int, body: bytes) -> None:
         """Name the client after its first request. A later announcement has no effect, so each connection
         costs the other members at most one update."""
-        self._accepts_notice = True
+        self.shutdown_notice.allow()
         if op in SETS_WATCHES:  # a client restores its watches before it sends its name
             return
         announced = read_announcement(body) if op == _EXISTS else b""
@@ -425,7 +425,7 @@ class Connection:
         self._inspects_writes = None  # an auth may add many identities
         if op == _AUTH and not self.auth.receive_packet(self, xid, frame[8:]):
             return 1
-        if self._needs_noop and may_show_writes(op, frame[8:]):
+        if self._needs_noop and _may_show_writes(op, frame[8:]):
             self._queue_noop()
         cost = estimate_cost(context, self, op, frame[8:]) if op in MAY_BE_LONG else 0
         is_long = cost > CHEAP_COST_MAX or (op == _MULTI_READ and pipeline.largest_write > 0)
@@ -539,15 +539,8 @@ class Connection:
         self._submit_held()
 
     def _finish_draining(self) -> None:
-        """Tell the client that all accepted requests are answered, and to send others to another member. If
-        it may be kazoo that is still authenticating, keep reading until it sends another kind of request."""
-        if self._accepts_notice or self.auth.serve_during_shutdown(self, self._frames):
-            self.is_drained = True
-            zxid = self.context.machine.zxid
-            self.send(pack_reply_header(REPLY_HEADER_BYTES, Xid.PING, zxid, SHUTDOWN_NOTICE_ERROR))
-            self.close("")
-        else:
-            self._is_notice_deferred = True
+        """End the connection with the shutdown notice, or keep reading while the notice is deferred."""
+        if not self.shutdown_notice.try_send(self, self._frames):
             self.stalled = False
             self.mark_dirty()  # the transport checks whether it may read again
 
@@ -703,7 +696,7 @@ class Connection:
         request, self.sends_read_only = decode_connect_request(frame)
         if request.password == CLIENT_MARKER:
             self._protocol_version = COORD_PROTOCOL_VERSION
-            self._accepts_notice = True
+            self.shutdown_notice.allow()
         self.phase = ConnectionPhase.OPENING
         return request
 
@@ -798,6 +791,15 @@ class Connection:
         if not self.is_dirty:
             self.is_dirty = True
             self.context.dirty.append(self)
+
+
+def _may_show_writes(op: int, body: bytes) -> bool:
+    """Whether a client can conclude from the reply that a write has not taken effect."""
+    if op == Op.EXISTS:
+        return not read_announcement(body)
+    if op == Op.SYNC:
+        return body != ACK_PROBE_BODY
+    return op not in _SHOW_NO_WRITES
 
 
 def _missing_header(frame: bytes) -> ProtocolError:

@@ -11,14 +11,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import groupby
 
-from coord.wire.client_names import read_announcement
 from coord.wire.jute import INT
 from coord.wire.log_entry import Identities
-from coord.wire.records import ACK_PROBE_BODY, WRITES, Op
+from coord.wire.records import WRITES, Op
 
 _SYNC = int(Op.SYNC)
 _NOOP = int(Op.NOOP)
-_SHOW_NO_WRITES = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.SET_WATCHES, Op.SET_WATCHES2})
 
 
 @dataclass(slots=True)
@@ -186,12 +184,3 @@ class Pipeline:
         `count` is reset."""
         self._entries.clear()
         self.count = 0
-
-
-def may_show_writes(op: int, body: bytes) -> bool:
-    """Whether a client can conclude from the reply that a write has not taken effect."""
-    if op == Op.EXISTS:
-        return not read_announcement(body)
-    if op == Op.SYNC:
-        return body != ACK_PROBE_BODY
-    return op not in _SHOW_NO_WRITES

@@ -188,7 +188,7 @@ class ClientSocket:
         connection.sent(sent, len(unsent))
         if connection.transport is None:  # it was closed because the client reads too slowly
             return
-        if not unsent and connection.is_drained:
+        if not unsent and connection.shutdown_notice.is_sent:
             self._half_close()
         elif not unsent and connection.phase is ConnectionPhase.CLOSING:
             self.close(connection.close_reason)

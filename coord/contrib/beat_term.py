@@ -20,6 +20,7 @@ from typing import Final, Self
 from coord import CoordError, NodeExists, NoNode, Stat
 from coord.blocking import Client, Grant, fail_after
 from coord.internal.beat_record import BeatRecord
+from coord.internal.doubling_pause import DoublingPause
 from coord.internal.retry import Retry
 from coord.internal.run_history import (
     HISTORY,
@@ -196,7 +197,7 @@ class Message:
         """The monotonic time of the next attempt."""
         self._run = run
         self._attempt_at = 0.0
-        self._pause = 0.5
+        self._pause = DoublingPause(1.0, RETRY_SECONDS_MAX)
 
     @classmethod
     def create(cls, record: BeatRecord, history: History, due_times: Sequence[datetime]) -> Self:
@@ -229,8 +230,7 @@ class Message:
     def postpone(self, error: BaseException) -> float:
         """Note a failed attempt, and return the seconds until the next one."""
         self._run.end(WAITING, now_ms(), describe(error))
-        self._pause = min(2 * self._pause, RETRY_SECONDS_MAX)
-        seconds = max(self._pause, RETRY_FACTOR * (time.monotonic() - self._attempt_at))
+        seconds = max(self._pause.take(), RETRY_FACTOR * (time.monotonic() - self._attempt_at))
         self.retry_at = time.monotonic() + seconds
         return seconds
 

@@ -6,25 +6,26 @@ import random
 
 import trio
 
+from coord.internal.doubling_pause import DoublingPause
+
 
 class Backoff:
     """The delay doubles from `shortest` to `longest` seconds. Each pause is a random 50% to 100% of the
     delay, so that members do not retry in lockstep."""
 
     def __init__(self, shortest: float, longest: float) -> None:
-        self._shortest = self._next = shortest
-        self._longest = longest
+        self._delay = DoublingPause(shortest, longest)
         self._interrupt = trio.Event()
 
     def reset(self) -> None:
-        self._next = self._shortest
+        self._delay.reset()
 
     def end_pause(self) -> None:
         """End the current pause early, because an attempt is now likely to succeed."""
         self._interrupt.set()
 
     async def pause(self) -> None:
-        seconds, self._next = self._next * random.uniform(0.5, 1), min(self._next * 2, self._longest)
+        seconds = self._delay.take() * random.uniform(0.5, 1)
         self._interrupt = trio.Event()
         with trio.move_on_after(seconds):
             await self._interrupt.wait()

@@ -31,6 +31,7 @@ import trio
 
 from coord.client.connection.host_resolver import HostResolver
 from coord.client.connection.hosts import SRV_PORT, Address, Host
+from coord.internal.doubling_pause import DoublingPause
 from coord.internal.tasks import gather
 
 logger = logging.getLogger("coord.client")
@@ -377,11 +378,10 @@ class HostProvider:
 
     async def _keep_probing(self, host: Host, scope: trio.CancelScope) -> None:
         """Without a confirmed address, no probe is needed, because every attempt gets the whole timeout."""
-        pause = SLOW_LOOKUP_SECONDS
+        pause = DoublingPause(SLOW_LOOKUP_SECONDS, PROBE_PAUSE_MAX)
         with scope:
             while True:
-                await trio.sleep(pause)
-                pause = min(2 * pause, PROBE_PAUSE_MAX)
+                await trio.sleep(pause.take())
                 if self._has_confirmed_address:
                     with trio.move_on_after(PROBE_SECONDS):
                         await gather(self._probe, self._unconfirmed(host))

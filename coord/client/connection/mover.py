@@ -17,6 +17,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from math import inf
 from typing import Final, NamedTuple, Protocol
 
 import trio
@@ -30,6 +31,7 @@ from coord.client.protocol.calls import Call
 from coord.client.protocol.liveness import NOOP_WRITE
 from coord.client.protocol.session import Session
 from coord.errors import AuthFailed, CoordError
+from coord.internal.doubling_pause import DoublingPause
 from coord.wire.handshake import LOCAL_SESSION_BIT, zookeeper_password
 from coord.wire.records import REPLY_HEADER_BYTES, ConnectRequest, EphemeralsReply, GetEphemeralsRequest, Op
 
@@ -65,7 +67,7 @@ class _Connector(Protocol):
     async def wait(self, call: Call) -> bytes: ...
 
 
-class _Backoff(NamedTuple):
+class _RefusalPause(NamedTuple):
     seconds: float
     ends_at: float
 
@@ -92,7 +94,7 @@ class Mover:
         self._session_id = 0
         self._is_local: bool | None = None  # whether only one server knows the session; None if unknown
         self._hold = trio.CancelScope()
-        self._refusals: dict[Host, _Backoff] = {}  # for the hosts that have refused the credentials
+        self._refusals: dict[Host, _RefusalPause] = {}  # for the hosts that have refused the credentials
 
     # -- for the connector ----------------------------------------------------------------------------
 
@@ -114,7 +116,7 @@ class Mover:
         previous = self._refusals.get(address.host)
         uncapped = REFUSAL_SECONDS_FIRST if previous is None else 2 * previous.seconds
         seconds = min(uncapped, REFUSAL_SECONDS_MAX)
-        self._refusals[address.host] = _Backoff(seconds, trio.current_time() + seconds)
+        self._refusals[address.host] = _RefusalPause(seconds, trio.current_time() + seconds)
         logger.warning(
             "could not move to the preferred server %s: %s; check its authentication settings. "
             "The client returns to its previous server, and probes this one again in %.0f s",
@@ -222,13 +224,12 @@ class Mover:
     async def _wait_caught_up(self, address: Address) -> bool:
         """Return whether the server soon has all that this client has seen. Otherwise it would refuse it."""
         seen = self._core.last_zxid
-        pause = POLL_SECONDS
+        pause = DoublingPause(POLL_SECONDS, inf)
         with trio.move_on_after(CATCH_UP_SECONDS):
             while (zxid := await query_serving_zxid(address, self._open_stream)) is not None:
                 if zxid >= seen:
                     return True
-                await trio.sleep(pause)
-                pause *= 2
+                await trio.sleep(pause.take())
         return False
 
     async def _leave_for(self, address: Address) -> None:
@@ -292,17 +293,16 @@ class _StableServer:
         self._open_stream = open_stream
         self._serving: Address | None = None  # the address that has passed the latest probe
         self._stable_at = 0.0
-        self._pause = PROBE_SECONDS
+        self._pause = DoublingPause(PROBE_SECONDS, PAUSE_SECONDS_MAX)
 
     def __aiter__(self) -> _StableServer:
         return self
 
     async def __anext__(self) -> Address:
         while True:
-            await trio.sleep(self._pause * self._addresses.jitter())
+            await trio.sleep(self._pause.take() * self._addresses.jitter())
             if self._host not in self._addresses.preferred:
                 raise StopAsyncIteration
-            self._pause = min(PAUSE_SECONDS_MAX, 2 * self._pause)
             if self._serving is None:
                 self._serving = await self._find_serving()
                 self._stable_at = trio.current_time() + STABLE_SECONDS
@@ -311,7 +311,7 @@ class _StableServer:
             if self._serving is not None:
                 if trio.current_time() >= self._stable_at:
                     return self._serving
-                self._pause = PROBE_SECONDS
+                self._pause.reset()
 
     async def _find_serving(self) -> Address | None:
         with suppress(OSError, UnicodeError):

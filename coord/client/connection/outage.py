@@ -19,6 +19,7 @@ from typing import Final
 
 from coord.client.connection.hosts import Address, Host
 from coord.client.connection.tls_errors import describe_tls_error
+from coord.internal.doubling_pause import DoublingPause
 from coord.wire.records import in_hex
 
 WARNING_DELAY: Final = 1.0
@@ -48,7 +49,7 @@ class Outage:
         self._all_behind_since = inf
         self._began_at = inf  # when the current outage (the time without a connection) began
         self._next_warning_at = -inf
-        self._warning_interval = WARNING_INTERVAL_FIRST
+        self._warning_interval = DoublingPause(WARNING_INTERVAL_FIRST, WARNING_INTERVAL_MAX)
 
     @property
     def text(self) -> str:
@@ -90,8 +91,7 @@ class Outage:
         self._began_at = min(self._began_at, now)
         if now < max(self._next_warning_at, self._disconnected_at + WARNING_DELAY):
             return ""
-        self._next_warning_at = now + self._warning_interval
-        self._warning_interval = min(2 * self._warning_interval, WARNING_INTERVAL_MAX)
+        self._next_warning_at = now + self._warning_interval.take()
         after = f" after {now - self._began_at:.0f} s" if now > self._began_at else ""
         return f"{_format_reasons(reasons)}; still trying{after}"
 

@@ -9,7 +9,6 @@ learn the servers' last zxids. A client also probes its preferred servers with `
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import count
 from typing import Final
 
 import trio
@@ -17,6 +16,7 @@ import trio
 from coord.client.connection.host_provider import HostProvider
 from coord.client.connection.hosts import Address, Host, OpenStream
 from coord.errors import ConnectionLost, CoordError
+from coord.internal.doubling_pause import DoublingPause
 from coord.wire.frames import FrameBuffer, pack_frame
 from coord.wire.records import ConnectRequest, decode_connect_reply
 
@@ -56,9 +56,9 @@ async def find_read_write_server(addresses: HostProvider, open_stream: OpenStrea
 
 
 async def _poll_host(host: Host, addresses: HostProvider, open_stream: OpenStream, timeout: float) -> Address:
-    for attempt in count():
-        pause = min(PAUSE_SECONDS_MAX, PAUSE_SECONDS_FIRST * (1 << min(attempt, 16)))
-        await trio.sleep(pause * addresses.jitter())
+    pause = DoublingPause(PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX)
+    while True:
+        await trio.sleep(pause.take() * addresses.jitter())
         try:
             resolved = await addresses.resolve(host)
         except (OSError, UnicodeError):
@@ -67,7 +67,6 @@ async def _poll_host(host: Host, addresses: HostProvider, open_stream: OpenStrea
             with trio.move_on_after(timeout):
                 if await _is_read_write(address, open_stream):
                     return address
-    raise AssertionError("unreachable")
 
 
 async def _is_read_write(address: Address, open_stream: OpenStream) -> bool:

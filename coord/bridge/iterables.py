@@ -20,17 +20,15 @@ from typing import Any, Final
 NESTED_PARAMETERS: Final = frozenset(("assignment", "targets"))
 """The parameters of coord's own functions that take a mapping whose values are iterables."""
 
+# fmt: off
 ITERABLE_PARAMETERS: Final = NESTED_PARAMETERS | {
-    *("acl", "add", "at", "auth", "broker_epochs", "caught_up", "hosts", "items", "leaving", "live"),
-    *("default_acl", "drain", "fill", "moves", "partitions", "proofs", "reads", "remove", "sasl", "topics"),
-    "brokers",
-    "inventories",
-    "known",
-    "lost",
-    "prefer",
+    "acl", "add", "at", "auth", "broker_epochs", "caught_up", "hosts", "items", "leaving", "live",
+    "default_acl", "drain", "fill", "moves", "partitions", "proofs", "reads", "remove", "sasl", "topics",
+    "brokers", "inventories", "known", "lost", "prefer",
 }
 """The parameters of coord's own functions that take an iterable. Other arguments, such as a `default`, may be
 iterable too, but must keep their type."""
+# fmt: on
 
 _SINGLE_VALUE_TYPES: Final = (str, bytes, bytearray, memoryview, os.PathLike, type)
 _COLLECTION_TYPES: Final = frozenset((list, tuple, set, frozenset, dict, range))

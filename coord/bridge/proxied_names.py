@@ -15,12 +15,14 @@ from trio_util import AsyncBool, AsyncValue
 from coord import Client, Events, Guard, Janitor, LazyClient, LiveSession, States, Transaction, Watch
 from coord.recipes import lazy_names
 
+# fmt: off
 _RECIPE_NAMES: Final = (
-    *("Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Election", "Once", "Timetable"),
-    *("Barrier", "DoubleBarrier", "Queue", "Counter", "Party", "Discovery", "ServiceProvider", "Cache"),
-    *("Partitioner", "Lease", "MultiLease", "RateLimiter", "BrokerRegistry", "Topics", "Controller"),
-    *("EphemeralNode", "ContenderQueue"),
+    "Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Election", "Once", "Timetable",
+    "Barrier", "DoubleBarrier", "Queue", "Counter", "Party", "Discovery", "ServiceProvider", "Cache",
+    "Partitioner", "Lease", "MultiLease", "RateLimiter", "BrokerRegistry", "Topics", "Controller",
+    "EphemeralNode", "ContenderQueue",
 )
+# fmt: on
 
 RECIPE_MODULES: Final = {name: lazy_names.MODULES[name] for name in _RECIPE_NAMES}
 """The recipes, which users construct themselves."""
@@ -49,10 +51,12 @@ RECIPE_OBJECT_MODULES: Final = {
 }
 """The stateful objects that recipes return."""
 
+# fmt: off
 CLIENT_CLASSES: Final[tuple[type, ...]] = (
-    *(Client, LiveSession, Guard, Janitor, Watch, States, Events, Transaction),
-    *(LazyClient, AsyncValue, AsyncBool),
+    Client, LiveSession, Guard, Janitor, Watch, States, Events, Transaction,
+    LazyClient, AsyncValue, AsyncBool,
 )
+# fmt: on
 
 _MODULES: Final = (
     {cls.__name__: cls.__module__ for cls in CLIENT_CLASSES} | RECIPE_MODULES | RECIPE_OBJECT_MODULES

@@ -67,6 +67,7 @@ from coord.recipes.base.fence import FencedTransaction
 TRIO_PACKAGES: Final = frozenset(("coord", "recipes", "trio", "trio_util", "contextlib", "builtins"))
 """Context managers and iterators from these packages need a proxy. All others belong to the user."""
 
+# fmt: off
 CALLER_THREAD_METHODS: Final = frozenset(
     (
         *(
@@ -74,10 +75,11 @@ CALLER_THREAD_METHODS: Final = frozenset(
             for cls in (Transaction, FencedTransaction)
             for name in ("check", "create", "set", "delete")
         ),
-        *(Client.transaction, Client.watch, Watch.clear),
+        Client.transaction, Client.watch, Watch.clear,
     )
 )
 """Synchronous methods that use no state of the trio thread, and can therefore run in the caller's thread."""
+# fmt: on
 
 PRIMITIVE_TYPES: Final = frozenset((str, bytes, int, float, bool, type(None)))
 """The most common argument types, which need no translation."""

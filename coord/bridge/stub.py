@@ -134,15 +134,17 @@ ATTRIBUTES: Final = {
 }
 """The types of the attributes whose assignment in `__init__` does not show them, by class."""
 
+# fmt: off
 THREAD_ONLY_MEMBERS: Final = {
     "Client": ("def start(self) -> Self: ...", "def close(self) -> None: ..."),
     "Grant": (
-        *("def __bool__(self) -> bool: ...", "def __enter__(self) -> Self: ...", EXIT),
+        "def __bool__(self) -> bool: ...", "def __enter__(self) -> Self: ...", EXIT,
         "def release(self) -> None: ...",
     ),
     **{cls.__name__: ("def release(self) -> None: ...",) for cls in PROXIED_CLASSES if gives_grants(cls)},
 }
 """The members that exist only in `coord.blocking`, by class."""
+# fmt: on
 
 REPLACED_MEMBERS: Final = {
     ("Grant", "ensure"): "def ensure(self, *, even_if_ending: bool=...) -> None: ...",

@@ -33,12 +33,14 @@ from coord.tools.command_io import Content
 from coord.wire.acl_text import parse_acl
 from coord.wire.records import ACL
 
+# fmt: off
 MODULES: Final = (
-    *("znodes.options", "locks.options", "timetables.options", "znodes.multi"),
-    *("subtree_commands", "views.options", "queues.options", "topics.options"),
-    *("servers.options", "bench.options", "shell.options", "console_command"),
+    "znodes.options", "locks.options", "timetables.options", "znodes.multi",
+    "subtree_commands", "views.options", "queues.options", "topics.options",
+    "servers.options", "bench.options", "shell.options", "console_command",
 )
 """The modules that define commands, in import order. The commands that scripts run most often come first."""
+# fmt: on
 SECTION = "Servers"
 EVERYDAY_SECTION: Final = "Everyday commands"
 EVERYDAY: Final = ("serve", "demo", "console", "shell", "lock", "once", "locks", "jobs", "members")

@@ -20,10 +20,12 @@ from coord.wire.acl_text import parse_acl
 Credentials = tuple[tuple[str, str], ...]
 """Pairs of a scheme and its credentials, as `connect` takes them for `auth`."""
 
+# fmt: off
 ACCESS_VARIABLES: Final = (
-    *("COORD_AUTH", "COORD_ACL"),
-    *("COORD_TLS", "COORD_TLS_CA", "COORD_TLS_CERT", "COORD_TLS_KEY"),
+    "COORD_AUTH", "COORD_ACL",
+    "COORD_TLS", "COORD_TLS_CA", "COORD_TLS_CERT", "COORD_TLS_KEY",
 )
+# fmt: on
 
 _WORD: Final = re.compile(r'"(?:[^"\\]|\\.)*"(?!\S)|\S+')
 _TRUE: Final = ("1", "true", "t", "yes", "y", "on")

@@ -39,11 +39,13 @@ _BUILT_IN_PROVIDERS: Final = re.compile(
 )
 """The Java classes whose function is built into coord."""
 
+# fmt: off
 _WEAK_PASSWORDS: Final = (
-    *("", "PASSWORD", "admin", "secret", "super", "password"),
-    *("superpw", "superpass", "zookeeper", "changeit", "admins-password"),
+    "", "PASSWORD", "admin", "secret", "super", "password",
+    "superpw", "superpass", "zookeeper", "changeit", "admins-password",
 )
 """Passwords from tutorials and from coord's own manual."""
+# fmt: on
 
 _ABOUT_SASL: Final = re.compile(r"superUser|.*SASLAuthenticationProvider")
 """Matches a ``KEY=VALUE`` that shows that the operator wants SASL."""

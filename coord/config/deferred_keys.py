@@ -16,14 +16,16 @@ THROTTLE: Final = "connection_throttle_"
 ADMIN: Final = "admin."
 METRICS: Final = "metricsProvider."
 
+# fmt: off
 _NAMES: Final = frozenset(
     {
-        *("enforce.auth.enabled", "enforce.auth.schemes", "sessionRequireClientSASLAuth"),
-        *("allowSaslFailedClients", "superUser", "SASLAuthenticationProvider.superPassword"),
-        *("sasl.serverconfig", "security.auth_to_local", "fips-mode", JAAS_FILE),
-        *("kerberos.removeHostFromPrincipal", "kerberos.removeRealmFromPrincipal"),
+        "enforce.auth.enabled", "enforce.auth.schemes", "sessionRequireClientSASLAuth",
+        "allowSaslFailedClients", "superUser", "SASLAuthenticationProvider.superPassword",
+        "sasl.serverconfig", "security.auth_to_local", "fips-mode", JAAS_FILE,
+        "kerberos.removeHostFromPrincipal", "kerberos.removeRealmFromPrincipal",
     }
 )
+# fmt: on
 
 
 _TLS_SWITCHES: Final = frozenset(

@@ -14,11 +14,13 @@ from coord.config.settings import Config, demands_certificates
 from coord.config.strictness import is_loopback
 from coord.config.values import ALL_INTERFACES
 
+# fmt: off
 SECURITY_FEATURES: Final = (
-    *("members", "acls", "authentication", "revocation", "tls", "address", "quotas", "audit"),
+    "members", "acls", "authentication", "revocation", "tls", "address", "quotas", "audit",
 )
 """The features, most important first. `members`: members authenticate each other. `revocation`: revoked
 certificates are rejected. `address`: no client port listens on all interfaces."""
+# fmt: on
 
 
 def security_summary(config: Config) -> str:

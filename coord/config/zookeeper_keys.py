@@ -70,11 +70,12 @@ _OTHER_PROGRAMS = """
     server.principal server.realm disableAutoWatchReset serverCnxnSocket
 """
 """Keys of Java clients and of Confluent's image that are often copied into a server's file."""
+# fmt: off
 UNNEEDED: Final = frozenset(
     key
     for keys in (
-        *(_ENSEMBLE, _STORAGE, _SESSIONS_AND_ACCESS, _THROTTLES),
-        *(_JAVA, _HEADINGS, _MISSPELT, _OTHER_PROGRAMS),
+        _ENSEMBLE, _STORAGE, _SESSIONS_AND_ACCESS, _THROTTLES,
+        _JAVA, _HEADINGS, _MISSPELT, _OTHER_PROGRAMS,
     )
     for key in keys.split()
 )
@@ -86,11 +87,12 @@ KAFKA_CLIENT_KEYS: Final = frozenset(
             for store in ("key", "trust")
             for name in ("location", "password", "type")
         ),
-        *("ssl.client.enable", "ssl.cipher.suites", "ssl.enabled.protocols", "ssl.crl.enable"),
-        *("ssl.ocsp.enable", "ssl.endpoint.identification.algorithm"),
+        "ssl.client.enable", "ssl.cipher.suites", "ssl.enabled.protocols", "ssl.crl.enable",
+        "ssl.ocsp.enable", "ssl.endpoint.identification.algorithm",
     }
 )
 """With `PREFIX`, these keys configure a Kafka broker's own TLS connection to ZooKeeper."""
+# fmt: on
 
 UNNEEDED_PREFIXES: Final = (
     "commitProcessor.",

@@ -22,11 +22,13 @@ from typing import Final
 
 _PACKAGES: Final = ("coord", "trio", "trio_util", "cbor2")
 
+# fmt: off
 BASIC_VARIABLES: Final = (
-    *("HOME", "LANG", "LC_ALL", "LC_CTYPE", "PATH", "TMPDIR", "TZ", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH"),
-    *("PYTHONHOME", "PYTHONPLATLIBDIR", "PYTHONUSERBASE"),
+    "HOME", "LANG", "LC_ALL", "LC_CTYPE", "PATH", "TMPDIR", "TZ", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH",
+    "PYTHONHOME", "PYTHONPLATLIBDIR", "PYTHONUSERBASE",
 )
 """The environment variables that a daemon needs to run the same interpreter as the program."""
+# fmt: on
 
 
 def interpreter() -> str:

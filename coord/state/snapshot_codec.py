@@ -41,12 +41,14 @@ from coord.wire.records import ACL, Id
 FORMAT: Final = 5
 _NODES_PER_CHUNK = 1000
 
+# fmt: off
 DECODE_ERRORS = (
-    *(cbor2.CBORError, EOFError, struct.error, ValueError, TypeError, LookupError, AttributeError),
-    *(OverflowError, RecursionError, MemoryError),
+    cbor2.CBORError, EOFError, struct.error, ValueError, TypeError, LookupError, AttributeError,
+    OverflowError, RecursionError, MemoryError,
 )
 """The exceptions that corrupt data may cause. The storage layer verifies checksums first, so catching these
 is a second line of defense."""
+# fmt: on
 
 State = tuple[Tree, Sessions, bytes, int, int]
 """The tree, the sessions, the key for session passwords, the zxid and the feature level."""

@@ -116,12 +116,14 @@ def pack_frame(*parts: bytes) -> bytes:
     return INT.pack(len(body)) + body
 
 
+# fmt: off
 FOUR_LETTER_WORDS: Final = frozenset(
     {
-        *("srvr", "stat", "ruok", "mntr", "conf", "cons", "envi", "isro", "dump", "wchs"),
-        *("wchc", "wchp", "dirs", "crst", "srst", "gtmk", "stmk", "hash", "ydld"),
+        "srvr", "stat", "ruok", "mntr", "conf", "cons", "envi", "isro", "dump", "wchs",
+        "wchc", "wchp", "dirs", "crst", "srst", "gtmk", "stmk", "hash", "ydld",
     }
 )
+# fmt: on
 WORD_BYTES_MAX: Final = 12
 """The length of the longest command: `stmk` followed by its 8-byte trace mask."""
 

@@ -124,18 +124,19 @@ class _Format(NamedTuple):
     fields: tuple[tuple[str, Callable[[object], object]], ...]
 
 
+# fmt: off
 _FORMATS: Final = (
     _Format(
-        *(1, Vote, ""),
+        1, Vote, "",
         (
-            *(("round", _number), ("leader", _number), ("epoch", _number_or_unset)),
-            *(("zxid", _number_or_unset), ("state", _role), ("is_new", _boolean)),
+            ("round", _number), ("leader", _number), ("epoch", _number_or_unset),
+            ("zxid", _number_or_unset), ("state", _role), ("is_new", _boolean),
         ),
     ),
     _Format(2, Hello, "F", (("accepted", _number), ("observer", _boolean), ("recovering", _boolean))),
     _Format(3, NewEpoch, "L", (("epoch", _number),)),
     _Format(
-        *(4, AckEpoch, "F"),
+        4, AckEpoch, "F",
         (("epoch", _number), ("current", _number), ("ends", _increasing), ("counts", _boolean)),
     ),
     _Format(5, Truncate, "L", (("zxid", _number),)),
@@ -162,6 +163,7 @@ _FORMATS: Final = (
     _Format(21, RelayedPayload, "FL", (("member", _number), ("number", _number), ("data", _data))),
     _Format(22, Lineage, "L", (("ends", _increasing), ("tags", _per_epoch), ("committed", _number))),
 )
+# fmt: on
 _BY_TYPE: Final = {layout.message_type: layout for layout in _FORMATS}
 _BY_NUMBER: Final = {layout.number: layout for layout in _FORMATS}
 

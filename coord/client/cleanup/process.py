@@ -40,13 +40,15 @@ logger = logging.getLogger("coord.client")
 START_SECONDS: Final = 1.0
 """How long the first client waits for the process to detach. Messages that are sent earlier are buffered."""
 
+# fmt: off
 _INHERITED_VARIABLES: Final = (
     *BASIC_VARIABLES,
-    *("PYTHONPYCACHEPREFIX", "PYTHONDONTWRITEBYTECODE"),
-    *("SSL_CERT_FILE", "SSL_CERT_DIR", "OPENSSL_CONF", "OPENSSL_MODULES"),
-    *("HOSTALIASES", "LOCALDOMAIN", "RES_OPTIONS"),
+    "PYTHONPYCACHEPREFIX", "PYTHONDONTWRITEBYTECODE",
+    "SSL_CERT_FILE", "SSL_CERT_DIR", "OPENSSL_CONF", "OPENSSL_MODULES",
+    "HOSTALIASES", "LOCALDOMAIN", "RES_OPTIONS",
 )
 """The process inherits only these, because others may hold secrets."""
+# fmt: on
 _SYS_PIDFD_OPEN: Final = 434
 _ENDED: Final = "the cleanup process has ended"
 

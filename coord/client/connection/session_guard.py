@@ -302,9 +302,9 @@ _instrument: Final = trio.lowlevel.RunVar[_SuspensionInstrument | None]("suspens
 
 
 @internal_members(
-    *("refresh", "end", "is_confirmed", "prepare_confirm", "report_losses", "mark_expired"),
-    *("is_responsive", "note_silence", "silent_seconds", "is_moving", "has_immediate_guards"),
-)
+    "refresh", "end", "is_confirmed", "prepare_confirm", "report_losses", "mark_expired",
+    "is_responsive", "note_silence", "silent_seconds", "is_moving", "has_immediate_guards",
+)  # fmt: skip
 class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
     expires, `id` changes and `generation` is incremented."""

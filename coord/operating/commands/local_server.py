@@ -59,10 +59,12 @@ REFRESH_SECONDS: Final = 3600.0
 """The interval for updating the files' access times. Cleaners like systemd-tmpfiles delete unused files."""
 READY_POLL_SECONDS: Final = 0.005
 
+# fmt: off
 _PRELOADED_PACKAGES: Final = (
-    *("coord.state", "coord.storage", "coord.replica", "coord.replica.clients", "coord.server.disk"),
-    *("coord.operating.monitoring", "coord.operating.backups"),
+    "coord.state", "coord.storage", "coord.replica", "coord.replica.clients", "coord.server.disk",
+    "coord.operating.monitoring", "coord.operating.backups",
 )
+# fmt: on
 _LIMITS: Final = ("RLIMIT_AS", "RLIMIT_CPU", "RLIMIT_DATA", "RLIMIT_FSIZE", "RLIMIT_NPROC")
 
 

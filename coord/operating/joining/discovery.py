@@ -67,11 +67,13 @@ DEFAULT_TIMINGS: Final = JoinTimings()
 ELECTION_PORT: Final = 3888
 SESSION_START_SECONDS: Final = 10.0
 """The timeout for opening a session on a member that has answered a probe."""
+# fmt: off
 RETRYABLE_ERRORS: Final = (
-    *(BadVersion, NewConfigNoQuorum, ReconfigInProgress),
-    *(ConnectionLost, SessionExpired, trio.TooSlowError),
+    BadVersion, NewConfigNoQuorum, ReconfigInProgress,
+    ConnectionLost, SessionExpired, trio.TooSlowError,
 )
 """The errors after which a reconfiguration is retried: a concurrent one won, or the ensemble is not ready."""
+# fmt: on
 
 
 def parse_join_name(text: str) -> list[Host]:

@@ -17,10 +17,12 @@ from typing import Final
 from coord.internal.child_python import archive
 from coord.version import __version__
 
+# fmt: off
 _PARTS: Final = (
-    *("errors.py", "limits.py", "wire/*.py", "state/*.py", "storage/*.py"),
+    "errors.py", "limits.py", "wire/*.py", "state/*.py", "storage/*.py",
     "server/disk/snapshot_from_log.py",
 )
+# fmt: on
 
 
 @cache

@@ -66,7 +66,7 @@ autodoc_mock_imports = ["apscheduler", "celery", "django", "kombu", "torch"]
 
 nitpicky = True
 nitpick_ignore_regex = [  # internal or third-party types that appear in signatures
-    ("py:class", r"coord\.recipes\.base\.grant\.OwnZnode"),
+    ("py:class", r"coord\.recipes\.base\.own_znode\.OwnZnode"),
     ("py:class", r"coord\.recipes\.partitioner\.ItemT"),
     ("py:class", r"coord\.recipes\.kafka\.topic_cache\.StoredState"),
     ("py:class", r"coord\.(server|bridge|testing|contrib)\..*"),

@@ -7,7 +7,7 @@ next error. The pause thus precedes the read of the next attempt, and does not m
 If a repeated read returns a new result, another client has made progress, and the task has only lost a race.
 The pause then stays short. It is not zero, because the change may be unrelated to the conflict.
 
-A loop in which some writes succeed, although it makes no progress, waits with its own `Backoff` instead.
+A loop in which some writes succeed, although it makes no progress, uses its own `ConflictBackoff` instead.
 
 Synopsis::
 
@@ -45,7 +45,7 @@ def _pause_after_conflicts(count: int) -> float:
     return longest * random.uniform(0.5, 1.0)
 
 
-class Backoff:
+class ConflictBackoff:
     """The conflicts of one loop."""
 
     def __init__(self) -> None:

@@ -28,7 +28,7 @@ from types import TracebackType
 from typing import Any, Self, TypeVar, cast
 
 from coord.errors import ConnectionLost, RequestTooLarge, SessionExpired
-from coord.internal.backoff import Backoff, count_conflict
+from coord.internal.backoff import ConflictBackoff, count_conflict
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
@@ -87,7 +87,7 @@ def idempotent(*conflicts: type[Exception], new_session: bool = True) -> Callabl
     def decorate(function: F) -> F:
         @wraps(function)
         async def repeat(*args: Any, **kwargs: Any) -> Any:
-            backoff = Backoff()
+            backoff = ConflictBackoff()
             while True:
                 with Retry(*conflicts, new_session=new_session):
                     try:

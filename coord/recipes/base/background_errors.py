@@ -18,7 +18,7 @@ import trio
 
 from coord import Client, CoordError, NoAuth, NoNode
 from coord.errors import ClientClosed
-from coord.internal.backoff import Backoff
+from coord.internal.backoff import ConflictBackoff
 from coord.internal.urgent_warning import warn
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.reentrancy import Caller, current_owner
@@ -57,7 +57,7 @@ class ReadRefusal:
         self._path = path
         self._logger = logger
         self._is_in_thread = serves_thread(current_owner())
-        self._backoff = Backoff()
+        self._backoff = ConflictBackoff()
         self.error: NoAuth | None = None
 
     def report(self, error: NoAuth) -> None:
@@ -78,7 +78,7 @@ class ReadRefusal:
         if self.error is not None:
             self._logger.info("%s can be read again", self._path)
             self.error = None
-            self._backoff = Backoff()
+            self._backoff = ConflictBackoff()
 
     async def raise_if_current(self) -> None:
         """At the end of a thread's block, raise the refusal unless a last read shows that it has ended."""

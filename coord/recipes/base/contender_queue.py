@@ -41,7 +41,7 @@ from coord.client.compound_operations import (
     siblings_at_deletion,
 )
 from coord.client.contender_creation import Parent, create_and_list, guess_parent
-from coord.internal.backoff import Backoff, count_conflict
+from coord.internal.backoff import ConflictBackoff, count_conflict
 from coord.internal.retry import Retry
 from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import (
@@ -137,7 +137,7 @@ class WaitQueue:
     ) -> T:
         """Wait like `reach_front`, then return ``await serve(own_znode)``. On success, `serve` takes
         responsibility for the znode. If it returns None, the znode was lost, and we join the queue again."""
-        backoff: Backoff | None = None
+        backoff: ConflictBackoff | None = None
         while True:
             guid = uuid4()
             own_znode = None
@@ -158,7 +158,7 @@ class WaitQueue:
                     self._withdraw(guid, own_znode)
                 raise
             self._withdraw(guid, own_znode)
-            backoff = backoff or Backoff()
+            backoff = backoff or ConflictBackoff()
             await backoff.after_conflict()
 
     async def is_blocked(self) -> bool:
@@ -176,7 +176,7 @@ class WaitQueue:
 
         If there is a single holder, only its znode is watched, so new contenders do not trigger the watch.
         """
-        backoff = Backoff()
+        backoff = ConflictBackoff()
         while True:
             front = at_front(await self._select(ChildSelector.ENDS))
             is_shared = bool(front) and front[0].kind is Kind.READ

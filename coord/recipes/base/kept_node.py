@@ -45,7 +45,7 @@ from coord import (
     Stat,
 )
 from coord.client.versions import identity_of
-from coord.internal.backoff import Backoff
+from coord.internal.backoff import ConflictBackoff
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.grant import confirmed_guard
@@ -149,7 +149,7 @@ class KeptNode:
 
         Call `delete` afterwards, even if this fails: the server may have created the znode.
         """
-        retry, backoff = Retry(), Backoff()
+        retry, backoff = Retry(), ConflictBackoff()
         while True:
             self.sessions.add(self._zk.session.id)
             self._created.pop(self._zk.session.id, None)

@@ -44,7 +44,7 @@ from coord import (
     WatchEvent,
 )
 from coord.client.compound_operations import read_many, read_or_watch
-from coord.internal.backoff import Backoff
+from coord.internal.backoff import ConflictBackoff
 from coord.internal.retry import Retry, idempotent
 from coord.internal.urgent_warning import warn
 from coord.internal.values import bytes_of
@@ -138,7 +138,7 @@ class _MemberNode(KeptNode):
             logger.info("the member %s is present again", self.path)
 
     async def _retry_until_allowed(self) -> None:
-        backoff = Backoff()
+        backoff = ConflictBackoff()
         while True:
             await backoff.after_conflict()
             await self._wait_until_writable()

@@ -22,7 +22,7 @@ from typing import Final
 import trio
 
 from coord import CoordError, NoAuth, errors
-from coord.internal.backoff import Backoff
+from coord.internal.backoff import ConflictBackoff
 from coord.internal.callbacks import AsyncFunction
 from coord.internal.tasks import background_task, unwrap_group
 from coord.internal.urgent_warning import warn
@@ -121,12 +121,12 @@ class Workers:
 
     async def _serve(self, slot: _Slot) -> None:
         current_gate.set(None)  # a `take` inside the function belongs to its piece of work
-        backoff = Backoff()
+        backoff = ConflictBackoff()
         with slot.scope:
             while True:
                 try:
                     await self._process_next(slot)
-                    backoff = Backoff()
+                    backoff = ConflictBackoff()
                 except _TEMPORARY_REFUSALS as refusal:
                     if not self._is_refused:
                         warn(logger, "cannot take an item from %s, still trying: %r", self._path, refusal)

@@ -47,7 +47,7 @@ from coord import (
 from coord.client.versions import identity_of
 from coord.internal.backoff import ConflictBackoff
 from coord.internal.retry import Retry
-from coord.internal.tasks import background_task
+from coord.internal.tasks import background_task, move_on_when
 from coord.recipes.base.grant import confirmed_guard
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.open_path import warn_if_open
@@ -258,8 +258,8 @@ class KeptNode:
             await self._wait_until_writable()
             # Apache ZooKeeper closes the connection at each leader change, and a standalone server keeps its
             # epoch across a restart. coord may keep the connection, but its new leader has a new epoch.
-            with trio.CancelScope() as scope, suppress(ConnectionLost, NotReadOnly):
-                async with background_task(partial(self._cancel_when_state_changes, scope)):
+            with suppress(ConnectionLost, NotReadOnly):
+                async with move_on_when(session.state.wait_transition):
                     epoch = await self._read_leader_epoch(path)
                     if not await outlives(TAKEOVER_TIMEOUTS * session.timeout + TAKEOVER_MARGIN_SECONDS):
                         return False
@@ -281,10 +281,6 @@ class KeptNode:
             return False
         latest = await self._zk.exists(path, linearizable=True)
         return latest is not None and latest.czxid == czxid
-
-    async def _cancel_when_state_changes(self, scope: trio.CancelScope) -> None:
-        await self._zk.session.state.wait_transition()
-        scope.cancel(reason="the state of the session has changed")
 
     async def _restore(self, znode: OwnZnode) -> None:
         while True:

@@ -15,6 +15,7 @@ from typing import Final
 import trio
 
 from coord import InvalidACL, NoAuth, NoChildrenForEphemerals, QuotaExceeded
+from coord.internal.doubling_pause import DoublingPause
 from coord.recipes.kafka.batches import BatchLimit
 from coord.recipes.kafka.controller_term import Term
 from coord.recipes.kafka.records import CONTROLLER_ERRORS, encode_errors
@@ -35,7 +36,7 @@ class Refusals:
     def __init__(self, term: Term) -> None:
         self._term = term
         self._messages: dict[str, str] = {}
-        self._delays: dict[str, float] = {}
+        self._delays: dict[str, DoublingPause] = {}
         self._due_at: dict[str, float] = {}  # the subjects that wait for their retry
         self._limit = BatchLimit()
         self.has_work = True  # an earlier term of this session may have left its errors
@@ -46,9 +47,8 @@ class Refusals:
             self._messages[subject] = str(error)
             self.has_work = True
         if subject not in self._due_at:
-            delay = self._delays.get(subject, DELAY_SECONDS_MIN)
-            self._due_at[subject] = trio.current_time() + delay
-            self._delays[subject] = min(2 * delay, DELAY_SECONDS_MAX)
+            delay = self._delays.setdefault(subject, DoublingPause(DELAY_SECONDS_MIN, DELAY_SECONDS_MAX))
+            self._due_at[subject] = trio.current_time() + delay.take()
 
     @contextmanager
     def catch(self, subject: str) -> Iterator[None]:

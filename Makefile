@@ -58,11 +58,13 @@ SLOW := slow and not smoke
 SPECIAL := browser or java or nightly or site
 
 quick: lint  ## after each change: lint, types, and the fast unit tests with few examples
-	COORD_TEST_EXTENT=quick $(PYTEST) --quiet -m "not ($(SLOW) or $(SPECIAL))" tests/unit tests/repository/test_tidy.py
+	COORD_TEST_EXTENT=quick $(PYTEST) --quiet -m "not ($(SLOW) or $(SPECIAL))" tests/unit
 
-# mypy uses one core. The first time, another one compiles the tests, which each worker would do for itself.
+# mypy uses one core. The first time, another one compiles the tests and builds Hypothesis's Unicode tables,
+# which each worker would do for itself.
 $(VENV)/.compiled: $(VENV)/.ready
 	@$(BIN)/python -m pytest --collect-only >/dev/null || true  # the test run reports any error
+	@$(BIN)/python -c 'from hypothesis import find, strategies; find(strategies.text(), bool)'
 	@touch $@
 
 test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each main job (about 5 minutes on two cores with pyenv's Python, after the installation)
@@ -214,10 +216,11 @@ screenshots: $(VENV)/.ready  ## regenerate the terminal screenshots in docs/imag
 	$(BIN)/python -m docs.screenshots.top
 	$(BIN)/python -m docs.screenshots.demo
 
-lint: $(VENV)/.ready  ## ruff (lint and format) on everything, mypy --strict on the source
+lint: $(VENV)/.ready  ## ruff (lint and format) on everything, mypy --strict on the source, and the structural rules
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
+	$(BIN)/python -m pytest --quiet tests/repository/test_tidy.py
 
 format: $(VENV)/.ready  ## let ruff reformat and sort imports
 	$(BIN)/ruff check --fix .

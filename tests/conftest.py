@@ -13,7 +13,7 @@ from hypothesis import settings
 from benchmarks.harness.java import missing_zookeeper
 from coord.bridge import rebinding
 from tests.support.extent import NIGHTLY, extent
-from tests.support.tiers import TierReport
+from tests.support.tiers import TierReport, pytest_collection_modifyitems  # noqa: F401 (pytest calls it)
 from tests.support.tools import require
 
 # Examples have no deadline, because their duration depends on the machine. Every run draws the same examples,
@@ -50,6 +50,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         require(missing_zookeeper())
     for marker in item.iter_markers("needs"):
         require(*marker.args)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def frozen_heap() -> None:
+    """Let the garbage collector skip what earlier modules have left, because many tests call it."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True, scope="module")

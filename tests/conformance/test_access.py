@@ -174,6 +174,7 @@ def staged(ensemble, adapter, options):
         stage.stop()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "flavor", ["trio", *(pytest.param(name, marks=pytest.mark.slow) for name in ("asyncio", "threads"))]
 )
@@ -189,6 +190,7 @@ def test_every_znode_has_the_default_acl(ensemble, adapter, options, flavor):
     assert ensemble.proxy.requests == requests, "a request contained the open ACL"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("adapter", "options"), [each for each in VARIANTS if each.values[0].waits])
 def test_a_member_of_the_team_takes_over_from_another(ensemble, adapter, options):
     with staged(ensemble, adapter, options) as stage:
@@ -204,6 +206,7 @@ def test_a_member_of_the_team_takes_over_from_another(ensemble, adapter, options
         assert {path for path, (_, acl) in ensemble.znodes(stage.root).items() if acl != STORED_ACL} == set()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("adapter", "options"), VARIANTS)
 def test_a_client_without_rights_can_change_nothing(ensemble, adapter, options):
     zk = ensemble.anonymous
@@ -228,6 +231,7 @@ def _is_ephemeral(ensemble, path):
     return stat is None or stat.ephemeral_owner != 0
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("adapter", "options"),
     [each for each in VARIANTS if each.values[0].recipe in OBSERVERS or each.values[0].watches],
@@ -252,6 +256,7 @@ def test_a_client_that_may_only_read_can_observe(ensemble, adapter, options):
             wait_until(lambda: repr(view(ensemble.reader)) == repr(view(ensemble.member)), "the team's view")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("adapter", "options"), [each for each in VARIANTS if adapters.ACL in each.values[0].sequences]
 )

@@ -23,7 +23,7 @@ from coord.bridge import proxied_classes
 from coord.internal.proxy_markers import internal_members_of
 from coord.recipes.base.attempts import contention_of
 from tests.conformance import adapters
-from tests.conformance.checks import Rule
+from tests.conformance.checks import BRIDGED, Rule
 from tests.conformance.flavors import FLAVORS
 from tests.conformance.scene import Scene, open_world
 from tests.conformance.table import NOT_RECIPES, RECIPES, cases, exempt_from
@@ -38,24 +38,30 @@ def world():
         yield world
 
 
-@pytest.mark.parametrize(
-    ("check", "adapter", "flavor"),
-    [
-        pytest.param(
-            check,
-            adapter,
-            flavor,
-            id=f"{rule.name.lower()}-{check.run.__name__}-{adapter.__name__}-{flavor}",
-            marks=[pytest.mark.nightly] * (flavor in check.nightly),
-        )
-        for flavor in FLAVORS  # the outermost loop, so that consecutive cases can share a client
-        for rule in Rule
-        for check, adapter in cases(rule, flavor)
-    ],
-)
+RULES_WITH_OWN_SERVER = (Rule.REPLACEMENT, Rule.REFUSAL, Rule.RESTART_COST)
+"""A restart of the shared server would replay the writes of all earlier checks."""
+
+
+def _all_cases():
+    """asyncio and threads forward to trio, so ``make test`` runs only their first case of each cell, and
+    none that needs a server of its own."""
+    for flavor in FLAVORS:  # the outermost loop, so that consecutive cases can share a client
+        for rule in Rule:
+            checked = set()
+            for check, adapter in cases(rule, flavor):
+                if flavor in check.nightly:
+                    marks = [pytest.mark.nightly]
+                else:
+                    is_extra = adapter.recipe in checked or rule in RULES_WITH_OWN_SERVER
+                    marks = [pytest.mark.slow] * (flavor in BRIDGED and is_extra)
+                    checked.add(adapter.recipe)
+                name = f"{rule.name.lower()}-{check.run.__name__}-{adapter.__name__}-{flavor}"
+                yield pytest.param(check, adapter, flavor, id=name, marks=marks)
+
+
+@pytest.mark.parametrize(("check", "adapter", "flavor"), list(_all_cases()))
 def test_the_recipe_follows_the_rule(world, check, adapter, flavor):
-    needs_own_world = check.rule in (Rule.REPLACEMENT, Rule.REFUSAL)
-    own_or_shared = open_world() if needs_own_world else nullcontext(world)
+    own_or_shared = open_world() if check.rule in RULES_WITH_OWN_SERVER else nullcontext(world)
     with own_or_shared as chosen, Scene(chosen, adapter, flavor) as scene:
         check.run(scene)
 
@@ -122,14 +128,21 @@ def test_every_exported_name_is_a_recipe_with_an_adapter_or_is_classified():
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("flavor", FLAVORS)
 @pytest.mark.parametrize("rule", Rule, ids=lambda rule: rule.name.lower())
 def test_every_cell_has_a_check_or_a_reason_but_not_both(rule, flavor):
-    """Nightly checks do not count, so ``make test`` covers every cell in every flavor."""
+    """Nightly checks do not count, so ``make test-all`` covers every cell in every flavor."""
     checked = {adapter.recipe for check, adapter in cases(rule, flavor) if flavor not in check.nightly}
     assert sorted([*checked, *exempt_from(rule)]) == RECIPES, (
         f"each recipe needs either a check of Rule.{rule.name} or a reason in NOT_APPLICABLE in table.py"
     )
+
+
+@pytest.mark.parametrize("flavor", FLAVORS)
+def test_make_test_checks_every_recipe(flavor):
+    fast = [case.values for case in _all_cases() if not case.marks]
+    assert sorted({adapter.recipe for _, adapter, its_flavor in fast if its_flavor == flavor}) == RECIPES
 
 
 def _options_of(function):

@@ -86,6 +86,7 @@ def start(scene, name, probe):
     return scene.actors[-1]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "flavor"),
     [

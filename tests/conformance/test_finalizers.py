@@ -261,6 +261,7 @@ def _is_lazy_client(block):
     return block.caller.runner is None
 
 
+@pytest.mark.sampled
 @everywhere
 @pytest.mark.parametrize("name", BLOCKS)
 @pytest.mark.parametrize("flavor", ["asyncio", "threads"])
@@ -275,6 +276,7 @@ def test_an_abandoned_block_ends(world, flavor, name, collect, caplog):
         scene.wait(lambda: _held(scene) == before, "the release")
 
 
+@pytest.mark.sampled
 @everywhere
 @pytest.mark.parametrize("flavor", ["asyncio", "threads"])
 def test_an_abandoned_tracker_ends(world, flavor, collect, caplog):
@@ -291,6 +293,7 @@ def test_an_abandoned_tracker_ends(world, flavor, collect, caplog):
         assert not grant.lost
 
 
+@pytest.mark.sampled
 @everywhere
 @pytest.mark.parametrize("name", ACQUISITIONS)
 def test_a_finalizer_releases_a_grant(world, name, collect, caplog):
@@ -310,6 +313,7 @@ def _is_closed(real):
     return real.over if isinstance(real, coord.Guard) else real._closed
 
 
+@pytest.mark.sampled
 @everywhere
 @pytest.mark.parametrize(
     ("flavor", "name"),
@@ -366,6 +370,7 @@ OTHER_NAMES = {
 """What else can be exited, closed or released, with the reason why it needs no check of its own here."""
 
 
+@pytest.mark.slow
 def test_everything_that_can_be_exited_or_closed_is_checked():
     stub = ast.parse(Path(blocking.__file__).with_suffix(".pyi").read_text())
     found = set()

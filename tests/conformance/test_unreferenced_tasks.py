@@ -39,6 +39,7 @@ def _keep_objects_young():
     gc.enable()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("call", WAITING_CALLS, ids=lambda call: call.name)
 def test_a_task_survives_in_a_waiting_call(world, call):
     with Scene(world, call.adapter, "asyncio") as scene:
@@ -75,6 +76,7 @@ def _assert_finishes(scene, program):
     finished.pop().result()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("moment", ["entering", "leaving"])
 @pytest.mark.parametrize("name", [name for name in BLOCKS if name not in SYNCHRONOUS_BLOCKS])
 def test_a_task_survives_at_both_ends_of_a_block(world, name, moment):

@@ -184,6 +184,7 @@ def test_unicode_paths_and_large_data(zk: KazooClient, root: str) -> None:
     assert zk.get_children(root) == ["käse-日本"]
 
 
+@pytest.mark.slow
 def test_hundreds_of_requests_in_flight(zk: KazooClient, root: str) -> None:
     results = [zk.create_async(f"{root}/{number}", str(number).encode()) for number in range(300)]
     reads = [zk.get_async(f"{root}/{number}") for number in range(300)]
@@ -482,6 +483,7 @@ def test_a_semaphore_limits_its_holders(connect: Connect, root: str) -> None:
     leases[2].release()
 
 
+@pytest.mark.slow
 def test_a_set_partitioner(connect: Connect, root: str) -> None:
     shares: dict[str, list[int]] = {}
     together = threading.Barrier(2)
@@ -558,6 +560,7 @@ def test_a_session_that_nobody_closes_expires(
     assert late.client_id[0] != session[0]
 
 
+@pytest.mark.slow
 def test_the_session_of_a_crashed_client_is_resumed_by_its_id(
     server: ServerProcess, connect: Connect, root: str
 ) -> None:

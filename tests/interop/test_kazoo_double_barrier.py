@@ -54,6 +54,7 @@ async def test_a_barrier_of_either_kind_holds_both(server: ServerProcess) -> Non
             await barrier.wait()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ours", "theirs"), [(1, 1), (2, 1), (1, 2)])
 async def test_kazoos_members_and_ours_start_and_finish_together(
     server: ServerProcess, ours: int, theirs: int

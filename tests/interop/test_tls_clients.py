@@ -56,6 +56,7 @@ def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secure]:
         yield Secure(port, authority, authority.issue(common_name="ann", organization="Example"))
 
 
+@pytest.mark.slow
 def test_kazoo_is_identified_by_its_certificate(secure: Secure) -> None:
     def client(certificate: Path) -> KazooClient:
         files = {"certfile": str(certificate), "keyfile": str(certificate), "ca": str(secure.authority.file)}

@@ -104,11 +104,13 @@ def test_the_short_name_of_the_recipes_is_the_same_thing(run: Run) -> None:
     run("-c", SHORT_NAME)
 
 
+@pytest.mark.slow
 def test_nothing_but_coord_and_recipes_takes_a_name_from_others(installed: Path) -> None:
     found = {path.name for path in installed.iterdir() if not path.name.endswith(".dist-info")}
     assert found == {"coord", "recipes", "pytest_coord"}
 
 
+@pytest.mark.slow
 def test_the_wheel_and_the_command_have_the_version_of_the_source(installed: Path, run: Run) -> None:
     (metadata,) = installed.glob("*.dist-info/METADATA")
     assert f"\nVersion: {coord.__version__}\n" in metadata.read_text()

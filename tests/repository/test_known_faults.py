@@ -36,6 +36,7 @@ PITFALLS = r"pitfalls?_((?:\d+_)+)"
 SCENARIOS = r"((?:s\d\d_)+)"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("prefix", "names", "many"), [("", PITFALLS, 53), ("S", SCENARIOS, 38)])
 def test_each_known_fault_has_its_test(prefix: str, names: str, many: int) -> None:
     assert listed(prefix) == numbers_in_names(names) == set(range(1, many + 1))

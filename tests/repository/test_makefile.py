@@ -79,6 +79,7 @@ def test_a_venv_of_another_python_is_replaced(project, previous):
     assert not (project / ".venv/.runs").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [[], ["PYTHON=./python3.12"], ["PYTHON=./python3.9"]])
 def test_a_usable_venv_is_kept(project, arguments):
     assert make(project, CREATE_VENV, "PYTHON=./python3.12").returncode == 0

@@ -17,6 +17,8 @@ import pytest
 
 import coord
 
+pytestmark = pytest.mark.slow  # `make lint` also runs this file, in a single process
+
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("coord", "recipes", "demos", "pytest_coord", "benchmarks")
 LINES_MAX = 700
@@ -185,7 +187,6 @@ def test_every_package_has_import_rules() -> None:
     assert set(MAY_IMPORT) <= {package_of(name) for name in NAMES}
 
 
-@pytest.mark.slow
 def test_imports_follow_the_rules() -> None:
     offenders = [
         f"{module.name} imports {target}"
@@ -220,7 +221,6 @@ def test_rules_apply_to_whole_packages(name: str, target: str, allowed: bool) ->
     assert may_import(name, target) is allowed
 
 
-@pytest.mark.slow
 def test_only_public_names_are_imported_from_coord() -> None:
     """The type checker accepts any name, because `coord` has a `__getattr__`."""
     offenders = [
@@ -274,7 +274,6 @@ def test_only_their_own_class_changes_replicas_and_connections() -> None:
     assert offenders == []
 
 
-@pytest.mark.slow
 def test_sans_io_modules_do_no_io() -> None:
     """`coord.storage` may use files, but no sockets, threads, clocks or randomness."""
     offenders = []
@@ -378,7 +377,6 @@ def test_every_suppressed_check_has_a_reason() -> None:
 # -- tests --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_tests_poll_only_through_the_shared_wait_functions() -> None:
     """A loop that only sleeps has neither a limit nor a message. Use `tests.support.waiting` instead."""
     offenders = [

@@ -13,10 +13,12 @@ ROOT = Path(__file__).parents[2]
 
 CONFTEST = """
 from tests.support import tiers
+from tests.support.tiers import pytest_collection_modifyitems
 from tests.support.virtual_time import pytest_itemcollected
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "slow")
+    config.addinivalue_line("markers", "sampled")
     config.pluginmanager.register(tiers.TierReport(reported_seconds=0.2))
 """
 
@@ -39,6 +41,17 @@ async def test_virtual_time():
 @pytest.mark.trio(run=trio.run)
 async def test_real_time():
     assert not isinstance(trio.lowlevel.current_clock(), trio.testing.MockClock)
+"""
+
+SAMPLED_TESTS = """
+import pytest
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("case", range(11))
+def test_sampled(case): pass
+
+@pytest.mark.parametrize("case", range(11))
+def test_whole(case): pass
 """
 
 ZOOKEEPER_TESTS = """
@@ -82,6 +95,16 @@ def test_only_unmarked_tests_that_compute_are_reported_and_the_run_passes(option
     output = run_pytest(tmp_path, TESTS, *options)
     reported = {line.rpartition("::")[2] for line in output.splitlines() if "s of CPU time" in line}
     assert reported == {"test_computing", "test_with_a_busy_child"}
+
+
+@pytest.mark.slow
+def test_each_case_of_a_sampled_test_runs_in_exactly_one_tier(tmp_path):
+    def cases(tier):
+        output = run_pytest(tmp_path, SAMPLED_TESTS, "--collect-only", "--quiet", "-m", tier)
+        return {line for line in output.splitlines() if "::" in line}
+
+    fast, slow = cases("not slow"), cases("slow")
+    assert (len(fast), len(slow), len(fast | slow)) == (3 + 11, 8, 22)
 
 
 @pytest.mark.slow

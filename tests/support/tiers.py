@@ -1,6 +1,6 @@
-"""Measures the CPU time of each test, and reports the tests that have outgrown ``make test``.
+"""Keeps ``make test`` quick: samples large tables of cases, and reports the tests that have outgrown it.
 
-A test that needs a quarter of a second or more should have the marker ``slow``. The report begins well above
+A test that needs a tenth of a second or more should have the marker ``slow``. The report begins well above
 that and never fails a run, because machines differ. It uses CPU time, which other load hardly changes. The
 time of a forked server is not included, because that is not a child of the test's process.
 """
@@ -8,14 +8,30 @@ time of a forked server is not included, because that is not a child of the test
 from __future__ import annotations
 
 import os
-from collections import Counter
+import random
+from collections import Counter, defaultdict
 from collections.abc import Generator
 from typing import Final
 
 import pytest
 
-REPORTED_SECONDS: Final = 2.0
+REPORTED_SECONDS: Final = 0.5
 OTHER_TIERS: Final = ("slow", "smoke", "browser", "java", "nightly", "site")
+SAMPLE_STRIDE: Final = 5
+
+
+@pytest.hookimpl(tryfirst=True)  # before ``-m`` deselects anything
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Give the marker ``slow`` to all but a fifth of the cases of each test with the marker ``sampled``."""
+    cases = defaultdict(list)
+    for item in items:
+        if item.get_closest_marker("sampled") and not any(map(item.get_closest_marker, OTHER_TIERS)):
+            cases[item.nodeid.partition("[")[0]].append(item)
+    for name, table in cases.items():
+        random.Random(name).shuffle(table)  # a plain stride could always pick the same value of a parameter
+        for number, item in enumerate(table):
+            if number % SAMPLE_STRIDE:
+                item.add_marker(pytest.mark.slow)
 
 
 def cpu_seconds() -> float:

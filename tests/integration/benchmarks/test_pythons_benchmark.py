@@ -17,6 +17,7 @@ def test_every_row_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
     assert [row.title for row in ROWS if row.title not in shown] == []
 
 
+@pytest.mark.slow
 def test_a_python_that_does_not_exist(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["/nowhere/python"]) == 1
     assert "/nowhere/python" in capsys.readouterr().err

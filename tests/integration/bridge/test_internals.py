@@ -113,6 +113,7 @@ except KeyboardInterrupt:
     assert output_of(program) == "False"
 
 
+@pytest.mark.slow
 @pytest.mark.skipif("t" in getattr(sys, "abiflags", ""), reason="without the GIL, the direct read is off")
 def test_no_thread_switch_interrupts_a_swap():
     program = """
@@ -140,6 +141,7 @@ print(len(duplicates), shared.spare)
     assert output_of(program) == "0 []"
 
 
+@pytest.mark.slow
 def test_a_dict_can_be_copied_while_another_thread_changes_it():
     program = """
 import sys, threading
@@ -294,6 +296,7 @@ def test_a_running_event_loop_can_be_hidden():
 # -- other libraries ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_child_of_multiprocessing_runs_finalizers():
     program = """
 import multiprocessing, multiprocessing.util

@@ -170,6 +170,7 @@ def test_a_forced_unlock_needs_exactly_the_documented_rights(
     assert outcome == ((0, True) if is_enough else (NO_PERMISSION, False))
 
 
+@pytest.mark.slow
 def test_the_list_of_locks_says_what_acls_hide(run, zk, root):
     zk.create(f"{root}/private contenders", make_parents=True)
     zk.create(f"{root}/team", acl=CREATOR_ACL)

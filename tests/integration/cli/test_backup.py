@@ -39,6 +39,7 @@ def test_its_output_in_json_is_one_object(ok: Coord, tmp_path: Path) -> None:
     assert isinstance(json.loads(ok(f"--json backup {tmp_path}/state")), dict)
 
 
+@pytest.mark.slow
 def test_backup_requires_read_permission_on_every_znode(run: Callable[[str], Ran], tmp_path: Path) -> None:
     run("--auth digest:ann:secret create /private x auth::cdrwa")
     try:

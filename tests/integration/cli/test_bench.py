@@ -72,6 +72,7 @@ def test_existing_znodes_are_not_deleted(
     ok("deleteall /coord-bench-0badcafe")
 
 
+@pytest.mark.slow
 def test_json_is_an_object_for_each_operation(ok: Coord, run: Callable[[str], Ran]) -> None:
     for line in (f"--json {QUICK} --op get --op mixed", f"{QUICK} --json --op get --op mixed"):
         get, mixed, summary = map(json.loads, run(line).out.splitlines())
@@ -81,6 +82,7 @@ def test_json_is_an_object_for_each_operation(ok: Coord, run: Callable[[str], Ra
         assert set(summary["summary_ops_per_s"]) == {"get", "mixed"}
 
 
+@pytest.mark.slow
 def test_a_timed_run_at_a_fixed_rate(run: Callable[[str], Ran]) -> None:
     ran = run("--json bench --op get -c 2 -t 0.3 --warm-up 0.05 --rate 400")
     (found,) = map(json.loads, ran.out.splitlines())
@@ -141,6 +143,7 @@ def test_an_unreachable_server_gives_exit_status_3(
     assert capsys.readouterr().err.startswith(f"coord: no answer from 127.0.0.1:{port} within 20 s")
 
 
+@pytest.mark.slow
 def test_more_clients_than_the_server_accepts(capsys: pytest.CaptureFixture[str]) -> None:
     with ThreadedServer(max_client_cnxns=3) as server:
         assert main(["--server", server.address, *QUICK.split()]) == 3
@@ -150,6 +153,7 @@ def test_more_clients_than_the_server_accepts(capsys: pytest.CaptureFixture[str]
         assert server.do(lambda zk: zk.children("/")) == ["zookeeper"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("said", [b"\0\0\0\3abc", b"HTTP/1.1 400 Bad Request\r\n", b"\xff\xff\xff\xff"])
 def test_one_server_does_not_speak_the_protocol(
     said: bytes, server: str, ok: Coord, capsys: pytest.CaptureFixture[str]
@@ -257,6 +261,7 @@ def stopwatch(clock: MockClock, monkeypatch: pytest.MonkeyPatch) -> MockClock:
     return clock
 
 
+@pytest.mark.slow
 def test_partial_results_are_printed_if_the_server_dies(
     stopwatch: MockClock, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -273,6 +278,7 @@ def test_partial_results_are_printed_if_the_server_dies(
     ]
 
 
+@pytest.mark.slow
 def test_connections_to_a_hung_server_are_dropped(
     stopwatch: MockClock, capsys: pytest.CaptureFixture[str]
 ) -> None:

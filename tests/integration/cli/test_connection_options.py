@@ -278,12 +278,14 @@ def test_the_console_uses_the_options(options: str) -> None:
             console.terminate()
 
 
+@pytest.mark.slow
 def test_completion_uses_the_options(options: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("coord.cli.completion.TIMEOUT_SECONDS", WAIT_SECONDS)
     context = cli.make_context("coord", [*shlex.split(options), "get"])
     assert [item.value for item in complete_path(context, None, "/node/")] == ["/node/child"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("command", "in_shell"), WAYS_TO_RUN)
 def test_a_command_gives_up_after_the_timeout(
     run: Callable[[str], Ran], clock: MockClock, tmp_path: Path, command: str, in_shell: bool

@@ -55,6 +55,7 @@ LINES = {
 COMMANDS = sorted(cli.all_commands().keys() - PROGRAMS)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("command", sorted(LINES))
 def test_json_has_one_object_per_line(
     command: str, ok: Coord, tmp_path_factory: pytest.TempPathFactory
@@ -70,6 +71,7 @@ def test_json_has_one_object_per_line(
     ok("deleteall /json")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("command", COMMANDS)
 def test_help_has_a_first_line_that_is_not_cut_off(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([command, "--help"]) == 0

@@ -39,6 +39,7 @@ def damage(content: bytes) -> str:
     return str(caught.value)
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(
         names, st.tuples(st.binary(), acls, st.integers(1, 99) | st.none(), st.booleans()), max_size=4

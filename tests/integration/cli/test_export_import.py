@@ -86,6 +86,7 @@ def test_standard_output_into_standard_input(app: Coord, command: list[str]) -> 
     app("deleteall /piped")
 
 
+@pytest.mark.slow
 def test_conflicts_on_import(app: Coord, refused: Refused, file: Path) -> None:
     app(f"export -o {file} /app")
     app("create /way")
@@ -112,6 +113,7 @@ def test_conflicts_on_import(app: Coord, refused: Refused, file: Path) -> None:
     app("deleteall /way")
 
 
+@pytest.mark.slow
 def test_a_damaged_file_is_refused_before_anything_is_written(
     app: Coord, refused: Refused, file: Path
 ) -> None:
@@ -130,12 +132,14 @@ def test_a_damaged_file_is_refused_before_anything_is_written(
     assert refused("import /none/none") == (2, "/none/none: No such file or directory")
 
 
+@pytest.mark.slow
 def test_import_fails_without_the_parent_or_the_file(app: Coord, refused: Refused, file: Path) -> None:
     app(f"export -o {file} /app")
     assert refused(f"import {file} /no/parent") == (1, "import /no/parent: its parent /no does not exist")
     assert refused(f"import {file} no/slash")[0] == 2
 
 
+@pytest.mark.slow
 def test_an_export_needs_its_znode_and_its_file(app: Coord, refused: Refused, tmp_path: Path) -> None:
     assert refused("export /none") == (1, "export /none: there is no such znode")
     assert refused(f"export -o {tmp_path}/none/x /app")[0] == 1
@@ -289,6 +293,7 @@ def test_the_znode_kind_is_decoded_from_the_ephemeral_owner(owner: int, kind: Zn
     assert kind_of(coord.Stat(0, 0, 0, 0, 0, 0, 0, owner, 0, 0, 0)) == kind
 
 
+@pytest.mark.slow
 def test_an_import_that_ends_early_reports_its_progress(
     app: Coord, run: Callable[[str], Ran], file: Path
 ) -> None:
@@ -341,6 +346,7 @@ async def test_a_failed_import_opens_no_acl_to_others(tmp_path: Path) -> None:
         assert (await zk.get_acl("/a"))[0] == [coord.ACL(coord.Perms.READ, coord.Id("world", "anyone"))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("number", "moments"), [(1200, range(0, 200, 20)), (2, itertools.count(0, 7))])
 async def test_a_cancelled_import_leaves_no_open_acl_and_reports_exactly_what_was_done(
     tmp_path: Path, number: int, moments: Iterable[int]
@@ -389,6 +395,7 @@ def test_the_file_is_closed_if_connecting_fails(
     assert re.fullmatch(r"coord: no answer from [^\n]+\n", ran.stderr)
 
 
+@pytest.mark.slow
 def test_other_users_cannot_read_an_export(app: Coord, file: Path) -> None:
     before = os.umask(0o022)
     try:
@@ -438,12 +445,14 @@ def test_a_failed_export_keeps_the_target_of_a_symbolic_link(refused: Refused, f
     assert sorted(file.parent.iterdir()) == [file, link]
 
 
+@pytest.mark.slow
 def test_a_dash_means_standard_output(app: Coord, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     assert app("export -o - /app") == app("export /app")
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has links for descriptors")
 def test_a_redirected_descriptor_is_appended_to(app: Coord, file: Path) -> None:
     """This is what `-o /dev/stdout >> FILE` does."""

@@ -45,6 +45,7 @@ def stop_halfway(run: Run, file: Path, root: str, acl: dict[str, str] = READ_ONL
     return stopped
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("acl", [READ_ONLY, PRIVATE], ids=["read-only", "private"])
 def test_the_same_user_resumes_an_import(
     run: Run, ok: Coord, tmp_path: Path, state: Path, root: str, acl: dict[str, str]
@@ -68,6 +69,7 @@ def test_another_user_cannot_resume_an_import(
     assert run(f"create {root}/child").code == NO_PERMISSION
 
 
+@pytest.mark.slow
 def test_a_skipped_parent_keeps_its_own_acl(ok: Coord, tmp_path: Path, root: str) -> None:
     file = tmp_path / "export"
     file.write_text(export_with_one_child(READ_ONLY))
@@ -77,6 +79,7 @@ def test_a_skipped_parent_keeps_its_own_acl(ok: Coord, tmp_path: Path, root: str
     assert ok(f"getAcl {root}") == before
 
 
+@pytest.mark.slow
 def test_an_import_works_without_a_directory_for_the_secret(
     run: Run, ok: Coord, tmp_path: Path, state: Path, root: str
 ) -> None:
@@ -87,6 +90,7 @@ def test_an_import_works_without_a_directory_for_the_secret(
     assert ok(f"import {file} {root}-2") == f"{root}-2: 2 created\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("permissions", ["cdrwa", "cr"])
 def test_a_resumption_from_another_machine_removes_or_reports_the_entry(
     run: Run, ok: Coord, tmp_path: Path, root: str, monkeypatch: pytest.MonkeyPatch, permissions: str

@@ -38,6 +38,7 @@ async def create_all(zk: Client, paths: list[str]) -> None:
             transaction.create(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR])
 async def test_each_kind_of_lock_is_found_once(layout: Layout) -> None:
     async with several(2) as (zk, ann), trio.open_nursery() as nursery:
@@ -107,6 +108,7 @@ async def test_leases_are_not_mistaken_for_permits() -> None:
         assert (await listing(zk, "/"))["holders"] == []
 
 
+@pytest.mark.slow
 async def test_a_lock_is_found_behind_many_other_children() -> None:
     async with several(1) as (zk,):
         await create_all(zk, ["/wide", *(f"/wide/a{number}" for number in range(1500))])
@@ -117,6 +119,7 @@ async def test_a_lock_is_found_behind_many_other_children() -> None:
         assert out.progressed["searching"] > 1500
 
 
+@pytest.mark.slow
 async def test_a_depth_first_walk_reaches_the_leaves_before_it_has_listed_their_level() -> None:
     async with several(1) as (zk,):
         await zk.create("/t")

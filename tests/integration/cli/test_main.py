@@ -26,6 +26,7 @@ from tests.integration.cli.terminal import CTRL_C, Terminal
 from tests.support.waiting import WAIT_SECONDS
 
 
+@pytest.mark.slow
 def test_the_basic_commands_print_their_results(ok: Coord) -> None:
     assert ok('create /znode_test "this is the data of the znode_test"') == "/znode_test\n"
     assert ok("get /znode_test") == "this is the data of the znode_test\n"
@@ -35,6 +36,7 @@ def test_the_basic_commands_print_their_results(ok: Coord) -> None:
     assert ok("getAcl /znode_test") == "'world,'anyone\n: cdrwa\n"
 
 
+@pytest.mark.slow
 def test_common_beginner_input(
     ok: Coord, run: Callable[[str], Ran], server: str, closed_address: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -47,6 +49,7 @@ def test_common_beginner_input(
     assert run("multi 'set /new x --json'").code == 2
 
 
+@pytest.mark.slow
 def test_legacy_syntax_of_zkcli_before_3_5(run: Callable[[str], Ran], ok: Coord) -> None:
     ok("create /older x")
     ran = run("set /older new 0")
@@ -103,6 +106,7 @@ def test_the_shell_suggests_commands(typed: str, meant: str) -> None:
         parse([typed, "/a"], COMMANDS)
 
 
+@pytest.mark.slow
 def test_create_has_zkclis_flags(ok: Coord) -> None:
     ok("create /flags")
     assert ok("create -s /flags/n- x") == "/flags/n-0000000000\n"
@@ -115,6 +119,7 @@ def test_create_has_zkclis_flags(ok: Coord) -> None:
     assert ok("create /flags/address ip:127.0.0.1:2181") == "/flags/address\n"  # no ACL
 
 
+@pytest.mark.slow
 def test_most_commands_can_print_the_stat(ok: Coord) -> None:
     ok("create /stat abc")
     stat = ok("stat /stat")
@@ -128,6 +133,7 @@ def test_most_commands_can_print_the_stat(ok: Coord) -> None:
     assert ok("set -v -1 /stat ''") == ""
 
 
+@pytest.mark.slow
 def test_recursive_commands_cover_the_whole_subtree(ok: Coord) -> None:
     for path in ("/tree", "/tree/b", "/tree/a", "/tree/a/x"):
         ok(f"create {path}")
@@ -139,6 +145,7 @@ def test_recursive_commands_cover_the_whole_subtree(ok: Coord) -> None:
     assert "tree" not in ok("ls /")
 
 
+@pytest.mark.slow
 def test_a_script_may_replace_all_acls_without_force(capsys: pytest.CaptureFixture[str]) -> None:
     """On a terminal it is refused, since the ACLs of others are lost."""
     with server_in_thread(super_digest="super:lK75jTNcA+U9vtVEw5vB51mj/w4=") as server:
@@ -148,6 +155,7 @@ def test_a_script_may_replace_all_acls_without_force(capsys: pytest.CaptureFixtu
     assert capsys.readouterr().out == "/app\n'world,'anyone\n: r\n"
 
 
+@pytest.mark.slow
 def test_quotas_are_set_listed_and_deleted(ok: Coord, run: Callable[[str], Ran]) -> None:
     ok("create -p /quota/app/a 12345")
     assert ok("setquota -n 5 -B 100 /quota/app") == ""
@@ -194,6 +202,7 @@ def test_sync_whoami_version_and_addauth_print_their_results(ok: Coord, server: 
     assert ok("addauth digest ann:secret") == ""
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "code", "message"),
     [
@@ -277,6 +286,7 @@ def test_a_refused_connection_is_reported_early_on_a_terminal(closed_address: st
         assert terminal.wait_end() == 130
 
 
+@pytest.mark.slow
 def test_a_slow_reader_keeps_the_session_and_may_close_the_pipe(
     server: str, ok: Coord, tmp_path: Path
 ) -> None:
@@ -338,6 +348,7 @@ def test_standard_streams_may_be_closed(command: list[str], line: str, code: int
     assert "Traceback" not in ran.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "where", "why"),
     [
@@ -395,6 +406,7 @@ def test_as_a_process_it_ends_without_a_traceback(server: str) -> None:
     assert ran.stderr == "coord: get /missing: there is no such znode\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", ["coord.cli.main", "click", "coord.operating.commands.serve"])
 def test_ctrl_c_during_startup_prints_no_traceback(module: str) -> None:
     code = (

@@ -105,6 +105,7 @@ async def test_silent_servers_are_listed(tmp_path: Path) -> None:
                 await yield_leadership(ensemble.hosts(), Recorder())
 
 
+@pytest.mark.slow
 async def test_why_a_server_is_silent(tmp_path: Path) -> None:
     tls = Authority(tmp_path).server_settings(client_auth=ClientAuth.NONE)
 
@@ -122,6 +123,7 @@ async def test_why_a_server_is_silent(tmp_path: Path) -> None:
     assert [server.status.reason for server in found] == reasons
 
 
+@pytest.mark.slow
 async def test_the_members_of_the_ensemble_are_those_of_its_configuration(
     ensemble: EnsembleProcesses,
 ) -> None:

@@ -16,6 +16,7 @@ from tests.integration.cli.results import Coord, Ran, Refused
 from tests.support.threaded_server import ThreadedServer
 
 
+@pytest.mark.slow
 def test_all_operations_are_applied_and_reported(ok: Coord) -> None:
     ok("create /multi old")
     text = ok(
@@ -152,6 +153,7 @@ def test_slow_input_does_not_count_toward_the_timeout(clock: MockClock, ok: Coor
     assert ok("get /slow") == "at last\n"
 
 
+@pytest.mark.slow
 def test_a_file_that_an_editor_on_windows_has_saved(ok: Coord, refused: Refused, tmp_path: Path) -> None:
     file = tmp_path / "operations"
     lines = 'create /saved {"a":1}\r\n\r\ncreate /saved/b C:\\temp\\\r\n'

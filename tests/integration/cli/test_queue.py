@@ -68,6 +68,7 @@ def counts(report: dict[str, Any]) -> list[int | None]:
     return [report[name] for name in ("waiting", "held", "delayed", "dead")]
 
 
+@pytest.mark.slow
 def test_the_report_shows_every_kind_of_item_and_changes_nothing(subject: Subject, ok: Coord) -> None:
     subject.add_dead_letter(b"dead")
     held, waiting = subject.queue.put_all([b"held", b"waiting"], 5)
@@ -97,6 +98,7 @@ def test_the_report_shows_every_kind_of_item_and_changes_nothing(subject: Subjec
     assert lines[-1].startswith(f"  {letter['name']}  dead for ")
 
 
+@pytest.mark.slow
 def test_a_held_item_is_shown_behind_the_first_items(subject: Subject, ok: Coord) -> None:
     subject.add_dead_letter(b"a")
     subject.add_dead_letter(b"b")
@@ -110,6 +112,7 @@ def test_a_held_item_is_shown_behind_the_first_items(subject: Subject, ok: Coord
         assert len(ok(f"{subject.line} --limit 0").splitlines()) == 1
 
 
+@pytest.mark.slow
 def test_data_stays_short_text(subject: Subject, ok: Coord) -> None:
     data = b"\x1b[2J\r\n\xff" + "\u009b\u202e".encode() + b"x" * 50_000
     subject.add_dead_letter(data)
@@ -120,6 +123,7 @@ def test_data_stays_short_text(subject: Subject, ok: Coord) -> None:
     assert "data_base64" in report_of(subject, ok)["items"][0]
 
 
+@pytest.mark.slow
 def test_dead_letters_are_put_back_or_removed(subject: Subject, ok: Coord, refused: Refused) -> None:
     for data in (b"a", b"b", b"c", b"d"):
         subject.add_dead_letter(data)
@@ -135,6 +139,7 @@ def test_dead_letters_are_put_back_or_removed(subject: Subject, ok: Coord, refus
     assert [item["data"] for item in report["items"]] == ["a", "c", "d"]
 
 
+@pytest.mark.slow
 def test_only_an_item_without_a_holder_is_removed(subject: Subject, ok: Coord, refused: Refused) -> None:
     held, waiting = subject.queue.put_all([b"a", b"b"])
     delayed = subject.queue.put(b"c", delay=3600)
@@ -170,6 +175,7 @@ def test_a_released_item_returns_to_the_queue(subject: Subject, ok: Coord, run: 
     assert counts(report_of(subject, ok)) == [1, 0, 0, 0]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("option", ["--put-back", "--remove", "--force --release"])
 @pytest.mark.parametrize("name", ["''", "../x", f"{ENTRY}.1/x"])
 def test_an_invalid_name_is_a_usage_error(subject: Subject, refused: Refused, option: str, name: str) -> None:
@@ -197,6 +203,7 @@ def test_the_wrong_layout_is_an_error(subject: Subject, refused: Refused) -> Non
     assert (code, "--layout" in message) == (1, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subject", ["curator"], indirect=True)
 def test_curators_layout_needs_the_right_lock_path(
     subject: Subject, ok: Coord, refused: Refused, run: Callable[[str], Ran]

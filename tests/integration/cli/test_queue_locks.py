@@ -33,6 +33,7 @@ async def two_held_items(layout: Layout) -> AsyncIterator[Client]:
             yield zk
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("layout", "path", "command"),
     [

@@ -64,6 +64,7 @@ def numbers_in(value: object) -> Iterator[tuple[str, int, object]]:
             yield from numbers_in(item)
 
 
+@pytest.mark.slow
 def test_json_has_a_string_beside_each_large_number(run, server: str) -> None:
     outputs = [run(f"--json {RAISE} {HIGH}").out]
     with connect(server) as zk, Lock(zk, "/lock") as grant:

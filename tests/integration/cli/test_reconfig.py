@@ -70,6 +70,7 @@ def ids(printed: str) -> list[int]:
     return [int(server_id) for server_id in re.findall(r"^server\.(\d+)=", printed, re.MULTILINE)]
 
 
+@pytest.mark.slow
 def test_a_list_with_only_some_client_ports_gets_a_warning(run: Callable[[str], Ran]) -> None:
     with member(2):
         when_in_step(run, f"reconfig --add 'server.2={MEMBERS[2]}'")
@@ -80,6 +81,7 @@ def test_a_list_with_only_some_client_ports_gets_a_warning(run: Callable[[str], 
         )
 
 
+@pytest.mark.slow
 def test_a_server_joins_and_leaves(run: Callable[[str], Ran], ok: Coord) -> None:
     assert ids(ok("config")) == [1]
     with member(2):
@@ -94,6 +96,7 @@ def test_a_server_joins_and_leaves(run: Callable[[str], Ran], ok: Coord) -> None
         assert ids(json.loads(fewer)["data"]) == [1]
 
 
+@pytest.mark.slow
 def test_the_member_list_comes_from_a_file_or_an_argument(
     run: Callable[[str], Ran], refused: Refused, tmp_path: Path
 ) -> None:
@@ -111,6 +114,7 @@ def test_the_member_list_comes_from_a_file_or_an_argument(
     )
 
 
+@pytest.mark.slow
 def test_zkclis_spellings_and_its_watch_in_one_session(run: Callable[[str], Ran]) -> None:
     with member(2):
         when_in_step(run, f"reconfig -add 'server.2={MEMBERS[2]}'")

@@ -55,6 +55,7 @@ def check_copy(zk: Any, hosts: str, root: str, file: Path, form: str) -> None:
     assert zk.create(f"{root}-copy/item-", sequential=True) == f"{root}-copy/item-0000000012"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["json", "cbor"])
 def test_a_copy_continues_the_sequence(zk: Any, server: str, root: str, tmp_path: Path, form: str) -> None:
     check_copy(zk, server, root, tmp_path / "export", form)
@@ -66,6 +67,7 @@ def test_a_copy_continues_the_sequence_on_zookeeper(root: str, tmp_path: Path) -
         check_copy(zk, server.hosts, root, tmp_path / "export", "json")
 
 
+@pytest.mark.slow
 def test_a_file_without_the_sequential_field(ok: Coord, zk: Any, root: str, tmp_path: Path) -> None:
     write_export(tmp_path / "old", "item-0000001200")
     zk.create(root)

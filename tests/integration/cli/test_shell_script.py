@@ -121,6 +121,7 @@ def test_a_lock_in_the_shell_has_its_own_session(script: Script, server: str) ->
     assert "had" in script("\n".join(guarded)).stdout
 
 
+@pytest.mark.slow
 def test_lines_of_the_command_line(ok: Coord, refused: Refused) -> None:
     assert ok("shell -c 'create /given x; get /given' -c 'ls /given\ndelete /given'") == "/given\nx\n[]\n"
     assert refused("shell -c 'get /given; ls /'") == (1, "get /given: there is no such znode")

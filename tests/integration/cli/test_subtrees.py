@@ -50,6 +50,7 @@ def test_thousands_are_listed_in_order_and_deleted(ok: Coord, server: str) -> No
     assert "many" not in ok("ls /")
 
 
+@pytest.mark.slow
 def test_errors_name_the_command_and_the_znode(ok: Coord, refused: Refused) -> None:
     assert refused("ls -R /none") == (1, "ls /none: there is no such znode")
     assert refused("deleteall /none") == (1, "deleteall /none: there is no such znode")

@@ -38,6 +38,7 @@ def options(secure: str, authority: Authority, certificate: Path) -> str:
     return f"--server {secure} --tls-ca {authority.file} --tls-cert {certificate}"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "line",
     [
@@ -68,6 +69,7 @@ def test_bench_connects_with_tls(run: Callable[[str], Ran], options: str) -> Non
     assert "set: 20 replies" in ran.out
 
 
+@pytest.mark.slow
 def test_a_command_under_a_lock_can_connect_as_well(
     run: Callable[[str], Ran], options: str, authority: Authority, tmp_path: Path
 ) -> None:

@@ -86,6 +86,7 @@ def empty_cluster(server):
         zk.delete_recursive("/empty-cluster")
 
 
+@pytest.mark.slow
 def test_a_topic_is_created_extended_listed_and_deleted(cluster, ok):
     assert cluster.json("create orders --partitions 2 --replication-factor 3") == [{"created": "orders"}]
     assert cluster.lines("extend orders --partitions 5") == ["the topic orders has 5 partitions"]
@@ -99,6 +100,7 @@ def test_a_topic_is_created_extended_listed_and_deleted(cluster, ok):
     assert cluster.lines("list") == []
 
 
+@pytest.mark.slow
 def test_describe_filters_partitions_and_sets_the_exit_code(cluster, run):
     cluster.create("orders", "1:2,2:3")
     cluster.create("single", "3")
@@ -126,6 +128,7 @@ def test_describe_filters_partitions_and_sets_the_exit_code(cluster, run):
     assert (brokers.code, brokers.out.splitlines()[-1]) == (0, "under-replicated: orders-1")
 
 
+@pytest.mark.slow
 def test_a_move_is_shown_waited_for_and_cancelled(cluster, run):
     cluster.create("my-orders", "1:2")
     assert cluster.lines("move my-orders-0 1,3") == ["moving my-orders-0 to 1,3"]
@@ -156,6 +159,7 @@ def test_a_timeout_limits_the_wait_wherever_it_stands(line, seconds):
     assert job.arguments[-1] == seconds
 
 
+@pytest.mark.slow
 def test_a_plan_is_printed_and_submitted_only_on_request(cluster):
     cluster.create("orders", "1:2")
     cluster.stop(1)
@@ -171,6 +175,7 @@ def test_a_plan_is_printed_and_submitted_only_on_request(cluster):
     assert cluster.json("describe")[0]["replicas"] == [3, 2]
 
 
+@pytest.mark.slow
 def test_a_plan_fills_a_broker_and_warns_of_other_dead_ones(cluster):
     cluster.create("orders", "1:2,1:2,1:2")
     *moves, summary = cluster.json("plan --fill 3")
@@ -181,6 +186,7 @@ def test_a_plan_fills_a_broker_and_warns_of_other_dead_ones(cluster):
     assert "Add --drain 2 " in cluster.run("plan --drain 1").err
 
 
+@pytest.mark.slow
 def test_a_plan_warns_of_an_unknown_rack_only_if_brokers_have_racks(cluster):
     cluster.create("orders", "1:2")
     plan = "plan --topic orders --replication-factor 3"
@@ -193,6 +199,7 @@ def test_a_plan_warns_of_an_unknown_rack_only_if_brokers_have_racks(cluster):
     assert "rack" not in cluster.run(plan).err
 
 
+@pytest.mark.slow
 def test_a_plan_says_why_it_skips_partitions_or_is_empty(cluster):
     cluster.create("orders", "1:2,2:1")
     assert "nothing to drain from broker 3" in cluster.run("plan --drain 3").err
@@ -215,6 +222,7 @@ def test_a_plan_names_a_topic_that_it_skips_because_of_its_deletion(server, run)
         assert "skips" not in cluster.run("plan --drain 2").err
 
 
+@pytest.mark.slow
 def test_a_plan_changes_the_replication_factor(cluster):
     cluster.create("orders", "1:2")
     plan = "plan --topic orders --replication-factor"
@@ -225,6 +233,7 @@ def test_a_plan_changes_the_replication_factor(cluster):
     assert cluster.json("describe")[0]["replicas"] == [1]
 
 
+@pytest.mark.slow
 def test_an_interrupted_plan_says_what_continues(cluster, command, tmp_path):
     cluster.create("orders", "1,1,1")
     words = f"topics plan --drain 1 --execute --batch-size 2 --chroot {cluster.chroot}".split()
@@ -239,6 +248,7 @@ def test_an_interrupted_plan_says_what_continues(cluster, command, tmp_path):
     assert "submitted 2 of 3 moves. The pending moves continue." in log.read_text()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "code", "message"),
     [
@@ -262,6 +272,7 @@ def test_a_likely_mistake_is_reported(cluster, line, code, message):
     assert message in ran.err
 
 
+@pytest.mark.slow
 def test_known_brokers_and_partitions_get_no_warning(cluster, ok):
     cluster.create("orders", "1:2")
     cluster.stop(2)
@@ -275,6 +286,7 @@ def test_known_brokers_and_partitions_get_no_warning(cluster, ok):
         ok(f"topics {line} --chroot {cluster.chroot}")
 
 
+@pytest.mark.slow
 def test_an_unclean_election_needs_force(cluster):
     cluster.stop(2)
     cluster.create("orders", "1:2")
@@ -291,6 +303,7 @@ def test_an_unclean_election_needs_force(cluster):
     assert cluster.json("elect orders-0 --broker 2 --leader-epoch 9 --force")[0]["leader_epoch"] == 9
 
 
+@pytest.mark.slow
 def test_damage_is_shown_whatever_the_filter(cluster, run):
     for topic in ("broken", "healthy", "stateless"):
         cluster.create(topic, "1:2")
@@ -307,6 +320,7 @@ def test_damage_is_shown_whatever_the_filter(cluster, run):
     assert "invalid topic assignment" in cluster.run("wait --leaders broken").err
 
 
+@pytest.mark.slow
 def test_the_controllers_error_is_shown_for_its_topic(cluster):
     cluster.create("healthy", "1")
     cluster.create("locked", "1:2")
@@ -318,6 +332,7 @@ def test_the_controllers_error_is_shown_for_its_topic(cluster):
     cluster.lines("describe healthy")
 
 
+@pytest.mark.slow
 def test_the_cluster_id_is_replaced_only_with_force(cluster):
     assert cluster.lines("cluster-id") == [cluster.registry.cluster_id()]
     cluster.zk.delete(f"{cluster.chroot}/cluster/id")
@@ -328,6 +343,7 @@ def test_the_cluster_id_is_replaced_only_with_force(cluster):
     assert cluster.lines("cluster-id staging --force") == ["staging"]
 
 
+@pytest.mark.slow
 def test_only_a_stopped_broker_is_retired(cluster):
     removals = f"{cluster.chroot}/admin/replica_removals/3"
     cluster.zk.ensure_path(removals)

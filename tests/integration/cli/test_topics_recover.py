@@ -21,6 +21,7 @@ from tests.support.waiting import WAIT_SECONDS
 from tests.unit.recipes.kafka.test_metadata_recovery import inventory, log
 
 
+@pytest.mark.slow
 def test_a_skipped_topic_fails_the_command_but_not_the_other_topics(run, tmp_path):
     file, chroot = tmp_path / "1.json", f"--chroot /{uuid4().hex}"
     line = f"topics recover {file} --brokers 1,2 --lost 2 --json {chroot}"
@@ -59,6 +60,7 @@ def printed_command(text):
     return line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topic", ["orders", "-orders"])
 def test_the_printed_command_adds_the_missing_replicas(ok, server, recover, chroot, topic):
     line = recover([(2, 3), (1, 2), (3, 1)], topic)
@@ -100,6 +102,7 @@ def test_a_recovery_without_a_shortage_only_advises_against_unclean_elections(ok
     assert text.endswith("\nrecovered 2 partitions\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster_id", ["shop", "-it's"])
 def test_the_printed_command_replaces_a_wrong_cluster_id(ok, refused, recover, chroot, cluster_id):
     ok(f"topics cluster-id other --chroot '{chroot}'")
@@ -124,6 +127,7 @@ def test_a_refused_write_says_that_the_brokers_must_stay_stopped(run, server, re
     assert "keep all brokers stopped" in ran.err
 
 
+@pytest.mark.slow
 async def test_an_interrupted_recovery_says_that_the_brokers_must_stay_stopped(server, command, recover):
     async with open_proxy(server) as proxy:
         is_writing = proxy.hold(Op.MULTI)

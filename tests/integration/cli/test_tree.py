@@ -13,6 +13,7 @@ from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.results import Coord, Refused
 
 
+@pytest.mark.slow
 def test_the_tree_shows_totals(ok: Coord, refused: Refused) -> None:
     for line in ("/outline abc", "/outline/b", "/outline/a xy", "/outline/a/deep 1", "/outline/a/deep/er 2"):
         ok(f"create {line}")

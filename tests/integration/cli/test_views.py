@@ -120,6 +120,7 @@ async def test_a_lock_and_its_waiters() -> None:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_two_hundred_waiters_are_listed_in_order() -> None:
     async with several(1) as (zk,):
         await zk.create("/long")
@@ -179,6 +180,7 @@ async def test_leader_with_watch() -> None:
 # -- brokers ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_brokers_and_leaderless_partitions() -> None:
     async with several() as (zk, one, two), trio.open_nursery() as nursery:
         out = Recorder()
@@ -218,6 +220,7 @@ async def test_a_brokers_data_cannot_move_the_cursor() -> None:
 # -- watch -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_changes_are_printed_after_a_restart_of_the_server(tmp_path: Path) -> None:
     with time_limit("the end of the test"):
         async with (
@@ -342,6 +345,7 @@ async def test_top_once_prints_a_table(closed_address: str) -> None:
             assert await top(closed_address, Recorder(), TopOptions(once=True), live=False) == 1
 
 
+@pytest.mark.slow
 async def test_without_a_terminal_lines_follow_with_rates() -> None:
     with time_limit("the end of the test"):
         async with embedded_server() as server, trio.open_nursery() as nursery:
@@ -360,6 +364,7 @@ async def test_without_a_terminal_lines_follow_with_rates() -> None:
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_server_that_hangs_delays_no_other() -> None:
     """It accepts connections and answers nothing, so each question to it takes two seconds."""
     (hangs,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

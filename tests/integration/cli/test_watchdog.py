@@ -39,6 +39,7 @@ def test_a_time_limit_in_the_past_means_sigkill_at_once() -> None:
     assert not one.terminating
 
 
+@pytest.mark.slow
 def test_the_group_and_its_descendants_are_found() -> None:
     script = "import subprocess, sys; subprocess.run(['cat'], process_group=0)"
     with subprocess.Popen(
@@ -49,6 +50,7 @@ def test_the_group_and_its_descendants_are_found() -> None:
     assert group_and_descendants(parent.pid) == set()
 
 
+@pytest.mark.slow
 def test_the_program_ends_when_told_or_at_the_end_of_its_input() -> None:
     for orders, code in ((b"until 1e9 1e9\ndone\n", DONE), (b"until 0 0\n", ENDED), (b"", ENDED)):
         assert subprocess.run(PROGRAM, input=orders, check=False, timeout=WAIT_SECONDS).returncode == code

@@ -37,6 +37,7 @@ def in_child(ask: Callable[[], object]) -> str:
     return said
 
 
+@pytest.mark.slow
 @pytest.mark.trio(run=trio.run)
 async def test_a_forked_child_cannot_use_the_client() -> None:
     async with open_scripted() as server, client_of(server) as zk:

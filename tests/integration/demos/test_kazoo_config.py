@@ -60,6 +60,7 @@ def test_with_kazoo_workers_follow_the_settings_and_each_other(
     one.wait({"batch": 50}, "host1", "host2")
 
 
+@pytest.mark.slow
 def test_with_kazoo_a_worker_is_missing_after_its_session_has_ended(
     coord_server: ServerHandle, client: KazooClient, operator: KazooClient
 ) -> None:
@@ -84,6 +85,7 @@ class States:
         self.last = settings, workers
 
 
+@pytest.mark.slow
 async def test_with_coord_a_worker_is_registered_again_after_its_session_has_ended(
     coord_trio_server: EmbeddedServer, autojump_clock: object
 ) -> None:

@@ -48,6 +48,7 @@ async def test_with_coord_each_customer_pays_once(coord_trio_server: EmbeddedSer
     assert charged == list(CUSTOMERS)
 
 
+@pytest.mark.slow
 def test_kazoos_job_continues_without_the_lock(
     coord_server: ServerHandle, client: KazooClient, other: KazooClient
 ) -> None:

@@ -67,6 +67,7 @@ def test_with_kazoo_the_next_instance_works_when_the_first_stops(coord_server: S
             assert second.has_worked()
 
 
+@pytest.mark.slow
 def test_with_kazoo_a_leader_that_is_cut_off_works_at_the_same_time_as_its_successor(
     coord_ensemble: EnsembleHandle,
 ) -> None:

@@ -35,6 +35,7 @@ def test_the_check_finds_messages_in_the_wrong_order():
         check_log("orders-0", ["a", "b", "b"], ACKNOWLEDGED[::-1])
 
 
+@pytest.mark.slow
 async def test_a_follower_joins_an_idle_partition_although_its_first_report_is_ignored():
     requests = []
 

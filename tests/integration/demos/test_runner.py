@@ -110,6 +110,7 @@ def test_actors_exit_when_the_demo_is_killed(how: signal.Signals) -> None:
     assert process.returncode == (-signal.SIGKILL if how is signal.SIGKILL else 130)
 
 
+@pytest.mark.slow
 def test_every_demo_is_listed_with_its_title(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--list"]) == 0
     lines = capsys.readouterr().out.splitlines()

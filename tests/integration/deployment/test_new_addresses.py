@@ -6,6 +6,7 @@ import socket
 from dataclasses import replace
 from typing import Any
 
+import pytest
 import trio
 
 from tests.unit.server.members import configs_of, running_ensemble
@@ -26,6 +27,7 @@ class Names(trio.abc.HostnameResolver):
         raise NotImplementedError
 
 
+@pytest.mark.slow
 async def test_members_find_one_that_has_a_new_address() -> None:
     names, configs = Names(), configs_of(3)
     members = {

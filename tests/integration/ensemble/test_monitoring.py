@@ -82,6 +82,7 @@ def events(ensemble: EnsembleProcesses, one: int) -> list[str]:
     return [line for line in lines if line.startswith(words)]
 
 
+@pytest.mark.slow
 async def test_an_election_can_be_followed_in_the_logs(ensemble: EnsembleProcesses) -> None:
     with time_limit("the end of the test"):
         old = await ensemble.leader()

@@ -77,6 +77,7 @@ def is_idle(scheduler: Any) -> bool:
     return not scheduler.get_jobs() and not any(running.values())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="the server needs pidfds to see an exit")
 @pytest.mark.parametrize(("options", "files"), [({}, 0), ({"end_with_process": True}, 1)])
 async def test_a_local_session_keeps_its_timeout_for_subprocesses(tmp_path: Path, options, files) -> None:
@@ -97,6 +98,7 @@ async def test_a_local_session_keeps_its_timeout_for_subprocesses(tmp_path: Path
             await trio.to_thread.run_sync(scheduler.shutdown)
 
 
+@pytest.mark.slow
 def test_one_scheduler_does_the_job(make_scheduler: Callable[..., Any], job: Job) -> None:
     due = now()
     schedulers = [make_scheduler() for _ in range(3)]
@@ -108,6 +110,7 @@ def test_one_scheduler_does_the_job(make_scheduler: Callable[..., Any], job: Job
     assert len(job.runs) == 1
 
 
+@pytest.mark.slow
 def test_a_scheduler_that_is_shut_down_does_not_wait_for_others(
     make_scheduler: Callable[..., Any], job: Job
 ) -> None:
@@ -126,6 +129,7 @@ def test_a_scheduler_that_is_shut_down_does_not_wait_for_others(
     assert len(job.runs) == 1
 
 
+@pytest.mark.slow
 def test_due_times_wait_for_the_server(
     make_scheduler: Callable[..., Any], job: Job, coord_server: ServerHandle
 ) -> None:
@@ -137,6 +141,7 @@ def test_due_times_wait_for_the_server(
     wait_until(lambda: job.runs)
 
 
+@pytest.mark.slow
 def test_a_scheduler_that_loses_its_turn_reports_it(
     make_scheduler: Callable[..., Any], job: Job, coord_server: ServerHandle, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -153,6 +158,7 @@ def test_a_scheduler_that_loses_its_turn_reports_it(
     wait_until(lambda: "Error running job report" in caplog.text)
 
 
+@pytest.mark.slow
 def test_coroutine_functions_run_in_the_scheduler_s_event_loop(make_scheduler: Callable[..., Any]) -> None:
     from apscheduler.schedulers.asyncio import AsyncIOScheduler
 

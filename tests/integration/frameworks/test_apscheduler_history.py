@@ -215,6 +215,7 @@ def test_daylight_saving_time_does_not_make_an_interval_run_manual(start: str, j
         assert times.due_time(job, second + day / 2).manual
 
 
+@pytest.mark.slow
 def test_a_run_of_the_old_schedule_does_not_replace_one_of_the_new(cluster: Cluster) -> None:
     cluster.may_end.set()
     scheduler = cluster.scheduler()
@@ -292,6 +293,7 @@ def test_long_date_jobs_do_not_delay_other_date_jobs(cluster: Cluster) -> None:
     assert len(cluster.calls) == count
 
 
+@pytest.mark.slow
 def test_failures_and_gaps_are_recorded(cluster: Cluster) -> None:
     job = cluster.scheduler().add_job(lambda: 1 / 0, **IN_2020)
     submit(job, PAST, PAST + 5 * SECOND)
@@ -305,6 +307,7 @@ def test_failures_and_gaps_are_recorded(cluster: Cluster) -> None:
     assert runs[1].last_due_s == (PAST + 4 * SECOND).timestamp()
 
 
+@pytest.mark.slow
 def test_a_misfire_is_recorded_unless_another_scheduler_is_on_time(cluster: Cluster) -> None:
     cluster.may_end.set()
     late = cluster.scheduler().add_job(cluster.work, misfire_grace_time=1, **IN_2020)
@@ -344,6 +347,7 @@ def test_only_a_live_run_makes_the_next_time_an_overrun(cluster: Cluster, holder
     assert len(cluster.heard(events.EVENT_JOB_MAX_INSTANCES)) == (0 if holder_dies else 1)
 
 
+@pytest.mark.slow
 def test_a_job_that_completes_after_losing_its_turn_is_not_repeated(cluster: Cluster) -> None:
     grants = []
     job = cluster.scheduler().add_job(lambda: (grants.append(current_grant()), cluster.work()), **IN_2020)
@@ -357,6 +361,7 @@ def test_a_job_that_completes_after_losing_its_turn_is_not_repeated(cluster: Clu
     assert len(cluster.heard(events.EVENT_JOB_EXECUTED)) == 1
 
 
+@pytest.mark.slow
 def test_a_short_outage_loses_no_run(cluster: Cluster, coord_server: ServerHandle) -> None:
     cluster.may_end.set()
     coord_server.kill()
@@ -400,6 +405,7 @@ def run_coroutine(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("completes", "outcome"), [(True, "done"), (False, "interrupted")])
 def test_a_coroutine_that_is_cancelled_by_a_shutdown(cluster: Cluster, completes: bool, outcome: str) -> None:
     async def job() -> None:
@@ -416,6 +422,7 @@ def test_a_coroutine_that_is_cancelled_by_a_shutdown(cluster: Cluster, completes
         assert (grant is None) == completes
 
 
+@pytest.mark.slow
 def test_drain_lets_a_coroutine_finish(cluster: Cluster) -> None:
     async def job() -> None:
         cluster.calls.append("")
@@ -429,6 +436,7 @@ def test_drain_lets_a_coroutine_finish(cluster: Cluster) -> None:
     assert cluster.outcomes() == ["done"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("time_limit", "outcome"), [(0.05, "failed"), (3600, "done")])
 def test_a_time_limit_stops_a_coroutine(cluster: Cluster, time_limit: float, outcome: str) -> None:
     async def job() -> None:

@@ -144,6 +144,7 @@ def test_the_next_leader_sends_what_has_become_due_meanwhile(make_app: MakeApp) 
         assert received(app) == [id_of("report", "2026-12-20T02:00:00+00:00")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("days", [0.5, 3])  # then the entry is due again, and has one message for both
 @pytest.mark.parametrize("step", ["before_task_publish", "after_task_publish"])
 def test_a_message_that_may_have_been_sent_is_sent_again_with_the_same_id(
@@ -176,6 +177,7 @@ def test_a_message_that_may_have_been_sent_is_sent_again_with_the_same_id(
     assert outcomes(app, "report") == [("19 02:00", "interrupted"), *rest]
 
 
+@pytest.mark.slow
 def test_a_leader_that_was_stopped_sends_nothing(make_app: MakeApp, coord_server: ServerHandle) -> None:
     clock = Clock("2026-12-19T01:00Z")
     app = make_app(beat_schedule=daily(clock))
@@ -209,6 +211,7 @@ def test_a_beat_waits_for_the_server_and_for_the_leader(
         look(second)
 
 
+@pytest.mark.slow
 def test_due_times_are_those_of_the_time_zone(make_app: MakeApp) -> None:
     clock = Clock("2026-06-19T01:00Z", "Asia/Kolkata")
     app = make_app(beat_schedule=daily(clock), timezone="Asia/Kolkata")
@@ -221,6 +224,7 @@ def test_due_times_are_those_of_the_time_zone(make_app: MakeApp) -> None:
     assert received(app) == [id_of("report", "2026-06-19T20:30:00+00:00")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["crontab", "interval"])
 def test_a_restart_keeps_an_entry_in_the_zone_of_its_clock(make_app: MakeApp, kind: str) -> None:
     """Celery evaluates a relative interval, and before 5.7 a crontab, in the zone of the last run."""
@@ -244,6 +248,7 @@ def test_a_restart_keeps_an_entry_in_the_zone_of_its_clock(make_app: MakeApp, ki
     assert never_restarted.total_run_count == 1
 
 
+@pytest.mark.slow
 def test_intervals_have_distinct_ids_in_the_repeated_hour(make_app: MakeApp) -> None:
     from celery.schedules import schedule
 
@@ -292,6 +297,7 @@ def stored_record(server: ServerHandle) -> Iterator[dict[str, Any]]:
         zk.set("/celery/shop/entries/report", json.dumps(record).encode())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_restarted", [True, False])
 def test_a_changed_crontab_waits_for_its_next_time(
     make_app: MakeApp, caplog: pytest.LogCaptureFixture, is_restarted: bool
@@ -315,6 +321,7 @@ def test_a_changed_crontab_waits_for_its_next_time(
     assert outcomes(app, "report") == [("19 09:00", "done"), ("20 10:00", "done")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hour", "expected"), [(9, []), ("9,10", ["09:00"])])
 def test_a_changed_time_zone_is_a_changed_crontab(
     make_app: MakeApp, hour: object, expected: list[str]
@@ -326,6 +333,7 @@ def test_a_changed_time_zone_is_a_changed_crontab(
     assert lead_once(app) == [report_id(time) for time in expected]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("old", "new", "deadline", "expected"),
     [
@@ -349,6 +357,7 @@ def test_a_changed_crontab_catches_up_on_the_times_that_both_have(
     assert lead_once(app) == []
 
 
+@pytest.mark.slow
 def test_a_time_after_the_change_is_sent_after_an_outage(make_app: MakeApp) -> None:
     clock = Clock("2026-12-19T08:00Z")
     assert lead_once(make_app(beat_schedule=at(clock, 20))) == []
@@ -360,6 +369,7 @@ def test_a_time_after_the_change_is_sent_after_an_outage(make_app: MakeApp) -> N
     assert received(app) == [report_id("10:00")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("last_seen", "expected"), [("09:59", ["10:00"]), ("14:59", [])])
 def test_the_crontab_of_a_standby_takes_effect_when_the_leader_was_last_seen(
     make_app: MakeApp, caplog: pytest.LogCaptureFixture, last_seen: str, expected: list[str]
@@ -377,6 +387,7 @@ def test_the_crontab_of_a_standby_takes_effect_when_the_leader_was_last_seen(
     assert received(app) == [report_id(time) for time in expected]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("old_hour", "sent"), [(None, 0), (14, 0), ("2,14", 1)])
 def test_a_crontab_is_not_sent_continuously_in_the_repeated_hour(
     make_app: MakeApp, old_hour: object, sent: int
@@ -392,6 +403,7 @@ def test_a_crontab_is_not_sent_continuously_in_the_repeated_hour(
     assert len(received(app)) == sent
 
 
+@pytest.mark.slow
 def test_a_seasonal_offset_is_no_change_of_the_crontab(make_app: MakeApp) -> None:
     clock = Clock("2026-10-24T12:00Z")
     app = make_app(beat_schedule=at(clock, 9))
@@ -402,6 +414,7 @@ def test_a_seasonal_offset_is_no_change_of_the_crontab(make_app: MakeApp) -> Non
     assert len(lead_once(app)) == 1
 
 
+@pytest.mark.slow
 def test_an_unsent_message_outlasts_a_change_of_the_crontab(
     make_app: MakeApp, coord_server: ServerHandle
 ) -> None:
@@ -416,6 +429,7 @@ def test_an_unsent_message_outlasts_a_change_of_the_crontab(
     assert lead_once(app) == [report_id("10:00", day=20)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [
@@ -435,6 +449,7 @@ def test_a_record_without_its_crontab_catches_up(
     assert lead_once(make_app(beat_schedule=at(clock, 10))) == [report_id("10:00")]
 
 
+@pytest.mark.slow
 def test_a_leader_adds_the_crontab_to_the_record_of_an_earlier_version(
     make_app: MakeApp, coord_server: ServerHandle
 ) -> None:
@@ -448,6 +463,7 @@ def test_a_leader_adds_the_crontab_to_the_record_of_an_earlier_version(
     assert lead_once(make_app(beat_schedule=at(clock, 10))) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["interval", "subclass"])
 def test_other_schedules_catch_up_after_a_change(make_app: MakeApp, kind: str) -> None:
     from celery.schedules import crontab, schedule
@@ -511,6 +527,7 @@ def test_a_leader_without_an_entry_leaves_its_record_to_the_next(
         assert json.loads(zk.get("/celery/shop/entries/report")[0])["later"] == 1
 
 
+@pytest.mark.slow
 def test_an_entry_that_comes_back_after_long_is_a_new_one(
     make_app: MakeApp, coord_server: ServerHandle
 ) -> None:
@@ -549,6 +566,7 @@ def test_an_entry_that_comes_back_after_long_is_a_new_one(
 # -- what goes wrong ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_beat_without_a_broker_lets_others_lead(make_app: MakeApp, monkeypatch: pytest.MonkeyPatch) -> None:
     from kombu.transport.memory import Channel, Transport
 
@@ -609,6 +627,7 @@ def test_a_failing_entry_is_retried_and_stops_no_other(
             assert history(app, "bad")[0]["error"].endswith(culprit)
 
 
+@pytest.mark.slow
 def test_overdue_times_that_share_a_message_are_recorded_as_skipped(
     make_app: MakeApp, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -625,6 +644,7 @@ def test_overdue_times_that_share_a_message_are_recorded_as_skipped(
     assert "the entry report has been due since 2026-12-19 02:00" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_message_that_is_sent_during_sigterm_is_not_repeated(make_app: MakeApp) -> None:
     from celery.signals import after_task_publish
 
@@ -648,6 +668,7 @@ def test_a_message_that_is_sent_during_sigterm_is_not_repeated(make_app: MakeApp
     assert outcomes(app, "report") == [("19 02:00", "done")]
 
 
+@pytest.mark.slow
 def test_an_invalid_record_or_definition_stops_no_other_entry(
     make_app: MakeApp, coord_server: ServerHandle, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -665,6 +686,7 @@ def test_an_invalid_record_or_definition_stops_no_other_entry(
     assert "invalid definition of the entry typo" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_message_that_cannot_be_sent_stops_no_other(
     make_app: MakeApp, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -681,6 +703,7 @@ def test_a_message_that_cannot_be_sent_stops_no_other(
     assert outcomes(app, "bad") == [("19 02:00", "failed")]
 
 
+@pytest.mark.slow
 def test_a_beat_whose_clock_is_wrong_lets_others_lead(
     make_app: MakeApp, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -698,6 +721,7 @@ def test_a_beat_whose_clock_is_wrong_lets_others_lead(
         look(second)
 
 
+@pytest.mark.slow
 def test_a_beat_leads_in_spite_of_its_clock_if_no_other_does(
     make_app: MakeApp, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -716,6 +740,7 @@ def test_a_beat_leads_in_spite_of_its_clock_if_no_other_does(
         assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
 
 
+@pytest.mark.slow
 def test_a_last_run_in_the_future_is_ignored(make_app: MakeApp) -> None:
     clock = Clock("2030-01-01T00:00Z")  # the last leader's was wrong
     app = make_app(beat_schedule=daily(clock))
@@ -729,6 +754,7 @@ def test_a_last_run_in_the_future_is_ignored(make_app: MakeApp) -> None:
     assert received(app) == [id_of("report", "2026-12-19T02:00:00+00:00")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", ["brokers", "entries"])
 def test_two_programs_with_one_path_are_noticed(
     make_app: MakeApp, caplog: pytest.LogCaptureFixture, what: str
@@ -748,6 +774,7 @@ def test_two_programs_with_one_path_are_noticed(
             wait_until(lambda: other_beat.tick() == 0 and f"but has different {what}" in caplog.text)
 
 
+@pytest.mark.slow
 def test_errors_name_the_missing_setting(monkeypatch: pytest.MonkeyPatch) -> None:
     from celery import Celery
 

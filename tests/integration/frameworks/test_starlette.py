@@ -74,6 +74,7 @@ def test_the_first_request_finds_the_client(coord_server: ServerHandle) -> None:
             assert visitor.get(path).status_code == 200
 
 
+@pytest.mark.slow
 def test_an_async_endpoint_gets_its_client_while_the_thread_pool_is_full(coord_server: ServerHandle) -> None:
     app = shop(lifespan(coord_server.connect_string, startup_wait=WAIT_SECONDS))
     is_full, may_return = threading.Event(), threading.Event()

@@ -75,6 +75,7 @@ def test_an_observer_gets_a_vote() -> None:
     assert next_change(4, at("d"), present, {}, {}) == MembershipChange(line(4, "d"))
 
 
+@pytest.mark.slow
 @given(
     hosts=st.lists(st.sampled_from("abcdefg"), min_size=1, max_size=5, unique=True),
     now=st.permutations("abcdefg"),

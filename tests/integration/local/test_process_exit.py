@@ -241,6 +241,7 @@ trio.run(main)
         assert await survivors(server) == {"revealed"}
 
 
+@pytest.mark.slow
 async def test_a_process_that_dies_before_it_is_accepted(tmp_path: Path) -> None:
     async with server_in(tmp_path) as server, coord.connect(server.connect_string, timeout=TIMEOUT) as zk:
         await zk.create("/control", ephemeral=True)
@@ -251,6 +252,7 @@ async def test_a_process_that_dies_before_it_is_accepted(tmp_path: Path) -> None
         assert await survivors(server) == set()
 
 
+@pytest.mark.slow
 async def test_files_from_other_namespaces_and_boots_are_ignored(tmp_path: Path) -> None:
     boot, inode = pid_namespace().split(".")
     namespaces = {"control": f"{boot}.{inode}", "container": f"{boot}.1", "reboot": f"0-0.{inode}"}

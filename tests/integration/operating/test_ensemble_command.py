@@ -23,6 +23,7 @@ from tests.support.servers import free_port
 from tests.support.waiting import time_limit
 
 
+@pytest.mark.slow
 def test_the_directories_hold_an_ensemble(tmp_path: Path) -> None:
     members = prepare(tmp_path / "new", 3)
     configs = [load_config(member.config_file) for member in members]
@@ -41,12 +42,14 @@ def test_ports_are_different_even_if_few_are_free(tmp_path: Path, monkeypatch: p
         prepare(tmp_path / str(number), 5)  # reads the files, which would be refused
 
 
+@pytest.mark.slow
 def test_the_same_directories_are_the_same_ensemble(tmp_path: Path) -> None:
     assert prepare(tmp_path, 3) == prepare(tmp_path, 3)
     with pytest.raises(ConfigError, match="an ensemble of 3 members, but 5 were requested"):
         prepare(tmp_path, 5)
 
 
+@pytest.mark.slow
 def test_invalid_arguments_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     prepare(tmp_path, 3)
     assert main(["5", "--dir", str(tmp_path)]) == 2

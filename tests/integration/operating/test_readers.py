@@ -99,6 +99,7 @@ def test_clients_of_different_processes_share_data_and_watches(server: ServerPro
             assert event.path == path
 
 
+@pytest.mark.slow
 def test_each_process_names_the_clients_of_the_other(server: ServerProcess) -> None:
     with clients_of(server) as (one, other):
         for owner, asker, path in ((one, other, "/owned-a"), (other, one, "/owned-b")):
@@ -108,6 +109,7 @@ def test_each_process_names_the_clients_of_the_other(server: ServerProcess) -> N
             assert Reader(reply.body, STAT_BYTES).read_string() == f"{HOST}:{owner.sock.getsockname()[1]}"
 
 
+@pytest.mark.slow
 def test_a_session_moves_to_another_process_when_its_own_is_killed(server: ServerProcess) -> None:
     with clients_of(server) as (other, lost):
         assert lost.create("/ephemeral", flags=1).err == 0

@@ -45,6 +45,7 @@ async def deny_and_repair(hosts: str, caplog: pytest.LogCaptureFixture) -> None:
             await until(lambda: ports() == {2, 3} and config.value == 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flavour", [Flavour.COORD, pytest.param(Flavour.ZOOKEEPER, marks=pytest.mark.java)])
 def test_they_keep_their_data_and_catch_up(
     tmp_path: Path, flavour: Flavour, caplog: pytest.LogCaptureFixture

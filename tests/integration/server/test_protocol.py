@@ -547,6 +547,7 @@ FAILURES: list[tuple[str, int, Record, int]] = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("op", "request_", "err"), [case[1:] for case in FAILURES], ids=[case[0] for case in FAILURES]
 )

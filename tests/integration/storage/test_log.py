@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from coord.storage.log import Log
 
 _FILL_UNTIL_REFUSED = """
@@ -31,6 +33,7 @@ except StorageFailed:
 """
 
 
+@pytest.mark.slow
 def test_every_synced_record_is_there_after_a_file_could_not_grow(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", _FILL_UNTIL_REFUSED, str(tmp_path)], capture_output=True, text=True, check=True

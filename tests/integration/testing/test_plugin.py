@@ -56,6 +56,7 @@ def test_it(coord_server, number):
     pytester.runpytest().assert_outcomes(passed=3)
 
 
+@pytest.mark.slow
 def test_a_shared_server_has_a_chroot_for_each_test(
     pytester: pytest.Pytester,
 ) -> None:
@@ -129,6 +130,7 @@ def test_next(coord_server_session, coord_ensemble_session):
     pytester.runpytest().assert_outcomes(failed=1, passed=1)
 
 
+@pytest.mark.slow
 def test_settings_come_from_the_ini_file_and_from_markers(pytester: pytest.Pytester) -> None:
     pytester.makefile(
         ".ini", pytest=INI + "coord_settings =\n    max_session_timeout = 5\n    tick_time=0.05\n"
@@ -163,6 +165,7 @@ class TestClosest:
     pytester.runpytest().assert_outcomes(passed=3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("marker", "line"),
     [
@@ -189,6 +192,7 @@ def test_it(coord_server):
     assert "Traceback" not in result.stdout.str()
 
 
+@pytest.mark.slow
 def test_an_invalid_line_of_the_ini_file_causes_an_error(pytester: pytest.Pytester) -> None:
     pytester.makefile(".ini", pytest=INI + "coord_settings = tick_time\n")
     pytester.makepyfile("def test_it(coord_server): pass")
@@ -197,6 +201,7 @@ def test_an_invalid_line_of_the_ini_file_causes_an_error(pytester: pytest.Pytest
     assert "coord_settings: expected NAME=VALUE, got 'tick_time'" in result.stdout.str()
 
 
+@pytest.mark.slow
 def test_the_report_of_a_failure_contains_the_servers_log(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         KAZOO
@@ -290,6 +295,7 @@ def test_without_pytest_trio_its_fixtures_say_what_to_install(pytester: pytest.P
         assert f"{name} needs pytest-trio: pip install pytest-trio" in result.stdout.str()
 
 
+@pytest.mark.slow
 def test_the_fixtures_work_with_asyncio(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -371,6 +377,7 @@ def test_it(pytestconfig):
     pytester.runpytest_subprocess(*options).assert_outcomes(passed=1)
 
 
+@pytest.mark.slow
 def test_the_fixtures_and_the_marker_have_descriptions(pytester: pytest.Pytester) -> None:
     result = pytester.runpytest("--fixtures")
     text = result.stdout.str()
@@ -382,6 +389,7 @@ def test_the_fixtures_and_the_marker_have_descriptions(pytester: pytest.Pytester
     assert "@pytest.mark.coord(**settings)" in pytester.runpytest("--markers").stdout.str()
 
 
+@pytest.mark.slow
 def test_importing_the_plugin_does_not_import_coord() -> None:
     code = "import sys, pytest_coord; print(sorted({'trio', 'coord'} & set(sys.modules)))"
     root = Path(__file__).parents[3]

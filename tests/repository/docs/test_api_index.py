@@ -56,6 +56,7 @@ def test_it_has_instance_attributes(attribute: str) -> None:
     assert name in members_of(owner)
 
 
+@pytest.mark.slow
 def test_it_omits_internal_members() -> None:
     assert "end" in internal_members_of(recipes.Grant)
     listed = {name: members_of(name) & internal_members_of(cls) for name, cls in CLASSES.items()}

@@ -193,6 +193,7 @@ def kazoos_names() -> Iterator[str]:
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", sorted(set(kazoos_names())))
 def test_every_kazoo_name_is_in_the_table(name: str) -> None:
     assert re.search(rf"\b{name}\b", text_of(DOCS / "howto" / "kazoo.md"))
@@ -203,6 +204,7 @@ BUILDING_BLOCKS = {"EphemeralNode", "ContenderQueue"}
 RECIPES = sorted({*RECIPE_MODULES, "watch_config"} - BUILDING_BLOCKS)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", RECIPES)
 def test_each_recipe_has_an_example_and_a_place_in_the_table(name: str) -> None:
     assert name in recipes.__all__
@@ -257,6 +259,7 @@ def is_error(public: object) -> bool:
     return inspect.isclass(public) and issubclass(public, Exception)
 
 
+@pytest.mark.slow
 def test_troubleshooting_has_every_warning_and_every_error() -> None:
     page = "".join(text_of(page) for page in (DOCS / "reference").glob("troubleshooting*.md"))
     assert set(logged()) >= NEEDS_NO_ENTRY
@@ -280,6 +283,7 @@ def test_the_table_of_limits_is_current() -> None:
     assert page == limits_table.with_current_table(page), "run: python -m docs.limits_table"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", reference_pages.PAGES)
 def test_the_generated_reference_is_current(name: str) -> None:
     page = text_of(reference_pages.DIRECTORY / name)

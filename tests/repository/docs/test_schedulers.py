@@ -52,6 +52,7 @@ def worker(coord_server: ServerHandle, tmp_path: Path, monkeypatch: pytest.Monke
     return start
 
 
+@pytest.mark.slow
 def test_the_celery_example_has_one_leading_beat(worker: Worker) -> None:
     """One beat leads, and has the timetable."""
     from celery.beat import Service
@@ -67,6 +68,7 @@ def test_the_celery_example_has_one_leading_beat(worker: Worker) -> None:
         beat.close()
 
 
+@pytest.mark.slow
 def test_celery_drops_a_second_message(worker: Worker, capsys: pytest.CaptureFixture[str]) -> None:
     tasks = worker("shop_once.py")
     for task_id in ("one", "one", "two"):
@@ -74,6 +76,7 @@ def test_celery_drops_a_second_message(worker: Worker, capsys: pytest.CaptureFix
     assert capsys.readouterr().out == "sending the bills\n" * 2
 
 
+@pytest.mark.slow
 def test_the_apscheduler_example_runs_the_job_once(worker: Worker, capfd: pytest.CaptureFixture[str]) -> None:
     from apscheduler.events import EVENT_JOB_EXECUTED
 
@@ -96,6 +99,7 @@ def test_the_apscheduler_example_runs_the_job_once(worker: Worker, capfd: pytest
     assert capfd.readouterr().out == "sending the report\n"
 
 
+@pytest.mark.slow
 def test_the_django_example_sends_the_reminders(
     worker: Worker, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -136,6 +140,7 @@ def test_django_finds_the_command(worker: Worker, coord_server: ServerHandle) ->
     assert coord_server.connect_string == settings.COORD_SERVER
 
 
+@pytest.mark.slow
 def test_fastapi_at_each_release(worker: Worker, capsys: pytest.CaptureFixture[str]) -> None:
     from fastapi.testclient import TestClient
 

@@ -78,6 +78,7 @@ def test_a_local_directory_has_all_its_znodes(samples: Path, local: Opened) -> N
     assert local.znodes == json.loads((samples / "znodes").read_text())
 
 
+@pytest.mark.sampled
 def test_jobs_lists_the_records_of_once_celery_and_apscheduler(release: str, local: Opened) -> None:
     async def last_runs() -> dict[str, object]:
         lines: list[Any] = []
@@ -96,6 +97,7 @@ def test_jobs_lists_the_records_of_once_celery_and_apscheduler(release: str, loc
         assert found[path] == (kind, "done")
 
 
+@pytest.mark.sampled
 def test_once_does_not_repeat_a_finished_turn(local: Opened) -> None:
     assert stored_data.take_turns(local.zk, "oldest") == []
     assert stored_data.take_turns(local.zk, "newest") == []
@@ -115,6 +117,7 @@ def test_a_timetable_continues_its_history(local: Opened) -> None:
     assert [job.paused_by for job in timetable.jobs()] == ["operator", ""]
 
 
+@pytest.mark.slow
 @since("0efe68c6")
 def test_a_job_of_coord_once_keeps_its_run_and_still_refuses_a_manual_one(own_samples: Path) -> None:
     """The refusal depends on the field `once_run`."""
@@ -172,6 +175,7 @@ def test_delayed_items_keep_their_due_times_and_order(own_samples: Path) -> None
     trio.run(check_now_and_in_a_hundred_years)
 
 
+@pytest.mark.sampled
 @since("4a14853c")
 def test_a_rate_limiter_counts_the_stored_permits_against_the_stored_limit(own_samples: Path) -> None:
     with (
@@ -195,6 +199,7 @@ def test_apscheduler_does_not_run_a_due_time_again(local: Opened) -> None:
     assert stored_data.run_apscheduler(local.hosts, "new") == ["new"]
 
 
+@pytest.mark.slow
 @since("88c37f84")
 async def test_a_broker_finds_its_cluster_id_and_its_removals(own_samples: Path) -> None:
     async with (

@@ -23,6 +23,7 @@ def test_a_small_scenario_is_explored_completely() -> None:
     assert outcome.states > 1000
 
 
+@pytest.mark.slow
 def test_a_short_run_has_one_write(capsys: pytest.CaptureFixture[str]) -> None:
     states = Explorer(replace(SCENARIOS["crash"], writes=1, faults=0)).explore().states
     assert main(["crash", "--short", "--faults=0", "--processes=1"]) == 0
@@ -36,6 +37,7 @@ def test_replies_to_a_client_match_the_log() -> None:
     assert outcome.ended
 
 
+@pytest.mark.slow
 def test_a_violation_comes_with_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:
     scenario = replace(SCENARIOS["crash"], writes=1)
     monkeypatch.setattr(leading, "quorum_zxid", lambda quorum, acknowledged: max(acknowledged.values()))
@@ -53,6 +55,7 @@ def test_members_that_follow_one_leader_need_no_timeout(monkeypatch: pytest.Monk
     assert explorer.explore().failure == "all follow one leader, and only a timeout helps"
 
 
+@pytest.mark.slow
 def test_the_simulator_replays_a_trace(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "trace.txt").write_text("3 propose 2\n3 written\n")
     assert simulate(["--replay", "crash", str(tmp_path / "trace.txt")]) == 0

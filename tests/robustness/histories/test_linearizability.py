@@ -184,6 +184,7 @@ def test_histories_of_a_register_are_accepted(register: Register) -> None:
     check_register(register.history, EMPTY)
 
 
+@pytest.mark.slow
 @given(registers, st.integers(0, 1000))
 def test_a_changed_result_is_rejected(register: Register, which: int) -> None:
     """Results are values with versions, each written once: no other order makes up for a false one."""
@@ -205,6 +206,7 @@ def test_a_changed_result_is_rejected(register: Register, which: int) -> None:
             check_register([*history[:index], changed, *history[index + 1 :]], EMPTY)
 
 
+@pytest.mark.slow
 @given(registers, st.integers(0, 1000))
 def test_a_read_of_what_was_overwritten_before_is_rejected(register: Register, which: int) -> None:
     """The most important one: what a deposed leader would serve."""
@@ -268,6 +270,7 @@ def any_operations(draw: st.DrawFn) -> Operation:
     return Operation("r", 0, Kind.WRITE, called, returned, value, expected, result)
 
 
+@pytest.mark.slow
 @given(st.lists(any_operations(), max_size=5))
 def test_it_agrees_with_a_brute_force_search(history: list[Operation]) -> None:
     try:

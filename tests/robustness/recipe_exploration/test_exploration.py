@@ -36,6 +36,7 @@ def test_contenders_without_faults(recipe: str) -> None:
     assert outcome.schedules >= 10
 
 
+@pytest.mark.slow
 def test_a_broken_recipe_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The planted bug: a contender never sees a predecessor."""
     monkeypatch.setattr(contender_queue, "ahead_of", lambda own, queue: [])

@@ -247,6 +247,7 @@ def test_an_acknowledgement_of_what_is_not_there_is_noticed(ensemble: Ensemble) 
         client._check_write(0.0, None, call)
 
 
+@pytest.mark.slow
 def test_a_read_of_what_is_not_there_is_noticed(ensemble: Ensemble) -> None:
     client: Client = ensemble.clients[0]
     zxid = ensemble.state_checker.last_zxid
@@ -264,6 +265,7 @@ def answered(op: Op, body: bytes, zxid: int) -> Call:
     return call
 
 
+@pytest.mark.slow
 def test_a_client_that_counts_on_an_expired_session_is_noticed(ensemble: Ensemble) -> None:
     client = next(client for client in ensemble.clients if client.up)
     ensemble.state_checker.expired[client.core.id] = client.lease_valid_until - 1

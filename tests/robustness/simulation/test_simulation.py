@@ -44,6 +44,7 @@ def test_a_seed_determines_the_run() -> None:
     assert run_seed("peers", 3) == run_seed("peers", 3)
 
 
+@pytest.mark.slow
 def test_a_member_with_a_new_disk_does_not_bootstrap_a_second_ensemble() -> None:
     """The first configuration has only this member as a voter, so it would be a quorum by itself."""
     cluster = next(

@@ -47,6 +47,7 @@ async def waiters(zk: Client, count: int) -> None:
 # -- losses -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_blocked_event_loop_keeps_its_lock(world: World) -> None:
     async def body(world: World, zk: Client) -> None:
         session = zk.session.id
@@ -561,6 +562,7 @@ def test_after_the_loss_of_its_term_a_function_is_cancelled_repeatedly(world: Wo
 # -- loops ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_loops_and_threads_share_one_lock(world: World) -> None:
     inside: list[int] = []
 
@@ -654,6 +656,7 @@ async def wait_for_the_lock(zk: Client, is_there: asyncio.Event) -> None:
             raise AssertionError
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # "task was destroyed"
 @pytest.mark.parametrize("user", [hold_a_lock, lead, wait_for_the_lock])
 def test_a_closed_event_loop_holds_nothing(

@@ -15,6 +15,7 @@ from tests.unit.bridge.world import World, with_and_without_direct_read
 pytestmark = with_and_without_direct_read
 
 
+@pytest.mark.sampled
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # for the loop that is never closed
 @pytest.mark.parametrize(
     ("role", "ending"), [("holder", "closed"), ("holder", "dropped"), ("leader", "closed")]

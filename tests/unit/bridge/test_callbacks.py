@@ -44,6 +44,7 @@ def in_both_flavors(world, flavor, scenario):
         asyncio.run(with_asyncio())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flavor", ["trio", "asyncio"])
 def test_a_plain_function_is_refused_before_any_side_effect(world, flavor):
     def plain(*args):
@@ -115,6 +116,7 @@ def test_threads_are_not_told_to_pass_an_async_function(world):
                 call(blocking, zk, 42)
 
 
+@pytest.mark.slow
 def test_every_function_that_may_return_an_awaitable_is_accepted():
     def sometimes(grant):
         return job() if grant else None

@@ -64,6 +64,7 @@ def test_a_scheduled_job_in_a_thread(zk: blocking.Client, last_step: Callable[[b
     assert [entry.outcome for entry in timetable.history("report")] == ["done"]
 
 
+@pytest.mark.slow
 def test_a_scheduled_job_can_use_coord_during_a_shutdown(
     zk: blocking.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -81,6 +82,7 @@ def test_a_scheduled_job_can_use_coord_during_a_shutdown(
     assert zk.exists("/effect")
 
 
+@pytest.mark.slow
 def test_a_blocked_call_does_not_prevent_a_shutdown(
     zk: blocking.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -166,6 +168,7 @@ def test_a_completed_job_is_recorded_although_its_asyncio_worker_is_cancelled(se
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_thread_is_notified_when_it_exceeds_its_time_limit(zk: blocking.Client) -> None:
     def work(run: blocking.Run) -> None:
         wait_until(lambda: run.lost)

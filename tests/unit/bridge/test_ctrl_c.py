@@ -132,6 +132,7 @@ def succeeds_in_another_thread(fn: Callable[[], object]) -> bool:
     return bool(results)
 
 
+@pytest.mark.slow
 def test_other_threads_can_make_calls_after_an_interrupted_call(zk: Client) -> None:
     for interruption in interruptions():
         with interruption:
@@ -139,6 +140,7 @@ def test_other_threads_can_make_calls_after_an_interrupted_call(zk: Client) -> N
         assert succeeds_in_another_thread(lambda: zk.exists("/", timeout=5))
 
 
+@pytest.mark.slow
 def test_other_threads_can_connect_after_an_interrupted_connect(world: World) -> None:
     for interruption in interruptions():
         with interruption:

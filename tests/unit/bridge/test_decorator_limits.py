@@ -22,6 +22,7 @@ def new_function(zk):
     return export
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1, 5])
 def test_a_function_in_use_follows_set_limit_on_each_of_its_paths(zk, limit):
     export = new_function(zk)

@@ -34,6 +34,7 @@ def held(zk):
     return [path.rpartition("/")[0] for path in zk.ephemerals()]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "value", "expected"),
     [
@@ -69,6 +70,7 @@ EQUAL_VALUES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("plain", "others", "spec"), EQUAL_VALUES, ids=["str", "int", "date", "UUID"])
 def test_equal_arguments_take_the_same_lock(zk, plain, others, spec):
     for field in ["{value}", "{value!s}", "{value!r}", "{value!a}", f"{{value:{spec}}}"]:
@@ -116,6 +118,7 @@ def test_a_lost_lock_raises_after_the_call(world):
         blocking.with_lock(zk, "/lock")(world.expire)(zk)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "limit"), [("with_lock", ()), ("with_semaphore", (2,))])
 async def test_trio_tasks_take_turns(autojump_clock, name, limit):
     async with embedded_server() as server, coord.LazyClient(server.connect_string) as zk:
@@ -357,6 +360,7 @@ def indirect(fn, *inserted):
     return wraps(fn)(lambda *args, **kwargs: (args[-1], partial(fn, *inserted)(*args, **kwargs)))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("decorator", [logged, positional_only, with_other_names, with_last_argument])
 @pytest.mark.parametrize(
     "path", ["/o/{order}", lambda user, order, note: f"/o/{order}"], ids=["text", "function"]
@@ -378,6 +382,7 @@ def without_source(decorator):
     return namespace[decorator.__name__]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "decorator",
     [*map(without_source, [logged, positional_only, with_other_names, with_last_argument]), indirect],

@@ -74,6 +74,7 @@ class WakeUps(trio.abc.Instrument):
         self.count += 1
 
 
+@pytest.mark.slow
 @needs_direct_read
 def test_the_trio_thread_is_not_woken(world: World) -> None:
     wake_ups, calls = WakeUps(), 300
@@ -247,6 +248,7 @@ def test_an_error_of_a_signal_handler_passes_at_any_step(world: World, kind: typ
         assert (portal.spare_reader is not None) == fast_path.DIRECT_READ
 
 
+@pytest.mark.slow
 @needs_direct_read
 def test_many_clients_need_one_descriptor_each(world: World) -> None:
     with ExitStack() as stack:

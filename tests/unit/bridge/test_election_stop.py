@@ -64,6 +64,7 @@ WORK = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize("work", WORK.values(), ids=WORK)
 def test_a_leader_leads_until_it_has_cleaned_up(world, zk, pool, caplog, work, again):

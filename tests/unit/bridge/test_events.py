@@ -40,6 +40,7 @@ def test_threads_read_events_while_the_trio_thread_is_busy(world: World) -> None
             assert [event.path for _, event in zip(PATHS[1:], events, strict=False)] == PATHS[1:]
 
 
+@pytest.mark.slow
 def test_tasks_read_events_while_the_trio_thread_is_busy(world: World) -> None:
     async def main() -> None:
         async with aio.connect(world.hosts) as zk, zk.add_watch("/") as events:

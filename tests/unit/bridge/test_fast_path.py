@@ -92,6 +92,7 @@ def test_the_results_are_the_same(world: World) -> None:
             zk.get("/a")
 
 
+@pytest.mark.sampled
 @every_call
 def test_a_waiting_call_ends_when_its_client_is_closed(
     world: World, in_thread: InThread, call: Callable[[Any], Any]
@@ -151,6 +152,7 @@ def test_a_request_is_sent_while_the_trio_thread_is_busy(
         assert results == [b""] * (operation == "get")
 
 
+@pytest.mark.slow
 def test_requests_of_tasks_are_sent_in_their_order(world: World) -> None:
     async def main() -> None:
         async with aio.connect(world.hosts) as zk:
@@ -183,6 +185,7 @@ def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
             signal.signal(signal.SIGALRM, earlier)
 
 
+@pytest.mark.slow
 def test_no_garbage_collection_starts_while_a_caller_holds_the_socket(world: World) -> None:
     """Python 3.11 collects in any allocation. A signal handler could then run inside a weakref callback."""
     locks = {"_transfer": "_lock", "send_from_thread": "_send_lock"}
@@ -224,6 +227,7 @@ def test_a_deadline_applies(world: World) -> None:
             zk.get("/", timeout=0)
 
 
+@pytest.mark.sampled
 @every_call
 def test_a_cancelled_call_leaves_nothing_behind(world: World, call: Callable[[Any], Any]) -> None:
     async def main() -> None:
@@ -324,6 +328,7 @@ def test_a_write_reports_that_its_client_was_closed_just_before_sending(world: W
             sys.setprofile(before)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("flavor", ["blocking", "aio"])
 @pytest.mark.parametrize("is_announced", [True, False], ids=["stop", "kill"])
 def test_a_write_that_is_sent_as_the_server_ends_is_resent_only_after_a_shutdown_notice(

@@ -65,6 +65,7 @@ def finalizing(cleanup, outcomes):
             outcomes.append(error)
 
 
+@pytest.mark.slow
 def test_only_the_collecting_thread_counts_as_a_finalizer():
     seen = []
 
@@ -80,6 +81,7 @@ def test_only_the_collecting_thread_counts_as_a_finalizer():
     assert not collector.is_running
 
 
+@pytest.mark.slow
 def test_ctrl_c_during_a_collection_is_not_lost():
     class Interrupter(Garbage):
         __del__ = staticmethod(_thread.interrupt_main)

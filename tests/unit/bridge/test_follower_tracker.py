@@ -80,6 +80,7 @@ def lead_in_asyncio(world, lead):
         asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_reports_and_properties_do_not_block_the_event_loop(world):
     async def lead(_, grant):
         async with grant.track_followers(1) as tracker:
@@ -105,6 +106,7 @@ def test_reports_and_properties_do_not_block_a_thread(world, run_leader):
         run_leader(lead)
 
 
+@pytest.mark.slow
 def test_a_signal_handler_can_use_coord_while_it_interrupts_a_report(service, run_leader):
     def lead(grant):
         with grant.track_followers(1) as tracker:
@@ -122,6 +124,7 @@ def test_a_signal_handler_can_use_coord_while_it_interrupts_a_report(service, ru
         run_leader(lead)
 
 
+@pytest.mark.slow
 def test_every_write_of_concurrent_threads_is_acknowledged(run_leader):
     def lead(grant):
         def write(length):

@@ -73,6 +73,7 @@ def terminated(request: pytest.FixtureRequest) -> Iterator[Callable[[], None]]:
     signal.signal(signal.SIGTERM, before)
 
 
+@pytest.mark.sampled
 def test_a_turn_is_done_again(zk: Client, terminated: Callable[[], None]) -> None:
     nightly = Once(zk, "/jobs/nightly")
     with pytest.raises(SystemExit), nightly.turn("monday"):

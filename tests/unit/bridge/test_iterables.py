@@ -117,6 +117,7 @@ def zk(request, world):
         yield zk
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", [Lazy, Indexed, Query, chain, islice])
 def test_methods_and_constructors_in_threads(zk, kind):
     partitioner = blocking.Partitioner(zk, "/parts", kind("a"))

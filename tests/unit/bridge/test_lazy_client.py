@@ -22,6 +22,7 @@ from tests.unit.bridge.world import join
 FLAVORS = pytest.mark.parametrize("api", [coord, aio, blocking], ids=lambda api: api.__name__)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_every_scenario_works_as_the_first_use(world, name):
     zk = blocking.LazyClient(world.hosts)
@@ -190,6 +191,7 @@ def test_the_next_trio_run_keeps_the_hosts_and_credentials(coord_server):
     assert "digest" in [identity.scheme for identity in trio.run(zk.who_am_i)]
 
 
+@pytest.mark.slow
 def test_set_hosts_moves_a_running_client(coord_ensemble):
     first, second, _ = coord_ensemble.members
     zk = blocking.LazyClient(first.connect_string)

@@ -230,6 +230,7 @@ def named_recipes(source: str) -> set[str]:
     return {name for name in PARTICULAR_NAMES if name in names}
 
 
+@pytest.mark.slow
 def test_the_bridge_names_no_recipe() -> None:
     named = {
         module.name: names

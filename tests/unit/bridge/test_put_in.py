@@ -17,6 +17,7 @@ FENCES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("hold", "method"), FENCES.values(), ids=FENCES)
 @pytest.mark.parametrize("has_outage", [True, False])
 def test_put_in_waits_only_while_its_grant_is_held(world, in_thread, hold, method, has_outage):

@@ -96,6 +96,7 @@ def test_after_ctrl_c_a_finished_item_is_consumed_despite_a_short_outage(service
     assert service.queue.size() == 0
 
 
+@pytest.mark.slow
 def test_threads_are_reused_and_end_with_run(service):
     together = threading.Barrier(3)
     threads = []
@@ -218,6 +219,7 @@ def test_run_ends_when_its_client_is_closed(world, in_thread):
 # -- inside the function of an election or a partitioner ----------------------------------------------------
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_an_idle_run_returns_at_the_request(service, kind):
     def serve(grant):
@@ -228,6 +230,7 @@ def test_an_idle_run_returns_at_the_request(service, kind):
     assert service.warnings == []
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_the_current_item_gets_the_whole_outer_period(service, kind):
     service.queue.put_all([b"1", b"2"])
@@ -242,6 +245,7 @@ def test_the_current_item_gets_the_whole_outer_period(service, kind):
     assert service.warnings == []
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_the_outer_period_starts_with_the_first_call_of_an_item(service, kind):
     service.queue.put(b"1")

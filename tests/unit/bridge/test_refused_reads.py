@@ -36,6 +36,7 @@ def deny_in_new_session(world, zk, caplog):
     assert caplog.text.count("/c cannot be read") == 1
 
 
+@pytest.mark.slow
 @both_recipes
 def test_a_refusal_is_logged_once_is_visible_and_is_retried(world, zk, recipe, caplog):
     with recipe(zk, "/c") as watched:
@@ -85,6 +86,7 @@ def test_a_service_provider_still_raises_at_the_end_of_its_block(world, zk):
             stack.close()
 
 
+@pytest.mark.slow
 def test_a_service_provider_catches_up_after_a_withheld_event(world, zk, caplog):
     zk.create("/c/web")
     with blocking.ServiceProvider(zk, "/c", "web") as provider:

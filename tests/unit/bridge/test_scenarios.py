@@ -19,12 +19,14 @@ from tests.unit.bridge.world import World
 TEXT = "".join(inspect.getsource(scenario) for scenario in SCENARIOS.values())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_scenario_passes_in_a_thread(world: World, name: str) -> None:
     with blocking.connect(world.hosts) as zk:
         for_threads(SCENARIOS[name])(blocking, zk)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_scenario_passes_in_asyncio(world: World, name: str) -> None:
     async def main(scenario: Scenario) -> None:
@@ -34,6 +36,7 @@ def test_the_scenario_passes_in_asyncio(world: World, name: str) -> None:
     asyncio.run(main(SCENARIOS[name]))
 
 
+@pytest.mark.slow
 def test_a_controller_manages_brokers_and_topics(world: World) -> None:
     async def main() -> None:
         async with aio.connect(world.hosts) as zk:
@@ -72,6 +75,7 @@ def test_a_standby_controller_takes_over_in_asyncio(world: World) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_standby_controller_takes_over_in_a_thread(world: World) -> None:
     with ThreadPoolExecutor() as pool, blocking.connect(world.hosts) as zk:
         registry = blocking.BrokerRegistry(zk)

@@ -37,6 +37,7 @@ from tests.support.waiting import wait_until
 # -- each kind of request against each state of the callback ------------------------------------------
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_a_callback_that_is_idle_in_take_ends_at_once(service, kind):
     assert service.run(lambda _: service.take(), service.request_when_idle, kind=kind) == "cancelled"
@@ -44,6 +45,7 @@ def test_a_callback_that_is_idle_in_take_ends_at_once(service, kind):
     assert service.zk.exists(service.grant.path) is None
 
 
+@pytest.mark.sampled
 @for_each_request
 @pytest.mark.parametrize("wait", ["wait_lost", "wait_stopping"])
 def test_a_callback_that_waits_for_the_request_ends_at_once(service, kind, wait):
@@ -56,6 +58,7 @@ def test_a_callback_that_waits_for_the_request_ends_at_once(service, kind, wait)
     assert service.warnings == []
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_a_callback_in_its_own_code_finishes_its_piece_of_work(service, kind):
     def work(grant):
@@ -69,6 +72,7 @@ def test_a_callback_in_its_own_code_finishes_its_piece_of_work(service, kind):
     assert service.warnings == []
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_a_callback_in_a_plain_request_finishes_its_piece_of_work(service, kind):
     began = threading.Event()
@@ -97,6 +101,7 @@ def test_a_callback_in_a_plain_request_finishes_its_piece_of_work(service, kind)
     assert service.warnings == []
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_a_callback_that_waits_for_a_busy_lock_is_cancelled_after_its_period(service, kind):
     lock = Lock(service.zk, "/busy")
@@ -117,6 +122,7 @@ def test_a_callback_that_waits_for_a_busy_lock_is_cancelled_after_its_period(ser
     service.assert_one_warning(seconds)
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_a_callback_that_never_checks_its_grant_is_cancelled_after_the_shared_period(service, kind):
     calls = []
@@ -376,6 +382,7 @@ def test_an_idle_function_of_a_broker_ends_at_once(service, run_broker):
     assert service.warnings == []
 
 
+@pytest.mark.slow
 def test_a_function_of_a_broker_has_the_default_period(service, run_broker):
     def work(grant):
         service.request()
@@ -393,6 +400,7 @@ def test_a_function_of_a_broker_has_the_default_period(service, run_broker):
     assert "grace period of 3 s" in warning
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_inside_leader", [False, True])
 def test_a_scheduled_job_takes_items_and_has_no_shared_period(service, in_thread, is_inside_leader):
     service.queue.put_all([b"1", b"2"])

@@ -29,6 +29,7 @@ from tests.support.threaded_service import (
 from tests.support.waiting import wait_until
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_a_ready_item_is_not_taken_and_costs_no_try(service, kind):
     service.queue.put(b"ready")
@@ -97,6 +98,7 @@ def test_ten_bounded_takes_raise_their_usual_error_and_the_next_is_cancelled(ser
     assert "kept calling take() on /queue" in warning
 
 
+@pytest.mark.sampled
 @for_each_request
 @for_each_bounded_take
 def test_a_loop_over_many_queues_reaches_its_cleanup(service, kind, options, error):
@@ -129,6 +131,7 @@ def test_a_bounded_take_is_cancelled_when_the_shared_period_is_over(service):
     assert "return when `stopping` is true" in warning
 
 
+@pytest.mark.sampled
 @for_each_request
 def test_a_polling_loop_sees_lost_at_once(service, kind):
     def work(grant):
@@ -268,6 +271,7 @@ def test_a_take_in_another_thread_is_an_ordinary_call(service, in_thread):
     assert taken == [b"ready"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("check", CHECKS)
 def test_only_a_callback_that_has_seen_lost_can_drain_a_queue(service, check):
     service.queue.put_all([b"1", b"2"])

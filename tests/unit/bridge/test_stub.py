@@ -18,6 +18,7 @@ STUB = ast.parse(make_stub())
 CLASSES = {node.name: node for node in STUB.body if isinstance(node, ast.ClassDef)}
 
 
+@pytest.mark.slow
 def test_the_stub_is_current() -> None:
     """If this fails, run ``python -m coord.bridge.stub``."""
     assert TARGET.read_text(encoding="utf-8") == make_stub()
@@ -35,6 +36,7 @@ def names_of(name: str) -> set[str]:
     return found
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "name", sorted(cls.__name__ for cls in PROXIED_CLASSES if cls.__name__ in PUBLIC_NAMES)
 )

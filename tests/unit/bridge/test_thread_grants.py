@@ -41,6 +41,7 @@ HELD: dict[str, tuple[Callable[[Client], Any], str]] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", HELD)
 def test_a_grant_is_held_until_it_is_released(world: World, zk: Client, name: str) -> None:
     make, acquire = HELD[name]
@@ -148,6 +149,7 @@ def test_acquire_takes_the_arguments_of_threading(world: World, zk: Client, name
     assert recipe.contenders() == []
 
 
+@pytest.mark.slow
 def test_threads_hold_a_lock_one_at_a_time(world: World, zk: Client) -> None:
     lock, inside = Lock(zk, "/a"), []
 

@@ -166,6 +166,7 @@ WAITS: dict[str, Callable[[Client], object]] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_a_call_inside_a_function_is_cancelled_when_that_has_to_stop(
@@ -206,6 +207,7 @@ def test_a_call_inside_a_function_is_cancelled_when_that_has_to_stop(
         assert other.children("/lead") == []
 
 
+@pytest.mark.slow
 def test_a_function_whose_call_succeeded_is_notified_by_the_next_one(
     world: World, zk: Client, in_thread: InThread
 ) -> None:
@@ -393,6 +395,7 @@ def _poll_forever(zk: Client) -> None:
         time.sleep(0.05)  # virtual time passes only while the trio thread is idle
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("check", CHECKS.values(), ids=CHECKS)
 @pytest.mark.parametrize("wait", [WAITS["call"], _poll_forever], ids=["one long call", "many short calls"])
 def test_a_check_in_another_thread_does_not_keep_a_function_from_stopping(

@@ -64,11 +64,13 @@ async def timetable(c: Any, zk: Any) -> None:
     assert await timetable.jobs() == []
 
 
+@pytest.mark.slow
 def test_a_timetable_runs_jobs_in_threads(server: str) -> None:
     with blocking.connect(server) as zk:
         for_threads(timetable)(blocking, zk)
 
 
+@pytest.mark.slow
 def test_a_timetable_runs_jobs_in_asyncio(server: str) -> None:
     async def main() -> None:
         async with aio.connect(server) as zk:

@@ -26,6 +26,7 @@ def test_minus_one_means_no_limit_and_other_negative_timeouts_have_expired(zk):
         blocking.Counter(zk, "/count").add(1, timeout=-0.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "run",
     [

@@ -70,6 +70,7 @@ def test_an_invalid_acl_is_refused(text: str) -> None:
 NAMES = st.text(st.characters(exclude_characters=",", exclude_categories=["Z", "C"]))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 31), NAMES), min_size=1))
 def test_an_acl_round_trips(entries: list[tuple[int, str]]) -> None:
     acl = [ACL(perms, Id("digest", name)) for perms, name in entries]

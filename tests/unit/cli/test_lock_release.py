@@ -116,6 +116,7 @@ RECIPES: dict[str, tuple[str, Callable[[Client], Any]]] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("recipe", RECIPES)
 async def test_a_request_frees_a_cooperative_holder_only(clients: Clients, recipe: str) -> None:
     path, acquire = RECIPES[recipe]
@@ -129,6 +130,7 @@ async def test_a_request_frees_a_cooperative_holder_only(clients: Clients, recip
     assert await clients.holders(path) == [second]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("recipe", RECIPES)
 async def test_force_removes_a_holder_that_ignores_the_request(clients: Clients, recipe: str) -> None:
     path, acquire = RECIPES[recipe]
@@ -161,6 +163,7 @@ async def unlock_in_vain(zk: Client, out: Recorder | None = None) -> None:
         await unlock(zk, out or Recorder(), "/x")
 
 
+@pytest.mark.sampled
 @LAYOUTS
 @pytest.mark.parametrize("data", [b"host7:80", b"host7:80__REVOKE__"], ids=["plain", "asked earlier"])
 async def test_a_leader_that_stays_keeps_its_data(clients: Clients, layout: Layout, data: bytes) -> None:
@@ -169,6 +172,7 @@ async def test_a_leader_that_stays_keeps_its_data(clients: Clients, layout: Layo
     assert (await clients.zk.get(znode))[0] == data
 
 
+@pytest.mark.sampled
 @LAYOUTS
 @pytest.mark.parametrize("delay", [0, 1])
 async def test_overlapping_commands_restore_the_data(clients: Clients, layout: Layout, delay: int) -> None:
@@ -180,6 +184,7 @@ async def test_overlapping_commands_restore_the_data(clients: Clients, layout: L
     assert (await clients.zk.get(znode))[0] == b"host7:80"
 
 
+@pytest.mark.sampled
 @LAYOUTS
 @pytest.mark.parametrize("data", [b"host8:80", b"host7:80__REVOKE__"], ids=["new data", "another request"])
 async def test_a_write_during_the_request_is_kept(clients: Clients, layout: Layout, data: bytes) -> None:
@@ -219,6 +224,7 @@ async def test_an_interrupted_request_restores_the_leaders_data(
     assert stat.version > 0, "no request got far enough"
 
 
+@pytest.mark.slow
 async def test_a_request_that_cannot_be_withdrawn_is_reported(clients: Clients) -> None:
     znode, out = await start_leader(clients, KAZOO), Recorder()
     async with trio.open_nursery() as nursery:
@@ -369,6 +375,7 @@ async def test_the_first_waiter_of_a_rate_limiter_is_no_holder(clients: Clients)
     assert await locks_below_root(clients.zk) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "prefix"),
     [({}, "/x-waiting"), ({"layout": CURATOR, "lock_path": "/taken"}, "/taken-waiting")],
@@ -396,6 +403,7 @@ async def consume_forever(queue: Queue) -> None:
             pass
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("path", ["/x/locks", "/x/waiters", "/x-y", "/.-y", "/x-waiting-0", "/"])
 async def test_locks_with_similar_paths_can_be_unlocked(clients: Clients, path: str) -> None:
     await clients.contend(path, lambda zk: Lock(zk, path, layout=CURATOR))
@@ -404,6 +412,7 @@ async def test_locks_with_similar_paths_can_be_unlocked(clients: Clients, path: 
     assert await clients.holders(path) == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
 @pytest.mark.parametrize("recipe", [Lock, partial(Semaphore, limit=1)], ids=["lock", "semaphore"])
 @pytest.mark.parametrize("paths", [["/x/leases"], ["/x/leases", "/x/locks"]], ids=["alone", "with locks"])

@@ -106,6 +106,7 @@ def test_typed_lines_must_close_their_quotes() -> None:
     assert [each.words for each in split_lines("get a\\\nb")] == [["get", "a\\"], ["b"]]
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(st.text(), min_size=1), min_size=1))
 def test_shell_quoting_round_trips(commands: list[list[str]]) -> None:
     text = ";".join(shlex.join(each) for each in commands)

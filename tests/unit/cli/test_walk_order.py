@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -27,6 +28,7 @@ def all_paths(tree: Nested, prefix: str) -> list[str]:
     return paths
 
 
+@pytest.mark.slow
 @given(trees, st.integers(1, 5), st.integers(1, 5))
 def test_every_znode_once_and_in_zkclis_order(tree: Nested, ask: int, take: int) -> None:
     descent, walked = WalkOrder("/"), list[str]()

@@ -58,6 +58,7 @@ async def assert_slows_down(server, op, loop):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("op", "loop"),
     [
@@ -75,6 +76,7 @@ async def test_a_request_that_always_ends_its_connection_slows_down(op, loop, ca
     assert caplog.text.count("connections keep ending") == 1
 
 
+@pytest.mark.slow
 async def test_a_request_that_always_ends_its_session_slows_down():
     async with open_scripted() as server, client_of(server) as zk:
         server.errors[Op.GET_DATA] = ErrorCode.SESSION_EXPIRED
@@ -90,6 +92,7 @@ async def seconds_to_reconnect(server, zk):
     return trio.current_time() - began
 
 
+@pytest.mark.slow
 async def test_a_few_short_connections_and_any_long_ones_are_replaced_at_once():
     async with open_scripted() as server, client_of(server) as zk:
         for _ in range(3):
@@ -100,6 +103,7 @@ async def test_a_few_short_connections_and_any_long_ones_are_replaced_at_once():
             assert await seconds_to_reconnect(server, zk) <= PAUSE_SECONDS_FIRST
 
 
+@pytest.mark.slow
 async def test_the_pauses_between_connections_do_not_cost_a_guard():
     async with open_scripted() as server:
         server.timeout_ms = 1000
@@ -110,6 +114,7 @@ async def test_the_pauses_between_connections_do_not_cost_a_guard():
             assert not guard.lost
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("op", "error", "loop"),
     [
@@ -135,6 +140,7 @@ async def conflict(zk, path="/a"):
         await zk.create(path)
 
 
+@pytest.mark.slow
 async def test_expected_errors_and_conflicts_with_progress_are_not_delayed():
     async with open_scripted() as server, client_of(server) as zk:
         server.errors[Op.CREATE] = ErrorCode.NODE_EXISTS

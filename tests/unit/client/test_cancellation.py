@@ -95,6 +95,7 @@ async def cancelled_at(step: int, call: Callable[[Client], Awaitable[object]], z
     return not through
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", CALLS)
 async def test_a_call_cancelled_at_any_step_leaves_the_client_usable(
     name: str, autojump_clock: MockClock
@@ -116,6 +117,7 @@ async def test_a_call_cancelled_at_any_step_leaves_the_client_usable(
         assert not zk._core._queue
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", sorted(set(CALLS) - {"ensure_chroot"}))
 async def test_a_cancelled_caller_sends_nothing(name: str, autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:

@@ -65,6 +65,7 @@ async def test_entering_can_be_bounded(autojump_clock: MockClock) -> None:
             await zk.get("/a")
 
 
+@pytest.mark.slow
 async def test_start_timeout_also_works_under_its_former_name(autojump_clock: MockClock) -> None:
     with socket.socket() as closed_port:
         closed_port.bind(("127.0.0.1", 0))
@@ -387,6 +388,7 @@ async def test_pitfall_23_a_silent_server_costs_the_guarantee(
             guard.ensure()
 
 
+@pytest.mark.slow
 async def test_an_advisory_guard_lasts_until_the_expiry_is_reported(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         began = trio.current_time()
@@ -423,6 +425,7 @@ async def test_an_expired_session_cancels_at_once(autojump_clock: MockClock) -> 
         assert trio.current_time() - began < 1
 
 
+@pytest.mark.slow
 async def test_a_guard_ends_earlier_where_the_next_server_grants_less(autojump_clock: MockClock) -> None:
     """The server then uses its own timeout, and may expire the session after that."""
     told: list[float] = []
@@ -475,6 +478,7 @@ async def test_a_guard_notices_without_a_checkpoint(autojump_clock: MockClock) -
         assert guard.lost
 
 
+@pytest.mark.slow
 async def test_lost_does_not_change_after_the_block(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         with zk.session.guard() as guard:

@@ -41,6 +41,7 @@ async def hosts():
         yield server.connect_string
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("create", CREATES.values(), ids=CREATES)
 @pytest.mark.parametrize(
     ("default_acl", "options", "expected"),

@@ -25,6 +25,7 @@ def environment(monkeypatch):
     return monkeypatch.setenv
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(*[st.text(' \n\0"\\:aé\u2028\udc80')] * 2)))
 def test_any_credentials_survive_the_variable(credentials):
     text = join_credentials(credentials)

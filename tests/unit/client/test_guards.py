@@ -31,6 +31,7 @@ async def calls_in(work: Callable[[], Awaitable[object]]) -> int:
     return count
 
 
+@pytest.mark.slow
 async def test_request_cost_is_independent_of_guard_count(autojump_clock: MockClock) -> None:
     async def cost(zk: Client) -> int:
         await zk.get("/a")

@@ -60,6 +60,7 @@ class Ensemble:
 MOMENTS = st.floats(0, 60)
 
 
+@pytest.mark.slow
 @given(
     phase=st.floats(0, TIMEOUT / 4),
     delay=st.floats(0, 0.04 * TIMEOUT),
@@ -110,6 +111,7 @@ def test_liveness_checks_are_never_wrong(
             assert lease.valid_until > now, "while all is well, nothing is lost"
 
 
+@pytest.mark.slow
 async def test_a_guard_lasts_at_any_server(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         server.acks_reliable = False
@@ -126,6 +128,7 @@ async def test_a_guard_lasts_at_any_server(autojump_clock: MockClock) -> None:
             assert len(server.ops()) == asked, "nobody does any more"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cut_off", [{Op.SYNC, Op.MULTI}, {Op.MULTI}], ids=["no leader", "no quorum"])
 async def test_pings_alone_keep_no_guard(autojump_clock: MockClock, cut_off: set[int]) -> None:
     async with open_scripted() as server, client_of(server) as zk:
@@ -142,6 +145,7 @@ async def test_pings_alone_keep_no_guard(autojump_clock: MockClock, cut_off: set
         assert len(server.attempts) > 1, "it looks for another server"
 
 
+@pytest.mark.slow
 async def test_confirm_needs_an_answer(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         assert await zk.session.confirm(), "a new session is known to live"
@@ -160,6 +164,7 @@ async def test_confirm_needs_an_answer(autojump_clock: MockClock) -> None:
         assert not guard.lost
 
 
+@pytest.mark.slow
 async def test_coords_servers_need_no_liveness_checks(autojump_clock: MockClock) -> None:
     async with open_scripted() as server, client_of(server) as zk:
         for _ in range(3):
@@ -187,6 +192,7 @@ async def test_an_answer_behind_many_others_is_not_late(autojump_clock: MockCloc
         assert len(server.attempts) == 1
 
 
+@pytest.mark.slow
 async def test_a_session_is_relied_on_for_the_timeout_with_which_it_was_opened(
     autojump_clock: MockClock,
 ) -> None:

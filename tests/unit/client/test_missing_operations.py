@@ -32,6 +32,7 @@ CALLS = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("op", CALLS, ids=lambda op: op.name)
 async def test_a_missing_operation_is_sent_only_once(op):
     async with open_scripted() as server, client_of(server) as zk:

@@ -93,6 +93,7 @@ async def test_the_session_resumes_at_the_last_known_address(name_service, secon
         assert len(name_service.server.attempts) < 12
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seconds", [0, 20])
 @pytest.mark.parametrize("foreign_server_zxid", [0, 1000])
 async def test_another_ensemble_at_the_old_address_does_not_end_the_session(

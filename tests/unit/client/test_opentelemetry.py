@@ -153,6 +153,7 @@ def test_without_the_extra_it_says_what_is_missing(monkeypatch: pytest.MonkeyPat
         import_module("coord.opentelemetry")
 
 
+@pytest.mark.slow
 async def test_the_controller_counts_degraded_and_moving_partitions(server: LiveServer, sdk: Sdk) -> None:
     def counts() -> list[int]:
         conditions = ("offline", "under_replicated", "moving")

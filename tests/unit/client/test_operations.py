@@ -478,6 +478,7 @@ async def test_a_reply_larger_than_a_request_may_be(zk: Client) -> None:
     assert sorted(await zk.children("/many")) == names
 
 
+@pytest.mark.slow
 async def test_a_thousand_concurrent_calls_find_their_own_replies(zk: Client) -> None:
     await zk.create("/n")
     mistaken: list[int] = []

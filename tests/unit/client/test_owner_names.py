@@ -134,6 +134,7 @@ async def test_an_observer_does_not_see_the_announcement():
         assert await owner_names(zk, ["/lock"]) == [f"a:{PID}"]
 
 
+@pytest.mark.slow
 async def test_many_names_come_in_the_order_of_the_paths_below_a_chroot():
     async with embedded_server() as server, client_on("a", server) as a, client_on("b", server) as b:
         paths = [f"/{number}" for number in range(2 * READS_IN_FLIGHT + 2)]
@@ -253,6 +254,7 @@ async def test_a_client_keeps_its_name_when_it_moves_and_when_all_members_restar
         await until_all_report(ensemble, "/lock", f"a:{PID}")
 
 
+@pytest.mark.slow
 async def test_a_partitioned_member_learns_that_another_process_has_resumed_a_session():
     async with embedded_ensemble() as ensemble:
         one, other = followers(ensemble)
@@ -266,6 +268,7 @@ async def test_a_partitioned_member_learns_that_another_process_has_resumed_a_se
             await until_all_report(ensemble, "/lock", f"second:{PID}")
 
 
+@pytest.mark.slow
 async def test_a_query_does_not_depend_on_the_holders_member():
     async with embedded_ensemble() as ensemble:
         one, other = followers(ensemble)

@@ -181,6 +181,7 @@ async def test_the_search_for_a_quorum_backs_off(autojump_clock: MockClock) -> N
             assert len(server.attempts) < 250
 
 
+@pytest.mark.slow
 async def test_servers_that_cannot_be_asked_are_asked_again(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST, SECOND}
@@ -246,6 +247,7 @@ async def test_a_guard_of_a_real_session_ends_in_time_while_only_read_only_serve
         assert (zk.session.generation, zk.session.id) == (1, 1)
 
 
+@pytest.mark.slow
 async def test_a_handle_is_not_given_up_for_a_read_only_session(autojump_clock: MockClock) -> None:
     async with open_scripted() as server:
         server.read_only = {FIRST}

@@ -136,6 +136,7 @@ async def test_an_older_coord_server_is_asked_for_a_backup():
         assert relay.count(Op.BACKUP) > 0
 
 
+@pytest.mark.slow
 @OTHER_SERVERS
 async def test_an_operation_that_keeps_closing_the_connection_is_missing(kind):
     async def enter_cache():
@@ -154,6 +155,7 @@ async def test_an_operation_that_keeps_closing_the_connection_is_missing(kind):
         assert zk.session.generation <= FAILED_TRIALS_MAX + 2
 
 
+@pytest.mark.slow
 async def test_a_lock_works_on_a_server_without_containers():
     async with client_behind(StrictServer) as (zk, relay):
         relay.closes_at = {Op.CREATE_CONTAINER}
@@ -161,6 +163,7 @@ async def test_a_lock_works_on_a_server_without_containers():
         assert zk.session.generation == FAILED_TRIALS_MAX + 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Relay, OlderCoord])
 async def test_lost_connections_never_disable_an_operation_of_a_coord_server(kind):
     async with client_behind(kind) as (zk, relay):

@@ -81,6 +81,7 @@ async def site(nursery, monkeypatch, autojump_clock):
 # -- last known addresses -------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @seeds
 @pytest.mark.parametrize(("hosts", "prefer"), [("a,b,c,d", None), ("a,b,c,d", "b,c"), (SRV, None)])
 @pytest.mark.parametrize("lookup_seconds", [0, 0.3])
@@ -132,6 +133,7 @@ async def test_a_last_known_address_gets_the_full_timeout_if_no_name_resolves(si
         assert zk.session.server != previous
 
 
+@pytest.mark.sampled
 @seeds
 @pytest.mark.parametrize("connect_seconds", [0, 0.3])
 @pytest.mark.parametrize("election_seconds", [0, 1])
@@ -153,6 +155,7 @@ async def test_a_silent_confirmed_server_does_not_hide_a_last_known_address(
         assert await site.fail_over(zk, 2 * election_seconds + 1.5) != previous
 
 
+@pytest.mark.slow
 async def test_a_retired_srv_target_does_not_hide_a_loss_of_data(site):
     async with site.client(1, SRV) as zk:
         await zk.get("/a")

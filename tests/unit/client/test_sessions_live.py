@@ -176,6 +176,7 @@ async def test_a_short_session_is_kept_alive_by_pings(server: LiveServer) -> Non
         assert (guard.lost, zk.session.generation) == (False, 1)
 
 
+@pytest.mark.slow
 async def test_writes_in_flight_when_the_server_dies_are_accounted_for(server: LiveServer) -> None:
     """Every create either succeeded or raised. Those that succeeded must exist after the restart."""
     acknowledged: list[str] = []

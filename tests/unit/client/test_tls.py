@@ -36,6 +36,7 @@ async def plain() -> AsyncIterator[str]:
         yield server.connect_string
 
 
+@pytest.mark.slow
 async def test_reads_writes_and_watches(plain: str, authority: Authority) -> None:
     client = TlsSettings.from_files(ca=authority.file, cert=authority.issue(common_name="ann"))
     context = create_server_context(authority.server_settings())
@@ -148,6 +149,7 @@ def test_files_that_cannot_be_used(tmp_path: Path) -> None:
         coord.connect("127.0.0.1:2181", tls="ca.pem")
 
 
+@pytest.mark.slow
 def test_threads_and_asyncio(authority: Authority) -> None:
     client = TlsSettings.from_files(ca=authority.file, cert=authority.issue(common_name="ann"))
 

@@ -47,6 +47,7 @@ def test_any_text_is_read(text: str) -> None:
         assert "\n" not in key + value
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.text("abc.", min_size=1), st.text("abc= :\\", max_size=8)))
 def test_what_was_escaped_comes_back(wanted: dict[str, str]) -> None:
     lines = [key + "=" + value.replace("\\", "\\\\") for key, value in wanted.items()]

@@ -45,6 +45,7 @@ KAFKA = f"{SASL_PROVIDER} requireClientAuthScheme=sasl jaasLoginRenew=3600000 ma
 WARNING = "UNAUTHENTICATED CLIENTS ARE ACCEPTED"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", [key for key in CASES if key not in REFUSED])
 def test_a_redundant_setting_never_stops_the_start(home: Home, key: str) -> None:
     strict, _, more, holds = CASES[key]
@@ -104,6 +105,7 @@ SAFE_LINES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", SAFE_LINES)
 def test_a_safe_file_starts(home: Home, name: str) -> None:
     config, notes = home.start(SAFE_LINES[name])
@@ -310,6 +312,7 @@ OPEN_SERVER = f"{TWO} {OPEN_ADMIN} {PROMETHEUS} clientPortAddress=10.0.0.7"
 OPTIONAL_TLS = "secureClientPort=2281 ssl.keyStore.location=CERT ssl.clientAuth=want clientPort=2181"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", CASES)
 @pytest.mark.parametrize(
     "server",
@@ -334,6 +337,7 @@ def test_a_server_starts_with_the_lines_that_an_error_advises(home: Home, server
             assert config, f"{error}\n{notes}"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", CASES)
 def test_a_server_starts_with_the_lines_that_a_key_depends_on(home: Home, key: str) -> None:
     """There may be two errors in a row, but each must be a step towards a server that starts."""
@@ -347,6 +351,7 @@ def test_a_server_starts_with_the_lines_that_a_key_depends_on(home: Home, key: s
     assert start.config or key in REFUSED
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("name", "value"), {**FOREIGN_VARIABLES, **UNKNOWN_VARIABLES}.items())
 def test_a_container_starts_with_the_lines_that_an_error_advises(
     home: Home, files: Mapping[str, str], name: str, value: str

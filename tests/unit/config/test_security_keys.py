@@ -259,6 +259,7 @@ def test_nothing_that_protects_is_ignored_by_a_rule_for_others() -> None:
     assert ignored == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", CASES)
 def test_a_key_protects_or_stops_the_start(home: Home, key: str) -> None:
     strict, loose, more, _ = CASES[key]
@@ -277,6 +278,7 @@ def test_a_key_protects_or_stops_the_start(home: Home, key: str) -> None:
         check(key, start)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", CASES)
 def test_a_java_option_protects_or_stops_the_start(home: Home, key: str) -> None:
     strict, loose, more, _ = CASES[key]
@@ -784,6 +786,7 @@ def in_container(home: Home, files: Mapping[str, str], variables: Mapping[str, s
         return Start(None, str(error))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", FOREIGN_VARIABLES)
 def test_variables_of_other_images_stop_the_start(home: Home, files: Mapping[str, str], name: str) -> None:
     value = FOREIGN_VARIABLES[name]
@@ -827,6 +830,7 @@ UNKNOWN_VARIABLES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", UNKNOWN_VARIABLES)
 def test_unknown_variables_that_speak_of_protection_stop_the_start(
     home: Home, files: Mapping[str, str], name: str
@@ -1029,6 +1033,7 @@ def test_optional_sasl_authentication_is_noted(home: Home) -> None:
     assert "is optional" not in home.start(f"{SASL} sessionRequireClientSASLAuth=true").notes
 
 
+@pytest.mark.slow
 def test_secrets_that_everybody_can_read(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     key, jaas, password = authority.issue("localhost"), tmp_path / "jaas", tmp_path / "password"
@@ -1191,6 +1196,7 @@ def test_a_line_that_a_comment_has_swallowed_is_named(home: Home) -> None:
         assert warnings(comment) == []
 
 
+@pytest.mark.slow
 def test_a_trust_store_that_lets_in_too_many_is_noticed(tmp_path: Path, files: Mapping[str, str]) -> None:
     public = tmp_path / "public.pem"
     public.write_bytes(b"".join(trustme.CA().cert_pem.bytes() for _ in range(21)))

@@ -139,6 +139,7 @@ def test_every_key_is_tried_below() -> None:
     }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", VALUES)
 def test_every_key_sets_its_field(home: Home, key: str) -> None:
     text, value = VALUES[key]
@@ -238,6 +239,7 @@ def test_an_invalid_secret_is_refused(home: Home) -> None:
         Config(member_secret=b"short")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", sorted(UNNEEDED | {"nio.shutdownTimeout"}))
 def test_keys_without_effect_are_noted(key: str) -> None:
     notes: list[str] = []

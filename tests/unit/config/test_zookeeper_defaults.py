@@ -283,6 +283,7 @@ UNSUPPORTED = """
 """Keys without a field in `Config`, each with the default in ZooKeeper's source."""
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", [line.strip() for line in UNSUPPORTED.split("\n") if line.strip()])
 def test_zookeepers_default_is_no_reason_to_worry(line: str) -> None:
     key, _, value = line.partition(" ")

@@ -215,6 +215,7 @@ async def test_the_console_is_read_only_by_default(server: EmbeddedServer, zk: c
     assert (await zk.get("/a"))[0] == b"old"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("method", "path", "body", "status", "message"),
     [

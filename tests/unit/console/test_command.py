@@ -30,6 +30,7 @@ async def run(hosts: str, **options: Any) -> None:
     await job.run(Target(hosts, 10.0, ()), Printer())
 
 
+@pytest.mark.slow
 @pytest.mark.trio(run=trio.run)
 async def test_it_prints_where_it_serves(
     server: EmbeddedServer, capfd: pytest.CaptureFixture[str], tmp_path: Path

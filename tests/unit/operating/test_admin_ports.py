@@ -299,6 +299,7 @@ async def test_a_snapshot_is_for_those_who_may_read_everything(caplog: pytest.Lo
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_connection_can_fetch_several_snapshots(caplog: pytest.LogCaptureFixture) -> None:
     def fetch(address: str) -> None:
         with closing(HTTPConnection(address, timeout=WAIT_SECONDS)) as visitor:

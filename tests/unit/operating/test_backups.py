@@ -104,6 +104,7 @@ async def pull(zk: coord.Client) -> bytes:
     return found
 
 
+@pytest.mark.slow
 async def test_a_client_downloads_a_backup(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(online_backup, "CHUNK_BYTES", 1000)
     async with a_server() as server, client(server) as zk:

@@ -20,6 +20,7 @@ def inspect(capsys: pytest.CaptureFixture[str], *arguments: object) -> tuple[int
     return code, [json.loads(line) for line in capsys.readouterr().out.splitlines()]
 
 
+@pytest.mark.slow
 async def test_the_log_shows_each_request_with_its_client(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

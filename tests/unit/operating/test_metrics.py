@@ -265,6 +265,7 @@ def test_digests_are_noted_at_the_end_of_each_second() -> None:
     assert digest != member.replica.machine.digest
 
 
+@pytest.mark.slow
 async def test_followers_count_what_their_leader_sends() -> None:
     async with embedded_ensemble() as ensemble, coord.connect(ensemble.connect_string) as zk:
         for _ in range(10):

@@ -73,6 +73,7 @@ async def next_token(data_dir: Path) -> int:
         return (await zk.create_with_stat("/token-", sequential=True))[1].czxid
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("epoch", [5, NOW - 1000, NOW - 1, NOW, NOW + 10])
 async def test_a_backup_that_is_restored_twice_repeats_no_token(
     tmp_path: Path, clock: Clock, capsys: pytest.CaptureFixture[str], epoch: int
@@ -83,6 +84,7 @@ async def test_a_backup_that_is_restored_twice_repeats_no_token(
     assert "warning" not in capsys.readouterr().err
 
 
+@pytest.mark.slow
 async def test_a_salvage_exceeds_the_tokens_of_an_earlier_restore(tmp_path: Path, clock: Clock) -> None:
     await next_token(tmp_path / "0")
     restored = await next_token(restore(tmp_path / "restored", state_in(5)))

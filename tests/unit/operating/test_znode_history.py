@@ -21,6 +21,7 @@ def told(directory: Path, path: str, identities: Identities = ()) -> list[bytes 
     return [version.data for version in versions_of(find_files(directory), path, identities)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("snap_count", [100_000, 3])
 async def test_the_newest_version_comes_first(tmp_path: Path, snap_count: int) -> None:
     """Each version appears once and names its writer, regardless of how often snapshots are taken."""

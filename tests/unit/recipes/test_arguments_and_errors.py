@@ -254,6 +254,7 @@ DURATIONS = {
 """For each duration parameter, a call that passes one second to it."""
 
 
+@pytest.mark.slow
 async def test_every_duration_is_annotated_as_one_and_has_a_case():
     tested = dict(public_parameters([coord, recipes], [*PROXIED_CLASSES, OnceExecutor, lifespan]))
     everything = [*tested.items(), *public_parameters([blocking, aio, testing])]
@@ -275,6 +276,7 @@ class Spy(timedelta):
         return super().total_seconds()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", DURATIONS)
 async def test_a_timedelta_is_converted(zk, name):
     duration = Spy(seconds=60 if name == "RateLimiter(period)" else 1)
@@ -287,6 +289,7 @@ async def test_a_negative_timedelta_does_not_mean_no_limit(zk):
         lock(zk, timeout=-SECOND)
 
 
+@pytest.mark.slow
 async def test_test_servers_accept_a_timedelta(autojump_clock):
     async with AsyncExitStack() as stack:
         server = await stack.enter_async_context(

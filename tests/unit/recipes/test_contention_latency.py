@@ -115,15 +115,18 @@ async def create(zk, _version):
 
 @pytest.mark.parametrize("loop", [with_retry, with_idempotent])
 class TestOwnLoops:
+    @pytest.mark.slow
     async def test_lost_races_cause_only_short_pauses(self, loop):
         pauses = await pauses_of(loop, compare_and_set, changed=PATH, changes=RACES)
         assert len(pauses) > RACES
         assert max(pauses) < 0.02
 
+    @pytest.mark.slow
     async def test_a_stuck_loop_that_reads_a_busy_znode_does_not_spin(self, loop):
         pauses = await pauses_of(loop, create, changed="/busy", changes=RACES)
         assert min(pauses[-10:]) > 0.003
 
+    @pytest.mark.slow
     async def test_the_pauses_grow_when_the_changes_end(self, loop):
         pauses = await pauses_of(loop, create, changed=PATH, changes=RACES // 2)
         assert pauses[-1] > 0.4

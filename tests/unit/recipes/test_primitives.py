@@ -17,6 +17,7 @@ async def test_updated_data_is_restored_after_a_deletion(zk):
     assert (await zk.exists(node.path), node.present.value) == (None, False)
 
 
+@pytest.mark.slow
 async def test_a_path_with_another_owner_raises_node_exists_and_stays(zk):
     await zk.create("/persistent")
     async with EphemeralNode(zk, "/kept").keep():

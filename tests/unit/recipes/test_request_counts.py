@@ -75,6 +75,7 @@ async def test_the_cost_of_an_item_does_not_grow_with_the_queue(layout):
         assert requests == {Op.GET_CHILDREN2: 20, Op.GET_DATA: 10, Op.MULTI: 20, Op.EXISTS: 10}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_complete", [False, True], ids=["selections", "complete lists"])
 async def test_an_item_is_found_behind_unusable_children(is_complete, monkeypatch):
     if is_complete:  # as on Apache ZooKeeper

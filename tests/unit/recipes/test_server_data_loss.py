@@ -36,6 +36,7 @@ EXCLUSIVE = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("policy", Loss)
 @pytest.mark.parametrize("recipe", EXCLUSIVE)
 async def test_the_holder_loses_its_grant_and_the_waiters_take_turns(recipe, policy):
@@ -70,6 +71,7 @@ async def test_the_holder_loses_its_grant_and_the_waiters_take_turns(recipe, pol
     assert first.session_id not in [grant.session_id for grant in grants]
 
 
+@pytest.mark.slow
 async def test_a_member_rejoins_its_party():
     async with client_of_server_that_loses_its_data() as (zk, lose_data):
         party = Party(zk, "/party")
@@ -87,6 +89,7 @@ async def until_next_session(zk, generation):
     )
 
 
+@pytest.mark.slow
 async def test_each_session_has_a_new_id_and_discarded_sessions_are_closed():
     async with client_of_server_that_loses_its_data() as (zk, lose_data):
         ids = [zk.session.id]
@@ -100,6 +103,7 @@ async def test_each_session_has_a_new_id_and_discarded_sessions_are_closed():
     assert len(set(ids)) == 5
 
 
+@pytest.mark.slow
 async def test_a_view_of_lost_topics_is_stale():
     async with client_of_server_that_loses_its_data() as (zk, lose_data):
         await Topics(zk).create("orders", {0: [1]})
@@ -124,6 +128,7 @@ async def write_settings(zk, number):
     await zk.create(f"/settings/child{number}")
 
 
+@pytest.mark.slow
 async def test_watches_yield_a_new_value_with_the_same_zxids(timestamps):
     async with (
         client_of_server_that_loses_its_data(write_settings) as (zk, lose_data),
@@ -141,6 +146,7 @@ async def test_watches_yield_a_new_value_with_the_same_zxids(timestamps):
     assert (new.stat == old.stat) == (timestamps == "same timestamps")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("timestamps")
 async def test_a_cache_gets_new_values_and_children_with_the_same_zxids():
     async with (
@@ -152,6 +158,7 @@ async def test_a_cache_gets_new_values_and_children_with_the_same_zxids():
         assert cache["/settings"].data == b"db2"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("timestamps")
 async def test_the_console_lists_new_children_with_the_same_zxids():
     cache = ChildListCache()
@@ -162,6 +169,7 @@ async def test_the_console_lists_new_children_with_the_same_zxids():
         assert (await cache.get(zk, "/settings")).names == ["child2"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("timestamps")
 async def test_a_semaphore_obeys_a_new_limit_with_the_same_zxid():
     async def store_limit(zk, number):
@@ -179,6 +187,7 @@ async def test_a_semaphore_obeys_a_new_limit_with_the_same_zxid():
                     pass
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("timestamps")
 async def test_topics_with_the_same_zxids_are_read_again():
     async def write_topic(zk, broker):
@@ -205,6 +214,7 @@ def test_a_member_with_the_same_czxid_in_another_session_has_joined_again():
     assert (view.joined, view.left) == ({new}, {old})
 
 
+@pytest.mark.slow
 async def test_an_ordinary_expiry_causes_no_event_and_no_additional_request():
     async def requests_of_an_attempt():
         seen.events.clear()

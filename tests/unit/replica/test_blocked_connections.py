@@ -59,6 +59,7 @@ def block(client: FakeClient) -> None:
         client.member.flush()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("votes", [True, False])
 @pytest.mark.parametrize(("clients", "limit"), [(2, 0), (200, 1)])
 def test_blocked_sessions_are_reported_during_a_pause_of_all_disks(votes, clients, limit):

@@ -171,6 +171,7 @@ def member_with_much() -> Member:
     return member
 
 
+@pytest.mark.slow
 def test_clients_see_the_shared_children() -> None:
     talker = member_with_much().open_client()
     talker.send(Op.GET_CHILDREN, PathWatchRequest("/many", False))
@@ -360,6 +361,7 @@ LEGITIMATE: dict[Op, Record | bytes] = {
 """an ordinary request of each kind"""
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("op", GREEDY, ids=lambda op: op.title)
 def test_legitimate_clients_are_answered_soon(op: Op) -> None:
     server = SaturatedServer(HEAVY_CLIENTS)
@@ -369,6 +371,7 @@ def test_legitimate_clients_are_answered_soon(op: Op) -> None:
     assert server.writer.replies
 
 
+@pytest.mark.slow
 def test_a_reconnect_storm_and_a_writer_share_the_server() -> None:
     """100 clients restore 400 watches each. That costs as much as 8,000 requests."""
     server = SaturatedServer(100)
@@ -381,12 +384,14 @@ def test_a_reconnect_storm_and_a_writer_share_the_server() -> None:
     assert CONNECTION_SHARE / 5 <= operations_per_round <= CONNECTION_SHARE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "count", "rounds"), [(3, 200, 12), (200, 2, 6)])
 def test_many_multi_reads_are_answered_soon(size: int, count: int, rounds: int) -> None:
     server = SaturatedServer(10)
     server.answer([request(Op.MULTI_READ, multi_read(CHILDREN[:size]))] * count, within_rounds=rounds)
 
 
+@pytest.mark.slow
 def test_a_large_cache_resyncs_soon() -> None:
     server = SaturatedServer(1)
     server.answer([request(Op.GET_CHILDREN2, PathWatchRequest("/many", True))], within_rounds=1)
@@ -396,6 +401,7 @@ def test_a_large_cache_resyncs_soon() -> None:
     server.answer(batches, within_rounds=8)
 
 
+@pytest.mark.slow
 def test_medium_reads_do_not_wait_for_long_ones() -> None:
     server = SaturatedServer(1 + GREEDY_CLIENTS)
     for greedy in server.clients[1:]:
@@ -404,6 +410,7 @@ def test_medium_reads_do_not_wait_for_long_ones() -> None:
     server.answer([request(Op.MULTI_READ, multi_read(CHILDREN[:100]))] * 10, within_rounds=8)
 
 
+@pytest.mark.slow
 def test_queued_reads_run_between_long_transactions() -> None:
     """No read can run while a long transaction is half applied, and the next one is always waiting."""
     server = SaturatedServer(10, LONG_MULTI)
@@ -417,6 +424,7 @@ def small_outbox(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("coord.replica.clients.connection.OUTBOX_BYTES_MAX", 10_000)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_outbox")
 @pytest.mark.parametrize(
     ("pings", "bytes_per_round", "is_kept"), [(True, 0, True), (False, 100, True), (False, 0, False)]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from coord.errors import ErrorCode
 from coord.replica import iteration
 from coord.replica.members.peer_info import PeerInfo
@@ -153,6 +155,7 @@ def load(number: int) -> bytes:
     return encode_multi([*creates])
 
 
+@pytest.mark.slow
 def test_a_leader_hears_the_others_while_long_entries_come_without_a_gap() -> None:
     leader = Leader()
     replica, receive, link = leader.replica, leader.voter.peer.receive, leader.links[2]

@@ -103,6 +103,7 @@ def test_a_read_behind_a_write_sees_it_and_waits_for_it() -> None:
     assert GetDataReply.from_bytes(replies[2][1]).data == b"new"
 
 
+@pytest.mark.slow
 def test_reads_between_two_writes_do_not_see_the_second() -> None:
     """Their replies are so large that some reads still wait when the second write is applied."""
     member = Member()
@@ -305,6 +306,7 @@ def test_too_many_waiting_requests_stop_the_reading_until_they_are_answered() ->
     assert not ann.connection.congested
 
 
+@pytest.mark.slow
 def test_large_requests_stop_the_reading_sooner() -> None:
     member = Member()
     ann = member.open_client()
@@ -330,6 +332,7 @@ def test_nothing_is_read_while_the_session_is_being_opened() -> None:
     assert not ann.connection.congested
 
 
+@pytest.mark.slow
 def test_too_many_unread_bytes_stop_the_reading_until_they_are_taken() -> None:
     member = Member()
     ann = member.open_client()
@@ -610,6 +613,7 @@ def test_a_segment_ends_early_if_it_is_large_beside_the_znodes() -> None:
     assert are_enough(SEGMENT_BYTES_TARGET // 2)
 
 
+@pytest.mark.slow
 def test_many_forwarded_requests_are_sent_in_messages_that_a_leader_accepts() -> None:
     voter = Voter()
     link = voter.follow(3, 1, [BOOTSTRAP_ENTRIES])
@@ -698,6 +702,7 @@ def test_session_ids_are_unique_by_member_epoch_and_counter() -> None:
     assert 0 not in ids
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(200))
 @given(st.lists(st.binary(max_size=40), max_size=8), st.booleans(), st.booleans())
 def test_garbage_never_raises_and_does_not_harm_other_clients(
@@ -716,6 +721,7 @@ def test_garbage_never_raises_and_does_not_harm_other_clients(
     assert [header.err for header, _ in bob.receive()][-1] in (0, ErrorCode.NODE_EXISTS)
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(50))
 @given(st.data())
 def test_any_split_of_the_bytes_gives_the_same_replies(data: st.DataObject) -> None:

@@ -42,6 +42,7 @@ MESSAGES: st.SearchStrategy[Message] = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(MESSAGES)
 def test_messages_are_encoded_and_decoded(message: Message) -> None:
     assert decode(encode(message)) == message

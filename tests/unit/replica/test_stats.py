@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import asdict
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -58,6 +59,7 @@ def test_recent_quantiles_forget_what_is_older() -> None:
     assert latency.quantile(0.5, recent=True) is None
 
 
+@pytest.mark.slow
 def test_a_distribution_takes_little_memory() -> None:
     latency = Distribution()
     for value in range(0, 1 << 20, 3):

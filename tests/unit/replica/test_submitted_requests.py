@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -19,6 +20,7 @@ def requests_of(first: int, sizes: list[int]) -> list[Request]:
     return [(1, first + index, 5, (), MEGABYTE * size) for index, size in enumerate(sizes)]
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.sampled_from(LINKS), st.lists(st.sampled_from([0, 0, 0, 1, 2, 5]), max_size=6))),
     st.sets(st.sampled_from(LINKS[1:])),

@@ -32,6 +32,7 @@ async def next_token(zk: coord.Client) -> int:
         return grant.token
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("member", [0, 1, 2])
 async def test_tokens_rise_and_sessions_stay(member: int) -> None:
     async with embedded_ensemble(**SETTINGS) as ensemble, AsyncExitStack() as stack:
@@ -69,6 +70,7 @@ async def test_a_waiter_keeps_its_low_token_until_it_acquires_again() -> None:
     assert tokens[0] < HIGH < tokens[1]
 
 
+@pytest.mark.slow
 async def test_concurrent_writes_are_applied_once() -> None:
     async with (
         embedded_ensemble(**SETTINGS) as ensemble,
@@ -112,6 +114,7 @@ async def test_only_a_client_that_may_write_the_configuration_may_raise_tokens()
         assert await raise_tokens(zk, HIGH) > HIGH
 
 
+@pytest.mark.slow
 async def test_a_request_behind_a_sync_is_checked_too() -> None:
     """Such a request waits in the connection's pipeline, and is submitted by other code."""
     async with embedded_ensemble(**SETTINGS) as ensemble:
@@ -163,6 +166,7 @@ def test_only_epochs_that_would_repeat_session_ids_are_avoided(used: list[int], 
     assert avoid_session_ids(100, used, elections=8) == expected
 
 
+@pytest.mark.slow
 async def test_a_leader_that_crashes_after_accepting_the_epoch_returns_as_a_voter() -> None:
     async with embedded_ensemble(**SETTINGS) as ensemble:
         former = await ensemble.wait_leader()

@@ -72,6 +72,7 @@ def test_as_java_writes_it(parts: list[list[x509.NameAttribute]], written: str) 
 TEXTS = st.text(st.characters(exclude_categories=["Cs", "Cc"]), min_size=1, max_size=20)
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(200), deadline=None)
 @given(
     st.lists(st.tuples(st.sampled_from(sorted(SHORT.keys() - {"C", "DC"})), TEXTS), min_size=1, max_size=4)
@@ -86,6 +87,7 @@ def test_others_read_the_same_name(parts: list[tuple[str, str]]) -> None:
 WHOLE = certificate_of(attribute("O", "Org"), attribute("CN", "a") + attribute("UID", "b"))
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(500), deadline=None)
 @given(st.binary(max_size=60), st.integers(0, len(WHOLE)), st.integers(0, 8))
 def test_garbage_is_a_value_error(garbage: bytes, place: int, length: int) -> None:

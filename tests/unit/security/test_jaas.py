@@ -194,6 +194,7 @@ def test_sections_round_trip(sections: dict[str, list[dict[str, str]]]) -> None:
     assert {name: [dict(module.options) for module in modules] for name, modules in read.items()} == sections
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "piece",
     ["${", "${{", "${{}}", "${x}", "\\\\", "}", "/*"],

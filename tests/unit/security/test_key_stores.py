@@ -139,6 +139,7 @@ def test_pem_in_two_files(issued: Issued, tmp_path: Path) -> None:
     served_with(settings.key_store)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["a.p12", "a.PFX", "a.jks", "a.pem", "keystore"])
 @pytest.mark.parametrize("form", ["pkcs12", "jks"])
 def test_the_content_counts_more_than_the_name(issued: Issued, tmp_path: Path, name: str, form: str) -> None:
@@ -193,6 +194,7 @@ def test_trusted_certificates_are_read_from_every_format(issued: Issued, tmp_pat
     assert trusted_certificates(write(tmp_path / "a.p12", alone)) == [root]
 
 
+@pytest.mark.slow
 def test_the_chain_of_a_key_is_not_trusted(issued: Issued, tmp_path: Path) -> None:
     """Java gives each certificate of the chain its subject for a name."""
     root = x509.load_pem_x509_certificate(issued.root)
@@ -253,6 +255,7 @@ def test_without_a_place_for_temporary_files(
         served_with(store)
 
 
+@pytest.mark.slow
 @settings(
     max_examples=extent(200), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )

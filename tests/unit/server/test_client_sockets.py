@@ -118,6 +118,7 @@ async def test_a_reply_that_is_larger_than_the_outbox_is_delivered() -> None:
         assert list(server.replica.clients.connections) == connections
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_outbox")
 async def test_pings_are_received_while_events_wait_until_there_are_too_many() -> None:
     async with a_server() as server:

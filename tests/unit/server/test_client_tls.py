@@ -66,6 +66,7 @@ def test_close_notify_is_answered(tmp_path: Path) -> None:
     assert client.tls.peer_closed
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("version", ["TLSv1.2", "TLSv1.3"])
 @pytest.mark.parametrize(
     "damaged",

@@ -165,6 +165,7 @@ async def cycle_lock(zk, times):
             pass
 
 
+@pytest.mark.slow
 async def test_only_persistent_writes_wait_for_a_sync(tmp_path, syncs, without_timers):
     async with running(local_config(tmp_path)), coord.connect(f"local:{tmp_path}") as zk:
         await cycle_lock(zk, 1)  # creates the lock's parent

@@ -79,6 +79,7 @@ async def test_a_large_snapshot_on_a_slow_disk_is_no_hang(tmp_path: Path, caplog
     assert not caplog.records
 
 
+@pytest.mark.slow
 async def test_an_idle_member_keeps_testing_its_disk(tmp_path: Path, autojump_clock):
     peer = Peer(1, Majority({1}), last_zxid=5, epochs=Epochs(0, 0))
     file = tmp_path / COMMITTED

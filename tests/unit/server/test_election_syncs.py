@@ -166,6 +166,7 @@ def test_epochs_whose_sync_has_failed_are_durable_after_the_next_start(
             assert crashes.after_power_failure()["coord/epochs"] == cached
 
 
+@pytest.mark.slow
 def test_lost_files_are_noticed_after_a_power_cut_in_an_election(root: Path, tmp_path: Path) -> None:
     with Crashes(root, tmp_path / "crashed") as crashes:
         write(root, WriteBatch(1, epochs=Epochs(10, 1)), WriteBatch(2, epochs=Epochs(10, 10)))

@@ -46,6 +46,7 @@ def collections() -> Iterator[list[tuple[int, int]]]:
         gc.callbacks.remove(note)
 
 
+@pytest.mark.slow
 def test_little_is_collected_during_and_after_loading() -> None:
     before = gc.get_threshold(), list(gc.callbacks)
     with tuned_collector() as loaded:

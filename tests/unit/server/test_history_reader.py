@@ -60,6 +60,7 @@ def said(read: HistoryReader) -> list[Message]:
     return messages
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("after", [0, 5, 10, 25, 30])
 def test_the_log_alone_if_it_goes_back_far_enough(tmp_path: Path, log: Log, after: int) -> None:
     save(tmp_path, 20)

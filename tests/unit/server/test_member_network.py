@@ -82,6 +82,7 @@ def is_over(member: TestMember, link: Link) -> bool:
 # -- consensus over the network -----------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secret", [None, SECRET])
 async def test_three_members_elect_a_leader_and_replicate(secret: bytes | None) -> None:
     configs = configs_of(3, secrets={1: secret, 2: secret, 3: secret} if secret else None)
@@ -93,6 +94,7 @@ async def test_three_members_elect_a_leader_and_replicate(secret: bytes | None) 
             assert payloads(member) == [b"%d" % index for index in range(100)]
 
 
+@pytest.mark.slow
 async def test_a_large_proposal_passes_with_small_ones_around_it() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()
@@ -102,6 +104,7 @@ async def test_a_large_proposal_passes_with_small_ones_around_it() -> None:
         assert all(payloads(member) == sent for member in ensemble.running)
 
 
+@pytest.mark.slow
 async def test_an_observer_follows() -> None:
     async with running_ensemble(configs_of(4, observers=1)) as ensemble:
         leader = await ensemble.leader()
@@ -180,6 +183,7 @@ async def test_messages_between_replicas_arrive() -> None:
         await ensemble.until(lambda: (follower.my_id, b"forward") in leader.payloads)
 
 
+@pytest.mark.slow
 async def test_links_survive_a_repeated_handshake() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()
@@ -255,6 +259,7 @@ async def test_a_role_that_ends_takes_its_links_with_it() -> None:
 # -- foreign peers --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_member_with_another_secret_is_refused(caplog: pytest.LogCaptureFixture) -> None:
     secrets = {1: SECRET, 2: SECRET, 3: SECRET[::-1]}
     with caplog.at_level(logging.INFO):
@@ -391,6 +396,7 @@ async def is_cut_off(stream: trio.SocketStream) -> bool:
     return True
 
 
+@pytest.mark.slow
 async def test_garbage_on_both_ports_is_disconnected_without_disturbing_members() -> None:
     async with running_ensemble(configs_of(3, secrets={1: SECRET, 2: SECRET, 3: SECRET})) as ensemble:
         leader = await ensemble.leader()
@@ -408,6 +414,7 @@ async def test_garbage_on_both_ports_is_disconnected_without_disturbing_members(
         assert leader.peer.epochs.current == epoch
 
 
+@pytest.mark.slow
 async def test_a_flood_of_silent_connections_keeps_no_member_out() -> None:
     async with running_ensemble(configs_of(3)) as ensemble:
         leader = await ensemble.leader()

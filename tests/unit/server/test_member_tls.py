@@ -67,6 +67,7 @@ async def test_members_reach_consensus_in_each_step_of_enabling_tls(certificates
         )
 
 
+@pytest.mark.slow
 async def test_certificates_for_one_purpose_each(tmp_path):
     authority = Authority(tmp_path)
     server, client = (
@@ -79,6 +80,7 @@ async def test_certificates_for_one_purpose_each(tmp_path):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("wrong", "reason"),
     [
@@ -111,6 +113,7 @@ async def test_a_peer_with_a_wrong_certificate_is_rejected(certificates, caplog,
         assert ensemble.members[3].peer.leader is None
 
 
+@pytest.mark.slow
 async def test_a_client_certificate_does_not_admit_a_member(certificates, caplog):
     """It fails whichever host its owner claims to have."""
     caplog.set_level(logging.INFO)
@@ -133,6 +136,7 @@ async def test_a_client_certificate_does_not_admit_a_member(certificates, caplog
         assert 3 not in ensemble.members[1].network.peer_infos, "nothing that it has told counts"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("names", "hosts", "claimed", "why"),
     [
@@ -177,6 +181,7 @@ async def test_sending_after_a_tls_failure_raises_an_error(certificates):
         await trio.aclose_forcefully(opened)
 
 
+@pytest.mark.slow
 async def test_members_may_need_no_certificate(certificates):
     """As in ZooKeeper: `ssl.quorum.clientAuth=none` encrypts, and the secret can show who is a member."""
     tls = certificates(client_auth=ClientAuth.NONE)

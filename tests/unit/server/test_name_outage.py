@@ -45,6 +45,7 @@ def named_configs(secret=None):
     return {number: replace(config, members=members) for number, config in configs.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [0, 600], ids=["fail", "hang"])
 async def test_members_elect_a_leader_without_the_name_service(seconds, caplog):
     service = NameService()
@@ -67,6 +68,7 @@ def prepare_restart(member, ensemble_id):
     member.config = replace(member.config, quorum_listen_on_all_ips=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [0, 600], ids=["fail", "hang"])
 async def test_an_empty_server_at_an_old_address_learns_nothing_until_a_lookup_confirms_it(seconds, caplog):
     service = NameService()
@@ -93,6 +95,7 @@ async def test_an_empty_server_at_an_old_address_learns_nothing_until_a_lookup_c
             await ensemble.until(lambda: len(foreign.network.peer_infos) == 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", ["no record", "stale record"])
 @pytest.mark.parametrize(
     ("secret", "ensemble_id"), [(SECRET, ""), (None, "production")], ids=["secret", "id"]

@@ -91,6 +91,7 @@ def root(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 def test_a_restored_disk_is_recovering_once(root: Path) -> None:
     copy(root, 2)
     meet(root, 1, 2)
@@ -119,6 +120,7 @@ def test_only_an_outsider_without_data_counts_against_the_original(root: Path, h
         assert bool(two.starts.unknown_starts(one.starts.met)) != has_data
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_running_server_is_detected(root: Path) -> None:
     with started(root, 1) as one, started(root, 2) as two:
         handshake_between(one, two)
@@ -131,6 +133,7 @@ def test_a_copy_of_a_running_server_is_detected(root: Path) -> None:
         handshake_between(two, one)
 
 
+@pytest.mark.slow
 def test_a_disk_from_when_it_was_the_only_voter_is_recovering(root: Path) -> None:
     """Its log does not list the other members, but they introduce themselves."""
     log_of_old = Log.open(root / "2" / "coord" / "log")
@@ -147,6 +150,7 @@ def test_a_disk_from_when_it_was_the_only_voter_is_recovering(root: Path) -> Non
         assert two.blank
 
 
+@pytest.mark.slow
 def test_ordinary_starts_and_new_disks_are_accepted(root: Path) -> None:
     for _ in range(3):
         meet(root, 1, 2)
@@ -159,6 +163,7 @@ def test_ordinary_starts_and_new_disks_are_accepted(root: Path) -> None:
     meet(root, 2, 3)
 
 
+@pytest.mark.slow
 def test_a_member_that_crashes_before_recording_the_restore_detects_it_again(root: Path) -> None:
     copy(root, 2)
     meet(root, 1, 2)
@@ -220,6 +225,7 @@ def test_a_backup_of_an_older_version_is_detected(root: Path) -> None:
         handshake_between(two, one)
 
 
+@pytest.mark.slow
 def test_an_only_voter_continues(root: Path, caplog: pytest.LogCaptureFixture) -> None:
     copy(root, 2)
     meet(root, 1, 2)
@@ -232,6 +238,7 @@ def test_an_only_voter_continues(root: Path, caplog: pytest.LogCaptureFixture) -
     assert "no other member votes" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("which", ["data", "log"])
 def test_a_single_restored_directory_is_detected_without_other_members(tmp_path: Path, which: str) -> None:
     alone = Config(data_dir=tmp_path / "data", data_log_dir=tmp_path / "log")

@@ -70,6 +70,7 @@ async def test_writes_succeed_and_snapshots_fail(tmp_path: Path, caplog: pytest.
                 assert await zk.exists(await zk.create("/after"))
 
 
+@pytest.mark.slow
 async def test_failover_works_without_threads_for_dns() -> None:
     configs = configs_of(3)
     members = {key: member._replace(host="localhost") for key, member in configs[1].members.items()}

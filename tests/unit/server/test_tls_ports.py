@@ -88,6 +88,7 @@ async def test_a_client_with_a_certificate_is_served(authority, nursery, caplog)
                 many.start_soon(zk.get, "/a")
 
 
+@pytest.mark.slow
 async def test_one_port_can_serve_clients_with_and_without_tls(authority, nursery):
     settings = authority.settings(client_auth=ClientAuth.NONE)
     server = await serve(nursery, client_port=0, client_port_unification=True, tls=settings)
@@ -98,6 +99,7 @@ async def test_one_port_can_serve_clients_with_and_without_tls(authority, nurser
         assert (await plain.get("/a"))[0] == b"x"
 
 
+@pytest.mark.slow
 async def test_a_certificate_is_an_identity(authority, nursery):
     settings = authority.settings(client_auth=ClientAuth.WANT)
     server = await serve(
@@ -135,6 +137,7 @@ def told(caplog, text):
     return [record for record in caplog.records if text in str(getattr(record, "fields", ""))]
 
 
+@pytest.mark.slow
 async def test_a_failed_client_gets_an_alert_and_the_reason_is_logged(authority, nursery, caplog):
     caplog.set_level("INFO")
     server = await serve(nursery, client_port=0, secure_client_port=0, tls=authority.settings())

@@ -49,6 +49,7 @@ async def silent(nursery):
         yield member
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_heartbeats", [True, False], ids=["current", "older version"])
 async def test_only_a_silent_member_with_heartbeats_is_disconnected(autojump_clock, silent, has_heartbeats):
     silent.info = PeerInfo(disk="old", start="1", heartbeats=has_heartbeats)
@@ -66,6 +67,7 @@ async def test_only_a_silent_member_with_heartbeats_is_disconnected(autojump_clo
             await silent.connect(replacement)
 
 
+@pytest.mark.slow
 async def test_the_restart_of_an_older_version_reopens_the_connection_to_it(autojump_clock, silent):
     for start, accepted in (("1", 1), ("1", 1), ("2", 2)):
         silent.info = PeerInfo(disk="old", start=start)

@@ -103,6 +103,7 @@ def test_a_step_waits_until_the_previous_one_is_applied():
     assert leader.step() == 1
 
 
+@pytest.mark.slow
 def test_the_steps_keep_up_with_clients_and_spare_newer_containers():
     leader = Leader()
     leader.add_containers(2 * DELETIONS_PER_STEP)

@@ -160,6 +160,7 @@ def test_an_encoded_list_with_auth_is_decoded_for_each_caller() -> None:
     assert lists.from_wire(plain, ()) is lists.from_wire(plain, (ANN,))
 
 
+@pytest.mark.slow
 def test_many_different_encoded_lists_take_bounded_memory() -> None:
     lists = AccessLists()
     for number in range(3000):
@@ -189,6 +190,7 @@ def test_large_lists_and_addresses_are_not_cached() -> None:
     assert remembered < 200_000
 
 
+@pytest.mark.slow
 def test_a_long_list_and_a_caller_with_many_identities_are_checked_quickly() -> None:
     acl = AccessLists().intern(
         tuple(

@@ -382,6 +382,7 @@ def test_the_state_is_the_same_without_replies() -> None:
     assert list(machines[0].snapshot()) == list(machines[1].snapshot())
 
 
+@pytest.mark.slow
 def test_the_fingerprint_is_that_of_all_znodes_however_many_have_changed() -> None:
     log = Applier()
     count = tree._UNHASHED_MAX + 100
@@ -412,6 +413,7 @@ def test_siblings_of_one_transaction_are_in_the_fingerprint_once_whatever_was_th
     assert Machine.restore(log.machine.snapshot()).fingerprint == fingerprint
 
 
+@pytest.mark.slow
 def test_many_changes_in_transactions_are_hashed_in_time() -> None:
     log = Applier()
     for number in range(tree._UNHASHED_MAX + 1):
@@ -419,6 +421,7 @@ def test_many_changes_in_transactions_are_hashed_in_time() -> None:
     assert len(log.machine.tree._unhashed) <= tree._UNHASHED_MAX, "the next write would take too long"
 
 
+@pytest.mark.slow
 def test_the_fingerprint_counts_a_znode_once_that_is_created_again_when_many_have_changed() -> None:
     log = Applier()
     assert log.machine.digest

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import cProfile
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -18,6 +19,7 @@ VALID = st.lists(st.sampled_from(["a", "ab", "b"]), max_size=4).map(lambda names
 ANY = st.one_of(VALID, st.text(alphabet="a/?", max_size=4))
 
 
+@pytest.mark.slow
 @given(toggled=st.lists(ANY, max_size=30), asked=st.lists(VALID, min_size=1, max_size=4))
 def test_the_index_finds_exactly_the_ancestors(toggled: list[str], asked: list[str]) -> None:
     index, paths = PathIndex(), set[str]()

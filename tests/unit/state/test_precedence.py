@@ -86,6 +86,7 @@ CREATES = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("op", [Op.CREATE, Op.CREATE2])
 @pytest.mark.parametrize(("session_id", "path", "acl", "flags", "expected"), CREATES)
 def test_create_reports_the_first_failing_check(
@@ -185,6 +186,7 @@ WRITES: list[tuple[int, Record, int, ErrorCode]] = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("op", "request_", "session_id", "expected"), WRITES)
 def test_a_write_reports_the_first_failing_check(
     log: Applier, op: int, request_: Record, session_id: int, expected: ErrorCode

@@ -257,6 +257,7 @@ def operations() -> st.SearchStrategy[tuple[int, Record]]:
     )
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(operations(), min_size=1, max_size=3), max_size=30))
 def test_the_usage_follows_every_change_and_rollback(multis: list[list[tuple[int, Any]]]) -> None:
     log = Applier()

@@ -95,6 +95,7 @@ def test_the_cache_is_bounded() -> None:
     assert len(answers) < count
 
 
+@pytest.mark.slow
 def test_invalidated_replies_free_space() -> None:
     answers = ResponseCache()
     for number in range(10 * CACHED_REPLIES_BYTES_MAX // CACHED_REPLY_BYTES_MAX):

@@ -90,6 +90,7 @@ def change(log, random, start):
         log.close_session(OTHER)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", [0, 2**31 - 20, -20, -1_000_000_020], ids=str)
 def test_selections_lead_to_the_same_decisions_as_complete_listings(start, monkeypatch):
     monkeypatch.setattr(selection, "CHUNK_KEYS_MAX", 4)
@@ -118,6 +119,7 @@ def test_selections_lead_to_the_same_decisions_as_complete_listings(start, monke
     assert shortened > 10
 
 
+@pytest.mark.slow
 def test_a_selection_has_the_same_size_in_a_long_queue():
     log = with_waiters(3000)
     names = children(log)
@@ -152,6 +154,7 @@ def test_the_newest_child_has_no_neighbors_after_another_change():
     assert select(log, NEWEST) == []
 
 
+@pytest.mark.slow
 def test_the_index_is_built_in_steps_and_follows_changes_in_between():
     log = with_waiters(3000)
     long_read, caller, body = LONG_READS[Op.GET_CHILDREN2], Caller(), request(ENDS)

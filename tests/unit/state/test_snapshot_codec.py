@@ -41,6 +41,7 @@ def populated() -> Applier:
     return log
 
 
+@pytest.mark.slow
 def test_large_data_is_cut_into_small_chunks() -> None:
     """A chunk with a thousand znodes of 1 MB would be in memory several times."""
     log = Applier()
@@ -51,6 +52,7 @@ def test_large_data_is_cut_into_small_chunks() -> None:
     assert Machine.restore(chunks).digest == log.machine.digest
 
 
+@pytest.mark.slow
 def test_a_restored_machine_is_equal_and_continues_alike() -> None:
     log = populated()
     chunks = list(log.machine.snapshot())
@@ -69,6 +71,7 @@ def test_a_restored_machine_is_equal_and_continues_alike() -> None:
     assert log.machine.digest == twin.machine.digest
 
 
+@pytest.mark.slow
 def test_the_same_entries_make_the_same_bytes() -> None:
     assert populated().snapshot_bytes() == populated().snapshot_bytes()
 
@@ -83,6 +86,7 @@ def test_equal_states_give_equal_bytes_however_they_came_about() -> None:
     assert one.snapshot_bytes() == two.snapshot_bytes()
 
 
+@pytest.mark.slow
 def test_equal_access_lists_are_shared_after_a_restore() -> None:
     machine = Machine.restore(populated().machine.snapshot())
     assert machine.tree.nodes["/a/1"].acl is machine.tree.nodes["/a/2"].acl
@@ -111,6 +115,7 @@ def damaged() -> dict[str, list[bytes]]:
     }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("what", list(damaged()))
 def test_damage_is_noticed(what: str) -> None:
     with pytest.raises(ProtocolError):

@@ -91,6 +91,7 @@ def test_impossible_epochs_are_refused(tmp_path: Path) -> None:
             metadata_files.save_epochs(tmp_path, impossible)
 
 
+@pytest.mark.slow
 def test_damaged_epochs_are_refused(tmp_path: Path) -> None:
     metadata_files.save_epochs(tmp_path, SavedEpochs(5, 3, recovering=True))
     path = tmp_path / "epochs"

@@ -59,6 +59,7 @@ def znodes(machine: Machine) -> Iterator[tuple[str, dict[str, Any]]]:
         )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("sample", SAMPLES)
 @pytest.mark.parametrize("version", [1, 5])
 def test_a_released_format_opens_whole(tmp_path: Path, version: int, sample: str) -> None:

@@ -234,6 +234,7 @@ def test_a_segment_purged_while_it_is_read(tmp_path: Path) -> None:
     log.close()
 
 
+@pytest.mark.slow
 def test_a_large_segment_that_is_deleted_while_it_is_read_is_not_called_damaged(tmp_path: Path) -> None:
     """It is deleted in steps, so its end is missing at first."""
     log = Log.open(tmp_path)

@@ -93,6 +93,7 @@ def flips(data: bytes) -> Iterator[tuple[int, bytes]]:
         yield bit // 8, bytes(changed)
 
 
+@pytest.mark.slow
 def test_the_newest_segment_cut_anywhere_keeps_every_whole_record(tmp_path: Path) -> None:
     ((name, data),) = write_log(tmp_path, close=True).items()
     ends = list(ends_of_records(data))
@@ -111,6 +112,7 @@ def test_the_newest_segment_cut_anywhere_keeps_every_whole_record(tmp_path: Path
             )
 
 
+@pytest.mark.slow
 def test_an_older_segment_cut_anywhere_is_damage(tmp_path: Path) -> None:
     files = write_log(tmp_path, close=True, roll_after=1)
     older = min(files)
@@ -167,6 +169,7 @@ def test_every_bit_of_a_log_that_crashed(tmp_path: Path) -> None:
         assert records == RECORDS[: len(records)]
 
 
+@pytest.mark.slow
 def test_a_torn_record_over_a_trailer_harms_no_earlier_record(tmp_path: Path) -> None:
     """Only part of the record that overwrites the trailer may reach the disk."""
     log = Log.open(tmp_path)

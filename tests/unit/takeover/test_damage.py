@@ -31,6 +31,7 @@ def cut(content: bytes, where: random.Random) -> bytes:
     return content[: where.randrange(1, len(content))]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("sample", ["3.9.6", "3.8.5-gz", "3.9.6-snappy"])
 @pytest.mark.parametrize("damage", [flipped, cut])
 def test_a_damaged_snapshot(
@@ -72,6 +73,7 @@ def test_a_damaged_log(tmp_path: Path) -> None:
         assert offset <= used
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(2000))
 @given(st.sampled_from(TYPES), st.binary(max_size=80))
 def test_garbage_in_a_transaction(kind: int, body: bytes) -> None:
@@ -81,6 +83,7 @@ def test_garbage_in_a_transaction(kind: int, body: bytes) -> None:
         pass
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(2000))
 @given(st.binary(max_size=80))
 def test_garbage_in_a_compressed_block(block: bytes) -> None:

@@ -51,6 +51,7 @@ def followed(zxid: int, *packets: Packet) -> Learner:
     return learner
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 20), st.integers(-1, 1 << 62), st.none() | st.binary(max_size=50))))
 def test_packets_come_in_any_pieces(values: list[tuple[int, int, bytes | None]]) -> None:
     expected = [Packet(*value) for value in values]
@@ -63,6 +64,7 @@ def test_packets_come_in_any_pieces(values: list[tuple[int, int, bytes | None]])
     assert found == expected
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(500))
 @given(st.binary(max_size=100), st.sampled_from(list(PacketType)), st.binary(max_size=60))
 def test_garbage_is_refused(data: bytes, kind: PacketType, body: bytes) -> None:

@@ -48,6 +48,7 @@ def test_a_server_that_cannot_be_seen_is_noticed_by_its_port(tmp_path: Path, con
     assert not (tmp_path / "coord").exists()
 
 
+@pytest.mark.slow
 def test_data_that_zookeeper_has_changed_since_are_not_used(tmp_path: Path, config: Config) -> None:
     take_over(config)
     log = next((tmp_path / "version-2").glob("log.*"))
@@ -95,6 +96,7 @@ def test_the_last_changes_lead_to_the_same_state(
     )
 
 
+@pytest.mark.slow
 def test_the_printed_command_seeds_the_other_members(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -108,6 +110,7 @@ def test_the_printed_command_seeds_the_other_members(
     assert main(["migrate", str(tmp_path / "2"), zoo_cfg(tmp_path, 2), *values.split()]) == 0
 
 
+@pytest.mark.slow
 def test_a_snapshot_that_was_copied_stays_valid(config: Config, tmp_path: Path) -> None:
     """The first member starts again before ZooKeeper ends."""
     complete = read_state(tmp_path).machine

@@ -18,6 +18,7 @@ from tests.unit.operating.backups import zoo_cfg
 from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 
+@pytest.mark.slow
 async def test_a_session_survives_the_migration(tmp_path: Path) -> None:
     """In the same dataDir, where coord has a directory of its own."""
     cfg = zoo_cfg(tmp_path)
@@ -72,6 +73,7 @@ def test_nothing_is_written_without_a_configuration(
     assert {path.name for path in tmp_path.iterdir()} == {"version-2", "contents.json"}
 
 
+@pytest.mark.slow
 def test_a_member_is_seeded_from_its_own_files(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Its ZooKeeper has different snapshots than the leader's, and keeps running."""
     leader, follower = tmp_path / "leader", tmp_path / "follower"
@@ -92,6 +94,7 @@ def test_a_member_is_seeded_from_its_own_files(tmp_path: Path, capsys: pytest.Ca
     assert "ends at zxid" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_rollback_to_zookeeper(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     unpacked(SAMPLE, tmp_path)
     cfg, back = zoo_cfg(tmp_path), tmp_path / "back"
@@ -107,6 +110,7 @@ def test_rollback_to_zookeeper(tmp_path: Path, capsys: pytest.CaptureFixture[str
     assert "version-2 already contains data; move it away" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_java_options_are_read_as_by_the_server(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -96,6 +96,7 @@ async def test_writes_that_were_answered_at_the_very_end_arrive(
     assert sid > 255, "it must not take the place of a member"
 
 
+@pytest.mark.slow
 async def test_the_takeover_waits_if_writes_may_be_missing(
     theirs: FakeEnsemble, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

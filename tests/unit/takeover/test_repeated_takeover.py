@@ -34,6 +34,7 @@ def standalone(directory: Path) -> Config:
     return Config(data_dir=directory / "0", client_port=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("my_id", [1, 2], ids=["took over", "seeded"])
 def test_a_member_that_has_lost_its_disk_waits_for_its_leader(my_id: int, tmp_path: Path) -> None:
     configs = {number: member(tmp_path, number) for number in (1, 2)}
@@ -50,6 +51,7 @@ def test_a_member_that_has_lost_its_disk_waits_for_its_leader(my_id: int, tmp_pa
             assert recovered.peer.epochs[:3] == (1, 0, True), "it neither votes nor bootstraps"
 
 
+@pytest.mark.slow
 def test_a_standalone_server_that_has_lost_its_disk_refuses(tmp_path: Path) -> None:
     config = standalone(tmp_path)
     take_over(config)
@@ -61,6 +63,7 @@ def test_a_standalone_server_that_has_lost_its_disk_refuses(tmp_path: Path) -> N
     assert take_over(config) is not None
 
 
+@pytest.mark.slow
 def test_a_takeover_is_repeated_after_zookeeper_has_continued(tmp_path: Path) -> None:
     config = standalone(tmp_path)
     record_migration(config, last_zxid([config.data_dir]) - 1)
@@ -93,6 +96,7 @@ def test_a_server_starts_although_it_cannot_record_the_migration(
     assert "cannot record the migration" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 def test_restored_data_counts_only_where_a_migration_has_happened(tmp_path: Path) -> None:
     config = standalone(tmp_path)

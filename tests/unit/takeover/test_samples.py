@@ -17,6 +17,7 @@ def image(found: ZooKeeperState) -> bytes:
     return b"".join(found.machine.snapshot())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("sample", SAMPLES, ids=[path.name.removesuffix(".tar.xz") for path in SAMPLES])
 def test_samples_are_read_completely(sample: Path, tmp_path: Path) -> None:
     contents = unpacked(sample, tmp_path)

@@ -80,6 +80,7 @@ async def test_seeded_members_serve_all_of_the_leaders_data(tmp_path: Path) -> N
     ] * 2
 
 
+@pytest.mark.slow
 def test_the_file_initialize_has_no_effect_on_a_seeded_member(tmp_path: Path) -> None:
     leader, config = earlier(member(tmp_path, 1)), member(tmp_path, 2)
     assert prepare(tmp_path, 2, leader) == 0
@@ -91,6 +92,7 @@ def test_the_file_initialize_has_no_effect_on_a_seeded_member(tmp_path: Path) ->
         assert not (tmp_path / "2" / INITIALIZE).exists()
 
 
+@pytest.mark.slow
 def test_a_copied_snapshot_seeds_a_member(tmp_path: Path) -> None:
     """A remote takeover seeds the members in this way."""
     leader = earlier(member(tmp_path, 1))
@@ -103,6 +105,7 @@ def test_a_copied_snapshot_seeds_a_member(tmp_path: Path) -> None:
         assert recovered.peer.epochs == (65536, 65536, False, False), "the leader votes"
 
 
+@pytest.mark.slow
 def test_a_seeded_member_that_lost_data_is_only_recovering(tmp_path: Path) -> None:
     leader, config = earlier(member(tmp_path, 1)), member(tmp_path, 2)
     assert prepare(tmp_path, 2, leader) == 0
@@ -177,6 +180,7 @@ def test_a_server_does_not_start_if_zookeeper_has_newer_writes(tmp_path: Path) -
         pass
 
 
+@pytest.mark.slow
 def test_coord_does_not_resume_after_a_rollback(tmp_path: Path) -> None:
     """Its data is from before the rollback."""
     cfg = zoo_cfg(tmp_path)
@@ -203,6 +207,7 @@ def test_coord_does_not_resume_after_a_rollback(tmp_path: Path) -> None:
 # -- twice, or in the wrong place ---------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_member_may_be_seeded_twice_but_the_leader_may_not(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -220,6 +225,7 @@ def test_a_member_may_be_seeded_twice_but_the_leader_may_not(
         leader.finish()
 
 
+@pytest.mark.slow
 def test_a_seeded_member_may_be_started_with_take_over(tmp_path: Path) -> None:
     leader, config = earlier(member(tmp_path, 1)), member(tmp_path, 2)
     assert prepare(tmp_path, 2, leader) == 0
@@ -243,6 +249,7 @@ def test_a_failed_migration_leaves_nothing(tmp_path: Path, capsys: pytest.Captur
     leader.finish()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", [0, 32, 40])
 def test_a_token_that_lacks_a_character_is_refused(
     tmp_path: Path, place: int, capsys: pytest.CaptureFixture[str]

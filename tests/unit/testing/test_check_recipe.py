@@ -70,6 +70,7 @@ async def never_reports_a_loss(zk, path):
     yield SimpleNamespace(lost=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("use", "options", "check", "message"),
     [

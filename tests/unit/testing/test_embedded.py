@@ -129,6 +129,7 @@ async def test_a_partition_hides_that_the_server_closes_connections(
     assert await zk.exists("/")
 
 
+@pytest.mark.slow
 async def test_new_connections_hang_during_a_partition(
     autojump_clock: MockClock, server: EmbeddedServer
 ) -> None:
@@ -221,6 +222,7 @@ async def test_virtual_time_does_not_run_ahead_while_a_server_in_memory_stops(
     assert slow_threads == []
 
 
+@pytest.mark.slow
 async def test_an_ensemble_in_memory_waits_for_no_thread(
     autojump_clock: MockClock, slow_threads: list[object]
 ) -> None:

@@ -20,6 +20,7 @@ async def ensemble() -> AsyncIterator[EmbeddedEnsemble]:
         yield ensemble
 
 
+@pytest.mark.slow
 async def test_the_ensemble_is_ready_when_the_block_begins(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -33,6 +34,7 @@ async def test_the_ensemble_is_ready_when_the_block_begins(
         assert await zk.children("/") == ["zookeeper", "1", "2", "3"]
 
 
+@pytest.mark.slow
 async def test_a_killed_leader_comes_back_as_a_follower(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -52,6 +54,7 @@ async def test_a_killed_leader_comes_back_as_a_follower(
             assert await other.children("/") == ["zookeeper", "before", "after"]
 
 
+@pytest.mark.slow
 async def test_all_members_restart_with_their_data_and_sessions(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -70,6 +73,7 @@ async def test_all_members_restart_with_their_data_and_sessions(
         assert ensemble.sessions() == (session,)
 
 
+@pytest.mark.slow
 async def test_a_leader_without_a_majority_does_not_count(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -103,6 +107,7 @@ async def test_a_partition_without_members_is_refused(
         await ensemble.wait_leader()
 
 
+@pytest.mark.slow
 async def test_a_session_expires_at_every_member(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:
@@ -115,6 +120,7 @@ async def test_a_session_expires_at_every_member(
             await ensemble.expire_session(5)
 
 
+@pytest.mark.slow
 async def test_a_leader_without_a_majority_cannot_expire_a_session(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:

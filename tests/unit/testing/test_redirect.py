@@ -45,6 +45,7 @@ def test_a_client_that_was_used_elsewhere_gets_the_servers_data_and_clock(coord_
         assert used.exists("/old")
 
 
+@pytest.mark.slow
 def test_chroots_of_a_shared_server_leave_nothing_behind(coord_server):
     for _ in range(3):
         with redirect(zk, coord_server.new_chroot()):
@@ -64,6 +65,7 @@ def test_other_clients_keep_their_locks(coord_server):
             assert zk.exists(grant.path)
 
 
+@pytest.mark.slow
 def test_options_and_credentials_last_only_for_the_block(coord_server):
     secure = aio.LazyClient(coord_server.connect_string, tls=True)
 
@@ -77,6 +79,7 @@ def test_options_and_credentials_last_only_for_the_block(coord_server):
             assert "digest" in asyncio.run(schemes())
 
 
+@pytest.mark.slow
 async def test_trio(coord_trio_server, autojump_clock):
     trio_zk = coord.LazyClient(UNUSED)
 

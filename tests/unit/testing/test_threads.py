@@ -148,6 +148,7 @@ def test_chroots_are_separate(server: ServerHandle) -> None:
         assert other_client.get_children("/") == []
 
 
+@pytest.mark.slow
 def test_chroots_of_an_ensemble_and_of_its_members_are_separate(ensemble: EnsembleHandle) -> None:
     with kazoo_client(ensemble.connect_string) as client:
         client.create("/1")
@@ -155,6 +156,7 @@ def test_chroots_of_an_ensemble_and_of_its_members_are_separate(ensemble: Ensemb
     assert len({*chroots, "1"}) == 6
 
 
+@pytest.mark.slow
 def test_an_ensemble_survives_its_leader(ensemble: EnsembleHandle) -> None:
     states: Queue[str] = Queue()
     with kazoo_client(ensemble.connect_string) as client:
@@ -173,6 +175,7 @@ def test_an_ensemble_survives_its_leader(ensemble: EnsembleHandle) -> None:
         assert client.exists("/e") is None
 
 
+@pytest.mark.slow
 def test_an_ensemble_without_a_majority_has_no_leader(ensemble: EnsembleHandle) -> None:
     leader = ensemble.wait_leader()
     with ensemble.partition(leader):
@@ -187,6 +190,7 @@ def test_an_ensemble_without_a_majority_has_no_leader(ensemble: EnsembleHandle) 
         ensemble.partition(7)
 
 
+@pytest.mark.slow
 def test_the_leader_expires_a_session(ensemble: EnsembleHandle) -> None:
     leader = ensemble.wait_leader()
     follower = next(member for member in ensemble.members if member is not leader)
@@ -237,6 +241,7 @@ def test_clients_for_threads_share_the_servers_time(server: ServerHandle) -> Non
         assert zk.exists("/e") is None
 
 
+@pytest.mark.slow
 def test_a_thread_loses_its_lock_before_its_session_expires(server: ServerHandle) -> None:
     def hold(zk: blocking.Client) -> None:
         with blocking.Lock(zk, "/lock") as grant, server.partition():
@@ -279,6 +284,7 @@ def test_clients_that_are_still_open_are_closed_with_the_server() -> None:
         zk.exists("/e")
 
 
+@pytest.mark.slow
 def test_no_threads_are_left() -> None:
     gc.collect()
     threads, files = set(threading.enumerate()), open_files()

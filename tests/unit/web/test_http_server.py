@@ -136,6 +136,7 @@ async def test_an_error_ends_only_its_own_connection(caplog: pytest.LogCaptureFi
     assert "ZeroDivisionError" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_read_does_not_delay_shutdown() -> None:
     async with served() as connect:
         stream = await connect()
@@ -144,6 +145,7 @@ async def test_a_client_that_does_not_read_does_not_delay_shutdown() -> None:
     await stream.aclose()
 
 
+@pytest.mark.slow
 async def test_silent_clients_are_disconnected() -> None:
     async with served(idle_seconds=0.05) as connect:
         silent, slow = await connect(), await connect()
@@ -154,6 +156,7 @@ async def test_silent_clients_are_disconnected() -> None:
         assert len(await answer(slow, b"")) < LARGE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "unfinished",
     [

@@ -41,12 +41,14 @@ def assert_is_safe(name: str) -> None:
     assert name.isprintable()
 
 
+@pytest.mark.slow
 def test_the_wire_format_is_stable() -> None:
     assert pack_announcement(b"web:7") == exists("/zookeeper/coord:name/7765623a37")
     assert pack_owner_query("/a") == exists("/zookeeper/coord:owner/a")
     assert read_owner_name(EXISTS_REPLY + b"\0\0\0\5web:7") == "web:7"
 
 
+@pytest.mark.slow
 @given(st.binary(min_size=1) | st.sampled_from([b".", b"..", b"a//b/"]))
 def test_any_name_is_announced_in_an_ordinary_request(name: bytes) -> None:
     assert_is_ordinary_exists(pack_announcement(name))

@@ -146,6 +146,7 @@ def multi_by_fast_path(body: bytes) -> list[Any] | None:
     return [(op, request if isinstance(request, tuple) else fields(request)) for op, request in operations]
 
 
+@pytest.mark.slow
 @given(parts=st.lists(PARTS, max_size=4), data=st.data())
 def test_a_multi_is_decoded_as_by_the_records(parts: list[tuple[int, Record]], data: st.DataObject) -> None:
     body = bytearray(encode_multi(parts))

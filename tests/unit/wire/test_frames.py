@@ -40,6 +40,7 @@ def test_frames_may_arrive_byte_by_byte(frames: list[bytes]) -> None:
     assert got == frames
 
 
+@pytest.mark.slow
 def test_a_large_frame_is_put_together_once() -> None:
     """Joining it for each piece would take many seconds, in which the server does nothing else."""
     frame, piece = bytes(32 << 20), 16 << 10
@@ -54,6 +55,7 @@ def test_a_large_frame_is_put_together_once() -> None:
     assert len(buffer) == 0
 
 
+@pytest.mark.slow
 def test_a_frame_that_comes_byte_by_byte_takes_little_more_than_its_bytes() -> None:
     packed = pack_frame(bytes(100_000))
     buffer = FrameBuffer(100_000)

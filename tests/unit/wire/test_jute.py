@@ -55,6 +55,7 @@ def test_values_have_the_expected_encoding(packed: bytes, expected: str) -> None
     assert packed == bytes.fromhex(expected)
 
 
+@pytest.mark.slow
 @given(
     st.integers(-(1 << 31), (1 << 31) - 1),
     st.integers(-(1 << 63), (1 << 63) - 1),

@@ -23,6 +23,7 @@ REQUESTS: st.SearchStrategy[list[Request]] = st.lists(
 ZXIDS = st.integers(0, (1 << 63) - 1000)
 
 
+@pytest.mark.slow
 @given(ZXIDS, st.integers(0, 1 << 50), REQUESTS)
 def test_a_batch_round_trips(first_zxid: int, time_ms: int, requests: list[Request]) -> None:
     batch = Batch(first_zxid, time_ms, requests)

@@ -95,6 +95,7 @@ def test_every_message_has_a_sender() -> None:
     assert {Payload, RelayedPayload} == FROM_FOLLOWERS & FROM_LEADERS
 
 
+@pytest.mark.slow
 @given(st.lists(MESSAGES, max_size=5))
 def test_messages_round_trip(messages: list[Message]) -> None:
     assert decoded(encoded(*messages)) == messages
@@ -177,6 +178,7 @@ def test_arbitrary_cbor_raises_only_protocol_error(value: Any) -> None:
         pass
 
 
+@pytest.mark.slow
 @given(st.integers(0, 16), st.lists(ANYTHING, max_size=6))
 def test_an_accepted_message_can_be_encoded_again(number: int, fields: list[Any]) -> None:
     """What is accepted is also what would be sent."""

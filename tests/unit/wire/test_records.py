@@ -97,6 +97,7 @@ def any_of(cls: type[Record]) -> st.SearchStrategy[Record]:
     return st.builds(cls, *[VALUES[codec] for codec in cls.CODECS])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("cls", RECORDS, ids=lambda cls: cls.__name__)
 @settings(max_examples=EXAMPLES)
 @given(data=st.data())
@@ -112,6 +113,7 @@ def test_round_trip_byte_by_byte(cls: type[Record], data: st.DataObject) -> None
     assert [cls.from_bytes(frame) for frame in frames] == [record]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("cls", [cls for cls in RECORDS if cls.FIELDS], ids=lambda cls: cls.__name__)
 @settings(max_examples=EXAMPLES)
 @given(data=st.data())
@@ -262,6 +264,7 @@ def test_multi_round_trip(operations: list[tuple[Op, Record]]) -> None:
         assert refused(partial(decode_multi, allowed=MULTI_WRITE_OPS), encoded[:size])
 
 
+@pytest.mark.slow
 @given(st.lists(READ_OPERATIONS, min_size=1, max_size=5))
 def test_multi_read_round_trip(operations: list[tuple[Op, Record]]) -> None:
     encoded = encode_multi(list(operations))
@@ -270,6 +273,7 @@ def test_multi_read_round_trip(operations: list[tuple[Op, Record]]) -> None:
         decode_multi(encoded, MULTI_WRITE_OPS)
 
 
+@pytest.mark.slow
 @given(st.lists(REPLIES, max_size=5))
 def test_multi_reply_round_trip(replies: list[tuple[Op, Record]]) -> None:
     encoded = encode_multi_reply([(op, 0, reply.encode()) for op, reply in replies])

@@ -120,6 +120,7 @@ def test_a_change_is_committed_with_what_follows_it() -> None:
     assert cluster.peer(3).committed == cluster.peer(3).history.logged
 
 
+@pytest.mark.slow
 def test_a_member_that_lacks_the_change_cannot_continue_with_the_old_members() -> None:
     cluster = five_hosts(1, 2, 3)
     for member in (4, 5, 3):

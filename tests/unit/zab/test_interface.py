@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 import coord
 from coord.zab.configuration import Majority
 from coord.zab.interfaces import Epochs, PeerPolicy
@@ -41,6 +43,7 @@ def test_the_public_members_of_a_peer():
     assert public == ATTRIBUTES | QUERIES | COMMANDS | EVENTS
 
 
+@pytest.mark.slow
 def test_only_zab_uses_the_core():
     assert not modules_outside_zab(r"zab\.core\b|zab import .*\bcore\b|\bPeerCore\b|\b_Core\b|peer\._core\b")
 

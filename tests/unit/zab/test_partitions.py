@@ -64,6 +64,7 @@ def elects_one_for_good(cluster: Cluster, seconds: int) -> None:
 WAYS_OF_THREE = list(permutations((1, 2, 3), 2))
 
 
+@pytest.mark.slow
 def test_three_voters_elect_one_whatever_is_cut() -> None:
     for count in range(len(WAYS_OF_THREE) + 1):
         for cuts in combinations(WAYS_OF_THREE, count):
@@ -91,6 +92,7 @@ def test_five_voters_elect_one_when_the_leader_is_cut_off(cuts: list[Direction])
     elects_one_for_good(cluster, seconds=6)
 
 
+@pytest.mark.slow
 def test_five_voters_elect_one_whatever_is_cut() -> None:
     """A few sets of cuts, drawn at random once."""
     random, ways = Random(5), list(permutations(range(1, 6), 2))

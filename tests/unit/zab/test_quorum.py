@@ -62,6 +62,7 @@ def test_members_and_groups_without_weight_do_not_count() -> None:
         Hierarchical({1: [1]}, {1: 0})
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "quorum", [*(Majority(range(1, n + 1)) for n in range(1, 8)), Hierarchical({1: [1, 2], 2: [3]}, {2: 2})]
 )

@@ -53,6 +53,7 @@ def test_one_seeded_member_completes_a_quorum() -> None:
     assert cluster.leader == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("survive", range(4))
 def test_seeded_members_survive_a_crash_while_they_join(survive: int) -> None:
     """Whatever is on the disks by then."""

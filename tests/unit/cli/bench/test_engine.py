@@ -125,6 +125,7 @@ def test_a_stopped_engine_waits_for_outstanding_replies() -> None:
 MIXED = workload("mixed")
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 60), max_size=20), st.lists(st.sampled_from([0, 0, 0, -101]), min_size=5))
 def test_replies_may_be_fragmented(cuts: list[int], errors: list[int]) -> None:
     """Among them pings and errors."""

@@ -51,6 +51,7 @@ def test_buckets_follow_each_other_without_a_gap() -> None:
     assert bounds_of(BUCKETS - 1)[1] == DURATION_MAX
 
 
+@pytest.mark.slow
 @given(recorded, percents)
 def test_a_percentile_is_that_of_the_sorted_list_to_one_part_in_128(
     entries: list[tuple[int, int]], percent: float
@@ -75,6 +76,7 @@ def test_count_extremes_and_mean_are_exact(entries: list[tuple[int, int]]) -> No
     assert sum(bucket.times for bucket in histogram.buckets()) == len(everything)
 
 
+@pytest.mark.slow
 @given(recorded, recorded, percents)
 def test_adding_two_histograms(
     some: list[tuple[int, int]], others: list[tuple[int, int]], percent: float

@@ -134,6 +134,7 @@ def test_durations_have_three_digits(nanoseconds: int, text: str) -> None:
     assert format_duration(nanoseconds) == text
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 10**12), min_size=1, max_size=50), st.booleans())
 def test_the_rows_count_every_duration_and_fit_on_a_terminal(values: list[int], ascii_only: bool) -> None:
     histogram = Histogram()

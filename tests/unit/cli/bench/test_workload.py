@@ -69,6 +69,7 @@ def test_set_writes_the_size_that_was_asked_for_whatever_the_version() -> None:
         assert (record.data, record.version) == (b"x" * 7, -1)
 
 
+@pytest.mark.slow
 def test_created_znodes_have_new_names_below_parents_that_are_there() -> None:
     there = {path for path, _ in znodes(ROOT, PLAN)}
     workload = workload_of("create", PLAN, ROOT)
@@ -82,6 +83,7 @@ def test_created_znodes_have_new_names_below_parents_that_are_there() -> None:
     assert {(record.data, record.flags) for record in records} == {(b"x" * 7, 0)}
 
 
+@pytest.mark.slow
 @given(st.integers(0, 100))
 def test_mixed_has_its_share_of_reads_and_says_which_is_which(percent: int) -> None:
     plan = Plan(operations=("mixed",), keys=3, read_percent=percent)
@@ -93,6 +95,7 @@ def test_mixed_has_its_share_of_reads_and_says_which_is_which(percent: int) -> N
     assert share == percent if percent in (0, 100) else abs(share - percent) < 3
 
 
+@pytest.mark.slow
 @given(st.sampled_from(OPERATIONS), st.integers(0, 9999), st.integers(1, 1000))
 def test_a_slice_of_the_cycle_ends_with_it(operation: str, place: int, count: int) -> None:
     workload = workload_of(operation, Plan(keys=2), ROOT)

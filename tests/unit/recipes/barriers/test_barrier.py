@@ -163,6 +163,7 @@ async def test_the_barrier_is_usable_after_any_cancellation(autojump_clock: Mock
         assert await cancel_everywhere(attempt, usable) > 10
 
 
+@pytest.mark.slow
 async def test_a_long_wait_is_logged(autojump_clock: MockClock, caplog: pytest.LogCaptureFixture) -> None:
     async with open_world(0) as world:
         barrier = Barrier(world.zk, "/gate")

@@ -267,6 +267,7 @@ async def test_pitfall_36_an_existing_ready_lets_members_in(hosts: str, zk: Clie
             pytest.fail("entered")
 
 
+@pytest.mark.slow
 async def test_pitfall_37_only_ready_lets_members_in(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
         async with trio.open_nursery() as nursery:
@@ -539,6 +540,7 @@ async def test_the_count_can_be_any_integer_type(zk: Client) -> None:
 # -- missed rounds and restarts ---------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("round_is_over", [False, True])
 async def test_a_member_that_has_missed_its_round_raises(
     autojump_clock: MockClock, round_is_over: bool
@@ -559,6 +561,7 @@ async def test_a_member_that_has_missed_its_round_raises(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_members_that_lose_their_znodes_before_any_round_come_back(autojump_clock: MockClock) -> None:
     async with open_world(2) as world, trio.open_nursery() as nursery:
         members = [Member(process.zk, nursery, 3, finish=True) for process in world.members]
@@ -578,6 +581,7 @@ async def test_members_that_lose_their_znodes_before_any_round_come_back(autojum
         assert [(str(member), member.error) for member in members] == [("through", None)] * 3
 
 
+@pytest.mark.slow
 async def test_a_restarted_member_with_a_name_is_counted_once(autojump_clock: MockClock) -> None:
     async with open_world(2) as world, trio.open_nursery() as nursery:
         killed, restarted = world.members
@@ -608,6 +612,7 @@ async def test_members_that_arrive_together_under_one_name_count_once(autojump_c
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_restarted_member_inherits_its_position_in_the_round(autojump_clock: MockClock) -> None:
     async with open_world(2) as world, trio.open_nursery() as nursery:
         killed, restarted = world.members
@@ -624,6 +629,7 @@ async def test_a_restarted_member_inherits_its_position_in_the_round(autojump_cl
         assert await world.zk.children(PATH) == []
 
 
+@pytest.mark.slow
 async def test_long_waits_are_logged(autojump_clock: MockClock, caplog: pytest.LogCaptureFixture) -> None:
     async with open_world(0) as world, trio.open_nursery() as nursery:
         Member(world.zk, nursery, finish=True)
@@ -701,6 +707,7 @@ async def test_a_reply_lost_on_deleting_a_leftover(hosts: str, zk: Client, expir
         assert await zk.children(PATH) == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("expired", [False, True])
 @pytest.mark.parametrize(("op", "last"), [(Op.DELETE, False), (Op.MULTI, True), (Op.DELETE, True)])
 async def test_a_reply_lost_on_leaving(hosts: str, zk: Client, op: Op, last: bool, expired: bool) -> None:

@@ -44,6 +44,7 @@ async def test_a_timeout_names_a_bounded_number_of_participants(timeout: int) ->
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_warnings_name_the_participants(caplog: pytest.LogCaptureFixture) -> None:
     async with open_world(0) as world, trio.open_nursery() as nursery:
         for name in "ab":

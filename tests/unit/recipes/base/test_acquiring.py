@@ -116,6 +116,7 @@ async def test_a_task_does_not_wait_for_itself(zk: Client, recipe: Any) -> None:
     await enter(recipe(zk)())
 
 
+@pytest.mark.sampled
 @every_recipe
 @pytest.mark.parametrize("offset", [-1, 0, 1])
 async def test_a_deadline_counts_however_it_compares_with_that_of_a_grant(
@@ -216,6 +217,7 @@ async def test_a_downgraded_writer_counts_as_a_reader(zk: Client) -> None:
 # -- long waits ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @every_recipe
 @pytest.mark.parametrize("tick_time", [10.0])
 @pytest.mark.usefixtures("autojump_clock")

@@ -76,6 +76,7 @@ async def count_successes(count, make_block):
 # -- semaphores ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @layouts
 @attempts
 @pytest.mark.parametrize("limit", [5, 100])

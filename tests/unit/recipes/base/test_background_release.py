@@ -86,6 +86,7 @@ async def test_no_lock_outlasts_its_client(hosts, zk, detaches):
     assert await lock(zk).contenders() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("excess", [0, 1])
 async def test_a_release_beyond_the_limit_waits(hosts, zk, excess):
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts) as client:
@@ -143,6 +144,7 @@ async def test_constant_releases_do_not_delay_an_attempt_of_once(hosts, zk):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_delete_behind_a_full_window_is_awaited_until_the_connection_ends():
     async with open_scripted() as server, client_of(server) as zk:
         server.unanswered.add(Op.DELETE)

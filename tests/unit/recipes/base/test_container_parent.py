@@ -88,6 +88,7 @@ async def test_a_client_that_is_killed_before_any_of_its_requests(block):
         await assert_nothing_is_left(world.server)
 
 
+@pytest.mark.sampled
 @every_recipe
 async def test_a_child_that_the_acl_refuses(block):
     async with open_world(0) as world:
@@ -113,6 +114,7 @@ async def server_with_quota(znodes):
         yield server, zk
 
 
+@pytest.mark.sampled
 @every_recipe
 async def test_a_quota_that_refuses_any_of_its_znodes(block):
     for znodes in range(1, 10):

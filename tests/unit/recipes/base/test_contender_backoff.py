@@ -57,17 +57,20 @@ async def enter(block):
         pass
 
 
+@pytest.mark.slow
 async def test_a_parent_that_stays_missing():
     async with clients() as (_, relay, zk):
         errors = {Op.CREATE2: ErrorCode.NO_NODE, Op.MULTI: ErrorCode.NO_NODE}
         await assert_backs_off(relay, errors, lambda: enter(Lock(zk, "/lock")))
 
 
+@pytest.mark.slow
 async def test_a_contender_that_no_listing_shows():
     async with clients() as (_, relay, zk):
         await assert_backs_off(relay, {Op.GET_CHILDREN2: ErrorCode.NO_NODE}, lambda: enter(Lock(zk, "/lock")))
 
 
+@pytest.mark.slow
 async def test_a_predecessor_that_is_listed_but_cannot_be_read():
     async def wait_for_a_while():
         with trio.move_on_after(2 * SECONDS):
@@ -77,18 +80,21 @@ async def test_a_predecessor_that_is_listed_but_cannot_be_read():
         await assert_backs_off(relay, {Op.GET_DATA: ErrorCode.NO_NODE}, wait_for_a_while)
 
 
+@pytest.mark.slow
 async def test_a_holder_that_is_listed_but_cannot_be_read():
     async with clients() as (direct, relay, zk), Lock(direct, "/lock"):
         errors = {Op.GET_DATA: ErrorCode.NO_NODE, Op.MULTI_READ: ErrorCode.UNIMPLEMENTED}
         await assert_backs_off(relay, errors, WaitQueue(zk, "/lock", KAZOO).holders)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [ErrorCode.NO_NODE, ErrorCode.NODE_EXISTS], ids=lambda error: error.name)
 async def test_an_ephemeral_znode_whose_create_keeps_failing(error):
     async with clients() as (_, relay, zk):
         await assert_backs_off(relay, {Op.CREATE2: error}, lambda: enter(EphemeralNode(zk, "/a/b").keep()))
 
 
+@pytest.mark.slow
 async def test_an_ephemeral_znode_that_cannot_be_restored():
     async def delete_and_wait():
         await direct.delete("/node")

@@ -137,6 +137,7 @@ async def test_after_a_lost_message_the_holder_has_one_znode_and_watches_it(op, 
         assert member.proxy.requests.count(Op.CREATE_CONTAINER) == 1
 
 
+@pytest.mark.slow
 async def test_a_cancellation_at_any_step_leaves_no_contender_and_no_watch():
     paths = []
 
@@ -158,6 +159,7 @@ async def test_a_cancellation_at_any_step_leaves_no_contender_and_no_watch():
         assert await cancel_everywhere(attempt, nothing_stays, stride=1) > 10
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("before", ["nothing", "a reconnect", "a change of the data"])
 @pytest.mark.parametrize("sets_watch", [True, False], ids=["this server", "an older server"])
 async def test_the_holder_notices_the_deletion_of_its_znode(before, sets_watch, monkeypatch):
@@ -212,6 +214,7 @@ async def test_an_observer_sees_no_error_for_the_write_that_must_fail(existing):
     assert requests[:3] == [("create", ""), ("children", ""), ("delete", "")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["delete", "set"])
 async def test_an_event_that_arrives_with_the_reply_is_not_missed(change):
     """A lagging member applies the create and the next change together, so the client reads both at once."""

@@ -83,6 +83,7 @@ IN_LINE = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("layout", "kind"), IN_LINE)
 @given(guid=st.uuids(), number=st.integers(-(2**31), 2**31 - 1))
 def test_names_that_are_written_can_be_read(layout: Layout, kind: Kind, guid: UUID, number: int) -> None:
@@ -228,6 +229,7 @@ def test_an_empty_queue() -> None:
     assert in_order([]) == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("start", [0, 2 * 10**9 - 20, 2**31 - 20, -20])
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
 def test_a_shortened_listing_leads_to_the_same_decisions(layout, start):

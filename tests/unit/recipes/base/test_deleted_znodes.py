@@ -41,6 +41,7 @@ HELD: dict[str, Held] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("held", HELD.values(), ids=HELD)
 async def test_a_holder_is_stopped(
     hosts: str, zk: Client, held: Held, caplog: pytest.LogCaptureFixture

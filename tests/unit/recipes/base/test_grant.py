@@ -43,6 +43,7 @@ class Outside:
 # -- waiting for the loss ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_task_outside_the_block_learns_of_the_loss_at_the_same_moment(
     autojump_clock: MockClock,
 ) -> None:
@@ -118,6 +119,7 @@ async def test_each_policy_stops_the_block_at_its_own_deadline(
         assert begin + seconds <= trio.current_time() + 1e-6 < begin + seconds + PAUSE_SECONDS_MAX + 0.1
 
 
+@pytest.mark.slow
 async def test_a_block_that_ends_normally_is_no_loss(autojump_clock: MockClock) -> None:
     async with open_world(1) as world, trio.open_nursery() as nursery:
         (member,) = world.members

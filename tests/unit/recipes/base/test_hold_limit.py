@@ -30,6 +30,7 @@ async def hang(seconds):
         await trio.sleep(seconds)
 
 
+@pytest.mark.sampled
 @every_recipe
 @pytest.mark.parametrize("options", [{"hold_at_most": 1}, {}], ids=["limit", "no limit"])
 async def test_renewals_keep_the_grant_without_requests(hosts, acquire, options):
@@ -70,6 +71,7 @@ async def test_a_renewal_does_not_extend_the_session(hosts):
         assert trio.current_time() - began < 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_stopped", [False, True])
 async def test_a_hung_leader_is_replaced_and_campaigns_only_after_it_has_returned(zk, is_stopped):
     election = Election(zk, PATH)
@@ -91,6 +93,7 @@ async def test_a_hung_leader_is_replaced_and_campaigns_only_after_it_has_returne
     assert [start - starts[0] >= 20 for start in starts[1:]] == ([] if is_stopped else [True])
 
 
+@pytest.mark.slow
 async def test_a_renewal_from_a_thread_either_fails_or_keeps_the_znode(zk):
     """The clock passes the old limit after more and more steps of the event loop."""
     clock = trio.lowlevel.current_clock()
@@ -134,6 +137,7 @@ async def test_an_invalid_limit_is_refused_before_the_campaign(zk, seconds):
     assert await zk.exists(PATH) is None
 
 
+@pytest.mark.slow
 async def test_a_downgrade_passes_the_limit_to_the_reader(zk):
     lock = ReadWriteLock(zk, PATH)
     async with (

@@ -76,6 +76,7 @@ async def nothing_of_ours_stays(zk: Client) -> AsyncIterator[None]:
     assert set(await zk.children(PATH)) <= before
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("mine", "theirs"), INCOMPATIBLE)
 async def test_incompatible_contenders_are_refused_in_any_order(zk: Client, mine: str, theirs: str) -> None:
     await zk.create(f"{PATH}/_c_{U}{theirs}", ephemeral=True, sequential=True, make_parents=True)

@@ -94,6 +94,7 @@ def test_a_thread_logs_its_loss_while_it_still_runs(caplog):
 # The client is cut off in these tests, so it cannot win a race by noticing the expiry itself.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("open_server", [embedded_server, embedded_ensemble])
 async def test_expire_session_cancels_a_trio_block_at_once(open_server, autojump_clock):
     async with open_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
@@ -120,6 +121,7 @@ async def test_with_a_session_id_the_client_is_not_told(autojump_clock):
             assert not guard.lost
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("open_server", [server_in_thread, ensemble_in_thread])
 @pytest.mark.parametrize("connect", [blocking.connect, blocking.LazyClient])
 def test_expire_session_ends_the_grants_of_threads(open_server, connect):

@@ -31,6 +31,7 @@ BOTH = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.slow
 @BOTH
 async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(
     autojump_clock: MockClock, claim: Claim, taken: type[CoordError]
@@ -54,6 +55,7 @@ async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @BOTH
 async def test_after_an_interruption_it_reads_again_before_it_gives_up(
     autojump_clock: MockClock, claim: Claim, taken: type[CoordError]

@@ -68,6 +68,7 @@ async def change_leader(ensemble):
     await ensemble.wait_leader()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("claim", CLAIMS.values(), ids=CLAIMS)
 async def test_a_successor_waits_through_restarts_of_the_server(autojump_clock, claim):
     async with embedded_server(tick_time=TICK_SECONDS) as server:
@@ -87,6 +88,7 @@ async def test_a_successor_waits_through_restarts_of_the_server(autojump_clock, 
                     assert restarts_ended.is_set()
 
 
+@pytest.mark.slow
 async def test_a_successor_that_keeps_its_connection_waits_through_leader_changes(autojump_clock):
     async with embedded_ensemble(tick_time=TICK_SECONDS) as ensemble:
         await ensemble.wait_leader()
@@ -111,6 +113,7 @@ async def test_a_successor_that_keeps_its_connection_waits_through_leader_change
                         assert trio.current_time() - begin > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout", [0.5, 1, 4, 6, 40])
 async def test_a_successor_may_connect_just_after_a_leader_change(autojump_clock, timeout):
     async with embedded_ensemble(tick_time=TICK_SECONDS, min_session_timeout=0.5) as ensemble:
@@ -127,6 +130,7 @@ async def test_a_successor_may_connect_just_after_a_leader_change(autojump_clock
                     assert dead not in ensemble.sessions()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("claim", "error", "earliest", "latest"),
     [(join, MemberNameTaken, 30, 55), (lambda zk: register(zk, takeover_seconds=12), BrokerIdTaken, 12, 13)],

@@ -54,6 +54,7 @@ def service(scene, kind):
 # -- each request against each state of the function ----------------------------------------------------
 
 
+@pytest.mark.sampled
 @each_request
 def test_a_function_that_is_idle_in_take_is_cancelled_at_once(service):
     service.start(lambda _: service.take())
@@ -76,6 +77,7 @@ def test_a_function_that_is_idle_in_wait_stopping_returns_at_once(service):
     assert service.events[:2] == [False, True]
 
 
+@pytest.mark.sampled
 @each_request
 def test_a_function_in_its_own_code_finishes_its_piece_of_work(service):
     async def function(grant):
@@ -92,6 +94,7 @@ def test_a_function_in_its_own_code_finishes_its_piece_of_work(service):
     assert "record" in service.children(service.scene.root)
 
 
+@pytest.mark.sampled
 @each_request
 def test_a_plain_request_is_completed(service, scene):
     async def function(grant):
@@ -111,6 +114,7 @@ def test_a_plain_request_is_completed(service, scene):
     service.assert_ends("returned")
 
 
+@pytest.mark.sampled
 @each_request
 @pytest.mark.parametrize("is_released", [True, False])
 def test_a_wait_for_a_busy_lock_lasts_until_the_period_ends(service, scene, is_released):
@@ -135,6 +139,7 @@ def test_a_wait_for_a_busy_lock_lasts_until_the_period_ends(service, scene, is_r
         service.assert_ends("cancelled", warnings=1)
 
 
+@pytest.mark.sampled
 @each_request
 @pytest.mark.parametrize("state", ["never_checks", "wait_lost"])
 def test_a_function_that_ignores_the_request_is_cancelled_when_the_period_ends(service, state):
@@ -156,6 +161,7 @@ def test_a_function_that_ignores_the_request_is_cancelled_when_the_period_ends(s
 # -- the period -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @each_request
 @pytest.mark.parametrize("grace", [None, 0])
 def test_without_a_period_the_function_is_cancelled_at_once(service, grace):
@@ -187,6 +193,7 @@ def test_without_a_request_run_returns_the_result_and_items_are_taken(service):
     assert service.warnings == []
 
 
+@pytest.mark.sampled
 @each_request
 def test_a_loss_ends_the_period_at_once(service, scene):
     service.start(lambda _: service.sleep())
@@ -222,6 +229,7 @@ def test_wait_stopping_returns_false_if_the_block_ends_first(service):
     assert service.events == [False]
 
 
+@pytest.mark.sampled
 @each_request
 @pytest.mark.parametrize("in_period", [True, False])
 def test_cancelling_run_cancels_the_function_at_once(service, scene, in_period):
@@ -235,6 +243,7 @@ def test_cancelling_run_cancels_the_function_at_once(service, scene, in_period):
     assert service.warnings == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("cause", ["period", "run", "take"])
 def test_the_warning_depends_on_the_cause_and_not_on_the_length_of_the_cleanup(service, scene, cause):
     async def function(grant):
@@ -294,6 +303,7 @@ def test_an_error_in_the_period_is_raised(service, scene):
     assert isinstance(service.actor.error, KeyError)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", REQUESTS[:2])
 @pytest.mark.parametrize("grace", [-1, math.nan, timedelta(seconds=-1), "3"], ids=str)
 def test_a_bad_period_is_refused_before_any_write(service, scene, grace):
@@ -307,6 +317,7 @@ def test_a_bad_period_is_refused_before_any_write(service, scene, grace):
 # -- no new work ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @each_request
 def test_the_current_item_is_finished_and_a_ready_one_is_not_attempted(service):
     async def function(grant):
@@ -322,6 +333,7 @@ def test_the_current_item_is_finished_and_a_ready_one_is_not_attempted(service):
     assert service.drain() == {"2": 1}
 
 
+@pytest.mark.slow
 def test_a_claim_in_progress_is_refunded(scene):
     """The request arrives at each of the requests of `take`."""
     for index in range(20):
@@ -392,6 +404,7 @@ def test_ten_limited_takes_raise_and_the_next_cancels(service, limit, error):
     assert "kept calling take()" in warning
 
 
+@pytest.mark.sampled
 @each_request
 @each_limit
 def test_a_loop_over_many_queues_reaches_its_cleanup(service, scene, limit, error):
@@ -448,6 +461,7 @@ def test_a_task_that_keeps_polling_gets_no_item_and_does_not_spin(service, limit
     assert service.drain() == {"1": 1}
 
 
+@pytest.mark.sampled
 @each_request
 def test_a_pool_of_polling_tasks_ends_with_its_last_item(service):
     async def poll():
@@ -500,6 +514,7 @@ def test_an_idle_task_gets_no_item_and_does_not_cancel_its_siblings(service):
     assert service.drain() == {"1": 1}
 
 
+@pytest.mark.sampled
 @each_request
 @pytest.mark.parametrize("in_task", [False, True])
 def test_an_early_timeout_that_is_not_caught_does_not_fail_run(service, in_task):
@@ -658,6 +673,7 @@ class TestPartitioner:
         service.advance(GRACE)
         assert service.children(f"{scene.path}/party") == []
 
+    @pytest.mark.slow
     def test_stop_reaches_the_worker_of_a_later_session(self, service, scene):
         service.start(lambda grant: service.take())
         scene.expire_session()

@@ -92,6 +92,7 @@ async def test_a_contender_of_another_layout_is_found_in_the_middle_of_a_long_qu
         await add_contenders(zk, PATH, 20)
 
 
+@pytest.mark.slow
 async def test_a_waiter_reads_again_if_its_session_may_have_expired_since_the_event(hosts, zk, monkeypatch):
     granted = trio.Event()
 

@@ -61,6 +61,7 @@ def take_requests(proxy):
     return counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("denied_seconds", [0, 60])
 async def test_a_provider_finds_a_withheld_change_of_the_list(zk, denied_seconds, caplog):
     await zk.create("/s/web/a", instance("a"))
@@ -78,6 +79,7 @@ async def test_a_provider_finds_a_withheld_change_of_the_list(zk, denied_seconds
     assert caplog.text.count("/s/web cannot be read") == bool(denied_seconds)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("denied_seconds", [0, 60])
 async def test_a_provider_finds_a_withheld_change_of_an_instance(zk, denied_seconds, caplog):
     await zk.create("/s/web/a", instance("a"))
@@ -95,6 +97,7 @@ async def test_a_provider_finds_a_withheld_change_of_an_instance(zk, denied_seco
     assert caplog.text.count("/s/web/a cannot be read") == bool(denied_seconds)
 
 
+@pytest.mark.slow
 async def test_a_provider_finds_an_instance_that_was_unreadable_at_first(zk, caplog):
     await zk.create("/s/web/a", instance("a"), acl=UNREADABLE)
     async with ServiceProvider(zk, "/s", "web") as provider:
@@ -106,6 +109,7 @@ async def test_a_provider_finds_an_instance_that_was_unreadable_at_first(zk, cap
     assert caplog.text.count("skipping the party member") == 1
 
 
+@pytest.mark.slow
 async def test_a_provider_finds_a_service_that_was_created_unreadable(zk):
     await zk.delete("/s/web")
     async with ServiceProvider(zk, "/s", "web") as provider:
@@ -117,6 +121,7 @@ async def test_a_provider_finds_a_service_that_was_created_unreadable(zk):
         assert ports(provider) == {"a": 1}
 
 
+@pytest.mark.slow
 async def test_a_large_busy_service_is_checked_in_turns(zk):
     keys = [f"{number:03}" for number in range(3 * CHILDREN_PER_CHECK)]
     for key in keys:
@@ -132,6 +137,7 @@ async def test_a_large_busy_service_is_checked_in_turns(zk):
         assert ports(provider)[keys[-1]] == 2
 
 
+@pytest.mark.slow
 async def test_an_idle_provider_rereads_nothing(zk, proxy, reader):
     keys = [str(number) for number in range(2 * CHILDREN_PER_CHECK)]
     for key in keys:
@@ -143,6 +149,7 @@ async def test_an_idle_provider_rereads_nothing(zk, proxy, reader):
         assert ports(provider).keys() == set(keys)
 
 
+@pytest.mark.slow
 async def test_a_provider_on_a_lagging_member_keeps_its_instances_and_catches_up(autojump_clock):
     async with embedded_ensemble() as ensemble:
         leader = await ensemble.wait_leader()
@@ -167,6 +174,7 @@ async def test_a_provider_on_a_lagging_member_keeps_its_instances_and_catches_up
                 assert ports(provider) == {"a": 2}
 
 
+@pytest.mark.slow
 async def test_the_blocks_of_a_client_share_one_timer(proxy, reader):
     async with AsyncExitStack() as stack:
         for number in range(4):
@@ -177,6 +185,7 @@ async def test_the_blocks_of_a_client_share_one_timer(proxy, reader):
         assert take_requests(proxy) == {Op.EXISTS: 4}
 
 
+@pytest.mark.slow
 async def test_a_refused_configuration_is_read_only_once_after_the_repair(zk, proxy, reader):
     await zk.create("/c", b"1")
     async with watch_config(reader, "/c") as config:
@@ -191,6 +200,7 @@ async def test_a_refused_configuration_is_read_only_once_after_the_repair(zk, pr
         assert take_requests(proxy)[Op.GET_DATA] == 1
 
 
+@pytest.mark.slow
 async def test_the_checks_continue_after_the_oldest_block_and_the_session_have_ended(server, zk):
     async def watch_briefly(task_status):
         async with watch_config(zk, "/other", default=0):

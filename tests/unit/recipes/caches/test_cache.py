@@ -181,6 +181,7 @@ async def test_many_znodes_need_few_requests_and_a_burst_of_changes_one_read(hos
             assert len(proxy.requests) - before < 50
 
 
+@pytest.mark.slow
 async def test_after_a_reconnect_unchanged_znodes_stay_the_same(hosts: str, zk: Client) -> None:
     for number in range(20):
         for name in "ab":
@@ -312,6 +313,7 @@ async def test_a_reader_with_unread_changes_is_told_of_a_reconnect(hosts: str, z
             assert replay(events, nodes) == ["+/s=1", "resynced"]
 
 
+@pytest.mark.slow
 async def test_a_slow_reader_gets_the_difference(zk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("coord.recipes.caches.cache.EVENTS_MAX", 3)
     await zk.create("/s/old", make_parents=True)
@@ -447,6 +449,7 @@ async def test_it_is_stale_until_everything_was_read_again(hosts: str, zk: Clien
             assert cache["/s/a"].data == b"2"
 
 
+@pytest.mark.slow
 async def test_more_events_than_the_client_keeps(zk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client drops them without losing its connection. The cache finds the changes all the same."""
     monkeypatch.setattr("coord.client.watching.EVENTS_MAX", 5)

@@ -22,7 +22,7 @@ UNREADABLE = [ACL(Perms.ALL & ~Perms.READ, Id("world", "anyone"))]
 
 @pytest.fixture
 async def server(autojump_clock):
-    async with embedded_server() as server:
+    async with embedded_server(tick_time=5) as server:
         yield server
 
 
@@ -75,6 +75,7 @@ async def test_an_equal_result_of_a_parser_replaces_the_value_and_notifies_nobod
     assert repr(values) == "[1, 2]"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("denied_seconds", [0, 60])
 @pytest.mark.parametrize("neighbor", ["none", "cache", "persistent", "recursive"])
 async def test_a_configuration_survives_a_withheld_event(zk, neighbor, denied_seconds, caplog):

@@ -73,6 +73,7 @@ def virtual_time(autojump_clock, caplog):
     caplog.set_level(logging.INFO, "coord.client")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chroot", ["", "/app"])
 @pytest.mark.parametrize("expires", [False, True])
 async def test_only_the_changes_are_read_and_their_events_keep_their_order(chroot, expires) -> None:
@@ -100,6 +101,7 @@ async def test_only_the_changes_are_read_and_their_events_keep_their_order(chroo
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_connected", [True, False])
 @pytest.mark.parametrize("path", ["/tree", "/tree/a"])
 async def test_a_changed_acl_causes_one_reread(caplog, is_connected, path) -> None:
@@ -118,6 +120,7 @@ async def test_a_changed_acl_causes_one_reread(caplog, is_connected, path) -> No
         assert scene.outcomes == (1, 1)
 
 
+@pytest.mark.slow
 async def test_an_unreadable_path_is_not_named(caplog) -> None:
     async with embedded_server() as server, cached(server) as scene:
         async with scene.gap():
@@ -127,6 +130,7 @@ async def test_an_unreadable_path_is_not_named(caplog) -> None:
         assert "that the client may not read" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_withheld_event_causes_a_reread_and_one_notice(caplog) -> None:
     async with embedded_server() as server, cached(server) as scene:
         events_before = scene.proxy.events
@@ -151,6 +155,7 @@ async def test_the_history_does_not_keep_an_acl_in_use() -> None:
         assert len(list(acls.in_use())) == before
 
 
+@pytest.mark.slow
 async def test_new_credentials_cause_a_reread(caplog) -> None:
     async with embedded_server() as server, cached(server) as scene:
         await scene.admin.create("/tree/private", acl=CREATOR_ACL)
@@ -163,6 +168,7 @@ async def test_new_credentials_cause_a_reread(caplog) -> None:
         assert "credentials" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_short_history_causes_a_reread(caplog) -> None:
     async with embedded_server(watch_history_size_kb=4) as server, cached(server) as scene:
         async with scene.gap():
@@ -173,6 +179,7 @@ async def test_a_short_history_causes_a_reread(caplog) -> None:
         assert "does not reach back" in caplog.text
 
 
+@pytest.mark.slow
 async def test_too_many_changes_cause_a_reread(caplog) -> None:
     async with embedded_server() as server, cached(server) as scene:
         async with scene.gap():
@@ -182,6 +189,7 @@ async def test_too_many_changes_cause_a_reread(caplog) -> None:
         assert "too many znodes" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_cache_of_quota_statistics_rereads(caplog) -> None:
     async with embedded_server() as server, cached(server) as scene:
         await scene.admin.create(
@@ -196,6 +204,7 @@ async def test_a_cache_of_quota_statistics_rereads(caplog) -> None:
         assert scene.outcomes == (1, 1)
 
 
+@pytest.mark.slow
 async def test_a_lost_answer_loses_no_change() -> None:
     async with embedded_server() as server, cached(server) as scene:
         async with scene.gap():
@@ -205,6 +214,7 @@ async def test_a_lost_answer_loses_no_change() -> None:
         assert scene.tree["/tree/a"].data == b"new"
 
 
+@pytest.mark.slow
 async def test_a_restarted_standalone_server_may_be_another_one(caplog) -> None:
     async with embedded_server() as server, cached(server) as scene:
         async with scene.gap():
@@ -212,6 +222,7 @@ async def test_a_restarted_standalone_server_may_be_another_one(caplog) -> None:
         assert "restored or replaced" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_cache_resumes_after_an_election_and_at_a_restarted_member() -> None:
     async with embedded_ensemble() as ensemble:
         leader = await ensemble.wait_leader()
@@ -229,6 +240,7 @@ async def test_a_cache_resumes_after_an_election_and_at_a_restarted_member() -> 
             assert scene.outcomes == (1, 0)
 
 
+@pytest.mark.slow
 async def test_an_idle_topic_cache_only_pings_and_then_resumes() -> None:
     async with embedded_server() as server, cached(server) as scene:
         await Topics(scene.admin).create("old", {0: [1]})
@@ -285,6 +297,7 @@ def test_a_zxid_beyond_the_end_of_its_epoch_is_unknown() -> None:
     assert not recent.has_zxid(applied, 7, applied)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("batch", "name", "has_own_acl"), [(1, "a", False), (50, "ü€" * 99, False), (5, "a", True)]
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -48,6 +49,7 @@ def check_order(changes: list[Change], nodes: dict[str, Node]) -> None:
         assert rooted(nodes) == nodes
 
 
+@pytest.mark.slow
 @given(PICTURES, PICTURES)
 def test_the_difference_leads_from_one_tree_to_the_other(old: dict[str, Node], new: dict[str, Node]) -> None:
     changes = difference(old, new)
@@ -58,6 +60,7 @@ def test_the_difference_leads_from_one_tree_to_the_other(old: dict[str, Node], n
     assert difference(new, new) == []
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(PATHS, NODES | st.none(), st.none() | st.sets(NAMES)), max_size=30))
 def test_after_any_reads_it_is_still_a_tree(reads: list[tuple[str, Node | None, set[str] | None]]) -> None:
     tree = TreeCopy("/r")

@@ -228,6 +228,7 @@ async def test_errors_of_reading_end_the_block(zk: Client) -> None:
             pytest.fail("entered")
 
 
+@pytest.mark.slow
 async def test_cancelled_at_any_step_it_leaves_no_watch(autojump_clock: MockClock) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string, timeout=30) as zk:
         await zk.create("/c", b"0")

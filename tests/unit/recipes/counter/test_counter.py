@@ -97,6 +97,7 @@ class _Verbose:
         return kind(data)
 
 
+@pytest.mark.slow
 async def test_many_changes_at_once(hosts: str) -> None:
     async def add(zk: Client) -> None:
         results.extend([await Counter(zk, PATH).add(1) for _ in range(5)])

@@ -294,6 +294,7 @@ FAILURES: dict[str, tuple[Exception, bool]] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize(("failure", "ends_its_term_only"), FAILURES.values(), ids=FAILURES)
 async def test_with_again_it_continues_after_connection_failures(

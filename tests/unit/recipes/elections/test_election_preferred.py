@@ -87,6 +87,7 @@ async def test_a_preferred_candidate_takes_over_when_the_leader_is_asked_to_step
     assert candidates.led == ["east"]
 
 
+@pytest.mark.slow
 async def test_a_crashed_preferred_candidate_is_waited_for_only_until_its_session_ends(
     autojump_clock: MockClock,
 ) -> None:
@@ -106,6 +107,7 @@ async def test_a_crashed_preferred_candidate_is_waited_for_only_until_its_sessio
             candidates.stop["second"].set()
 
 
+@pytest.mark.slow
 async def test_both_kinds_lead_one_at_a_time(hosts: str) -> None:
     leading, terms = 0, 0
 

@@ -33,6 +33,7 @@ from tests.unit.recipes.kafka.kafka_cluster import (
 )
 
 
+@pytest.mark.slow
 async def test_a_report_about_an_earlier_registration_is_refused(zk: Client) -> None:
     async with controlled(zk) as topics, broker(zk, 2) as leader:
         await topics.create("orders", {0: [1, 2]})
@@ -53,6 +54,7 @@ async def test_a_report_about_an_earlier_registration_is_refused(zk: Client) -> 
             assert await report({1: follower.epoch, 2: leader.epoch}) == (2, 1)
 
 
+@pytest.mark.slow
 async def test_a_follower_that_restarts_while_the_report_is_in_flight_is_refused(
     hosts: str, zk: Client
 ) -> None:
@@ -124,6 +126,7 @@ async def test_a_term_for_another_chroot_is_refused(zk: Client) -> None:
     assert await zk.exists("/brokers") is None
 
 
+@pytest.mark.slow
 async def test_brokers_without_data_lead_whenever_one_is_registered(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -142,6 +145,7 @@ async def test_brokers_without_data_lead_whenever_one_is_registered(
     assert "unclean" not in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replicas", [(1, 2), (2,)])
 async def test_a_cancelled_move_ends_while_an_original_broker_is_down(
     zk: Client, replicas: tuple[int, ...]
@@ -173,6 +177,7 @@ async def test_a_crashed_broker_can_restart_with_its_endpoint(hosts: str, zk: Cl
         await end_session(hosts, crashed)
 
 
+@pytest.mark.slow
 async def test_the_controller_logs_its_decisions(zk: Client, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "recipes")
     async with controlled(zk, unclean=True) as topics:
@@ -190,6 +195,7 @@ async def test_the_controller_logs_its_decisions(zk: Client, caplog: pytest.LogC
     assert "the controller updated partitions: 1 with a new leader, 0 with only a new ISR" in caplog.messages
 
 
+@pytest.mark.slow
 async def test_a_restart_is_handled_once_although_the_replies_to_the_controller_are_lost(zk, hosts):
     topics = Topics(zk)
     async with (

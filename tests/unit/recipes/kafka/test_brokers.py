@@ -160,6 +160,7 @@ async def test_kafka_6584_the_id_of_a_dead_broker_is_waited_for(hosts: str, zk: 
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_after_an_interruption_it_reads_again_before_it_gives_up(
     autojump_clock: trio.testing.MockClock,
 ) -> None:

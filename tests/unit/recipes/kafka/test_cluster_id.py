@@ -45,6 +45,7 @@ async def test_a_stored_id_is_refused_until_an_operator_sets_it(zk):
         await registry.set_cluster_id("")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["watch", "run_leader", "run_cleanup"])
 async def test_a_running_call_does_not_continue_on_an_empty_server(call):
     views = []
@@ -79,6 +80,7 @@ async def test_a_running_call_does_not_continue_on_an_empty_server(call):
     assert all("orders" in view.topics for view in views)
 
 
+@pytest.mark.slow
 async def test_a_stored_id_ends_the_registration_on_an_empty_server():
     async def register_and_lose_data():
         async with broker(zk, 1, cluster_id="ours"):
@@ -106,6 +108,7 @@ class ExpiryBeforeStep(trio.abc.Instrument):
             self.connector.dispatch()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expiry", ["during a request", "between two requests"])
 async def test_a_broker_that_waits_for_its_endpoint_does_not_join_an_empty_server(expiry, autojump_clock):
     async def register():

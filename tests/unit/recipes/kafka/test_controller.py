@@ -48,6 +48,7 @@ STATE = "/brokers/topics/orders/partitions/0/state"
 # -- brokers and topics -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_new_topics_and_partitions_get_leaders(zk: Client) -> None:
     async with controlled(zk) as topics, broker(zk, 1), broker(zk, 2):
         await topics.create("orders", {0: [1, 2]})
@@ -59,6 +60,7 @@ async def test_new_topics_and_partitions_get_leaders(zk: Client) -> None:
         await until_led(topics, 2, TopicPartition("old", 0))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("missing", WATCHED_PARENTS)
 async def test_missing_parents_are_created(zk: Client, missing: str) -> None:
     for path in WATCHED_PARENTS:
@@ -71,6 +73,7 @@ async def test_missing_parents_are_created(zk: Client, missing: str) -> None:
             await until_led(topics, 1)
 
 
+@pytest.mark.slow
 async def test_leaders_follow_the_brokers(zk: Client) -> None:
     async with controlled(zk, chroot="", assume_in_sync=True) as topics:
         await topics.create("orders", {0: [1, 2]})
@@ -124,6 +127,7 @@ async def test_pitfall_48_an_unnoticed_bounce_counts_as_a_failure_and_a_return(z
         assert me.epoch == (await BrokerRegistry(zk).brokers())[1].epoch
 
 
+@pytest.mark.slow
 async def test_a_new_controller_notices_a_restart_that_no_controller_saw(zk: Client) -> None:
     async with broker(zk, 2), broker(zk, 3):
         async with broker(zk, 1), controlled(zk, 1) as topics:
@@ -144,6 +148,7 @@ async def test_a_new_controller_notices_a_restart_that_no_controller_saw(zk: Cli
     ]
 
 
+@pytest.mark.slow
 async def test_unreadable_records_are_left_alone(zk: Client) -> None:
     garbage = {
         "/brokers/topics/broken": b"garbage",
@@ -168,6 +173,7 @@ async def test_unreadable_records_are_left_alone(zk: Client) -> None:
 # -- deleting -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_deleted_topic_leaves_nothing(zk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batches, "WRITE_BATCH", 4)
     async with controlled(zk) as topics, broker(zk, 1):
@@ -187,6 +193,7 @@ async def test_a_deleted_topic_leaves_nothing(zk: Client, monkeypatch: pytest.Mo
         await until_gone(zk, "/admin/delete_topics/nothing")
 
 
+@pytest.mark.slow
 async def test_a_deletion_is_finished_by_the_next_controller(
     hosts: str, zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -212,6 +219,7 @@ async def test_a_deletion_is_finished_by_the_next_controller(
         proxy.reopen()
 
 
+@pytest.mark.slow
 async def test_withdrawing_the_marker_stops_a_deletion_but_revives_no_partition(
     hosts: str, zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -254,6 +262,7 @@ async def test_a_deletion_increments_the_version_of_the_parent_if_it_may(zk: Cli
 # -- moving, electing ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_replicas_move_without_losing_any_that_is_in_sync(zk: Client) -> None:
     async with controlled(zk) as topics, broker(zk, 1), broker(zk, 2), broker(zk, 3):
         await topics.create("orders", {0: [1, 2]})
@@ -271,6 +280,7 @@ async def test_replicas_move_without_losing_any_that_is_in_sync(zk: Client) -> N
         assert (view.states[ORDERS].leader, set(view.states[ORDERS].isr)) == (3, {2, 3})
 
 
+@pytest.mark.slow
 async def test_many_partitions_move_at_once_and_a_move_can_be_reversed(zk: Client) -> None:
     async with controlled(zk, assume_in_sync=True) as topics, broker(zk, 1), broker(zk, 2):
         await topics.create("orders", {0: [1], 1: [1], 2: [2]})
@@ -292,6 +302,7 @@ async def test_many_partitions_move_at_once_and_a_move_can_be_reversed(zk: Clien
         assert (found.replicas, found.reassigning) == ({0: (2, 1), 1: (1,), 2: (2, 1)}, frozenset())
 
 
+@pytest.mark.slow
 async def test_stuck_moves_block_no_others_and_can_be_replaced_and_cancelled(
     zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -311,6 +322,7 @@ async def test_stuck_moves_block_no_others_and_can_be_replaced_and_cancelled(
     assert (record.replicas, record.reassigning) == ({0: (1, 2), 1: (1, 2), 2: (2,)}, frozenset())
 
 
+@pytest.mark.slow
 async def test_a_move_that_makes_the_topic_too_large_is_dropped(
     autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -323,6 +335,7 @@ async def test_a_move_that_makes_the_topic_too_large_is_dropped(
     assert "dropping the reassignment of the topic orders" in caplog.text
 
 
+@pytest.mark.slow
 async def test_preferred_leaders_are_elected_on_request(zk: Client) -> None:
     other = TopicPartition("orders", 1)
     async with controlled(zk, rebalance=False, assume_in_sync=True) as topics, broker(zk, 2):
@@ -344,6 +357,7 @@ async def test_preferred_leaders_are_elected_on_request(zk: Client) -> None:
 # -- controlled shutdown ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_when_a_broker_leaves_its_partitions_keep_a_leader(zk: Client) -> None:
     async with controlled(zk, assume_in_sync=True) as topics, broker(zk, 2):
         async with broker(zk, 1) as me:
@@ -364,6 +378,7 @@ async def test_when_a_broker_leaves_its_partitions_keep_a_leader(zk: Client) -> 
             await until_led(topics, 1)  # and it can come back
 
 
+@pytest.mark.slow
 async def test_the_controller_itself_can_leave(hosts: str, zk: Client) -> None:
     topics = Topics(zk)
     async with broker(zk, 2):
@@ -381,6 +396,7 @@ async def test_the_controller_itself_can_leave(hosts: str, zk: Client) -> None:
         assert await topics.state(ORDERS) == PartitionState(2, 1, 1, (2,))
 
 
+@pytest.mark.slow
 async def test_the_only_replica_in_sync_has_to_wait_and_can_withdraw(zk: Client) -> None:
     async with controlled(zk) as topics, broker(zk, 1) as me:
         await topics.create("orders", {0: [1, 2]})
@@ -407,6 +423,7 @@ async def test_the_only_replica_in_sync_has_to_wait_and_can_withdraw(zk: Client)
             # Now it is granted, and the nursery ends.
 
 
+@pytest.mark.slow
 async def test_leave_says_what_it_waits_for(
     autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -425,6 +442,7 @@ async def test_leave_says_what_it_waits_for(
     ]
 
 
+@pytest.mark.slow
 async def test_a_request_of_an_earlier_registration_is_refused(zk: Client) -> None:
     async with controlled(zk, assume_in_sync=True) as topics, broker(zk, 2), broker(zk, 1) as me:
         await topics.create("orders", {0: [1, 2]})
@@ -437,6 +455,7 @@ async def test_a_request_of_an_earlier_registration_is_refused(zk: Client) -> No
         assert await topics.state(ORDERS) == PartitionState(1, 0, 1, (1, 2))
 
 
+@pytest.mark.slow
 async def test_a_broker_that_loses_its_session_while_leaving_repeats_the_request(
     hosts: str, zk: Client
 ) -> None:

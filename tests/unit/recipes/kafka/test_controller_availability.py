@@ -44,6 +44,7 @@ async def zk(autojump_clock, request):
 small_limit = pytest.mark.parametrize("zk", [4096], indirect=True)
 
 
+@pytest.mark.slow
 async def test_a_topic_is_deleted_while_the_reassignment_request_is_almost_full(zk):
     doomed, other = "d" * 240, "o" * 240
     moves = {TopicPartition(other, number): [2] for number in range(3500)}
@@ -57,6 +58,7 @@ async def test_a_topic_is_deleted_while_the_reassignment_request_is_almost_full(
         assert (await zk.get(REASSIGN_PARTITIONS))[0] == encode_reassignment(moves)
 
 
+@pytest.mark.slow
 @small_limit
 async def test_a_deletion_adapts_to_a_small_limit(zk):
     async with broker(zk, 1), controlled(zk) as topics:
@@ -66,6 +68,7 @@ async def test_a_deletion_adapts_to_a_small_limit(zk):
         await topics.wait_for_deletion("orders", timeout=60)
 
 
+@pytest.mark.slow
 @small_limit
 async def test_moves_adapt_to_a_small_limit(zk):
     moves = {TopicPartition("orders", number): (2,) for number in range(50)}
@@ -77,6 +80,7 @@ async def test_moves_adapt_to_a_small_limit(zk):
         assert await topics.assignments() == moves
 
 
+@pytest.mark.slow
 @small_limit
 async def test_the_deletion_of_notifications_adapts_to_a_small_limit(zk):
     paths = [await zk.create(f"{ISR_CHANGES}/{number}", make_parents=True) for number in range(120)]
@@ -85,6 +89,7 @@ async def test_the_deletion_of_notifications_adapts_to_a_small_limit(zk):
             await until_gone(zk, path)
 
 
+@pytest.mark.slow
 async def test_an_impossible_controller_epoch_is_reported_until_it_is_repaired(zk):
     async with broker(zk, 1), broker(zk, 2), controlled(zk) as topics:
         await topics.create("orders", {0: [1, 2]})
@@ -103,6 +108,7 @@ async def test_an_impossible_controller_epoch_is_reported_until_it_is_repaired(z
         assert (await zk.get(CONTROLLER_EPOCH))[0] == b"1"
 
 
+@pytest.mark.slow
 async def test_all_brokers_can_leave_although_another_is_dead(zk):
     registry = BrokerRegistry(zk)
     async with broker(zk, 1) as first, broker(zk, 2) as second, controlled(zk) as topics:

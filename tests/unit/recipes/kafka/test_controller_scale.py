@@ -62,6 +62,7 @@ async def test_a_large_move_does_not_block_the_event_loop(autojump_clock: trio.t
     assert longest.seconds < 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work", ["creation", "deletion", "reassignment"])
 async def test_an_election_does_not_wait_for_bulk_work(
     hosts: str, zk: Client, work: str, monkeypatch: pytest.MonkeyPatch
@@ -96,6 +97,7 @@ async def test_an_election_does_not_wait_for_bulk_work(
     assert stat.mzxid - failed_at == 2  # only the transaction that was already sent came first
 
 
+@pytest.mark.slow
 async def test_a_broker_that_restarts_while_it_is_being_elected_does_not_lead(hosts: str, zk: Client) -> None:
     topics = Topics(zk)
     async with (
@@ -115,6 +117,7 @@ async def test_a_broker_that_restarts_while_it_is_being_elected_does_not_lead(ho
             assert await until_led(topics, 3) == PartitionState(3, 1, 1, (3,))
 
 
+@pytest.mark.slow
 async def test_the_end_of_a_move_does_not_hide_a_restart(hosts: str, zk: Client) -> None:
     topics = Topics(zk)
     async with (

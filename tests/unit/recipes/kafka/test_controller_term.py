@@ -44,6 +44,7 @@ async def test_the_znodes_have_kafkas_format(zk: Client) -> None:
     assert (await zk.get("/kafka/controller_epoch"))[0] == b"1"
 
 
+@pytest.mark.slow
 async def test_one_controller_at_a_time_each_in_the_next_epoch(hosts: str) -> None:
     epochs: list[int] = []
     inside = 0
@@ -255,6 +256,7 @@ async def test_pitfall_5_a_controller_znode_without_its_epoch_is_not_ours(zk: Cl
         await BrokerRegistry(zk).run_controller(1, control)
 
 
+@pytest.mark.slow
 async def test_cancelled_at_any_step_nobody_stays_controller(autojump_clock: trio.testing.MockClock) -> None:
     epochs: list[int] = []
 

@@ -60,6 +60,7 @@ async def settle(zk: Client) -> tuple[int, tuple[int, ...]]:
     return state.leader, state.isr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader", [3, NO_LEADER])
 async def test_the_last_in_sync_replica_waits_for_an_operator(zk: Client, caplog, leader: int) -> None:
     topics = await store_partition(zk, leader, (3,))
@@ -79,6 +80,7 @@ async def test_the_last_in_sync_replica_waits_for_an_operator(zk: Client, caplog
         assert (await topics.describe()).problems == []
 
 
+@pytest.mark.slow
 async def test_an_operator_can_elect_the_empty_broker(zk: Client) -> None:
     topics = await store_partition(zk, 3, (3,))
     async with broker(zk, 3, disk_id="second"):
@@ -88,6 +90,7 @@ async def test_an_operator_can_elect_the_empty_broker(zk: Client) -> None:
         assert await settle(zk) == (3, (3,))
 
 
+@pytest.mark.slow
 async def test_the_partition_waits_for_another_member_of_the_isr(zk: Client) -> None:
     topics = await store_partition(zk, 3, (3, 1, 2))
     async with broker(zk, 3, disk_id="second"), controlled(zk):
@@ -99,6 +102,7 @@ async def test_the_partition_waits_for_another_member_of_the_isr(zk: Client) -> 
             await until_state(topics, 2, (2,))
 
 
+@pytest.mark.slow
 async def test_a_replacement_counts_after_the_broker_has_left_again(zk: Client) -> None:
     topics = await store_partition(zk, 3, (3,))
     await come_and_go(zk, 3, "second", "second")
@@ -127,6 +131,7 @@ async def test_a_leaders_write_does_not_hide_a_replacement(zk: Client, disk_id: 
         assert (await topics.change_isr(ORDERS, leader=1, leader_epoch=6, add=[2])).isr == isr
 
 
+@pytest.mark.slow
 async def test_a_broker_leads_again_where_it_has_caught_up(zk: Client) -> None:
     other = TopicPartition("orders", 1)
 
@@ -180,6 +185,7 @@ async def test_a_new_session_is_no_replacement(hosts: str, zk: Client) -> None:
         assert await zk.exists("/brokers/disks/3", linearizable=True) == stat
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("others", "leader"), [((1, 2), 1), ((), 3)])
 async def test_an_unclean_election_prefers_a_kept_disk(zk: Client, others, leader: int) -> None:
     topics = await store_partition(zk, 3, (3,))
@@ -191,6 +197,7 @@ async def test_an_unclean_election_prefers_a_kept_disk(zk: Client, others, leade
             await until_state(topics, leader, (leader,))
 
 
+@pytest.mark.slow
 async def test_a_write_that_has_missed_the_replacement_fails(hosts: str, zk: Client) -> None:
     topics = await store_partition(zk, 3, (3,))
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as far:

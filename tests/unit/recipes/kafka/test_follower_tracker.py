@@ -40,6 +40,7 @@ async def expect_loss(message, wait, *args):
         await wait(*args)
 
 
+@pytest.mark.slow
 async def test_each_write_is_acknowledged_when_the_follower_has_it(zk):
     acknowledged = []
 
@@ -61,6 +62,7 @@ async def test_each_write_is_acknowledged_when_the_follower_has_it(zk):
         assert len(acknowledged) == 2000
 
 
+@pytest.mark.slow
 async def test_an_idle_follower_stays_and_a_lagging_one_is_removed_until_it_catches_up(zk):
     async with (
         granted(zk) as (grant, follower),
@@ -106,6 +108,7 @@ async def test_a_write_waits_for_a_follower_whose_addition_is_in_progress(zk, ho
         proxy.let_pass()
 
 
+@pytest.mark.slow
 async def test_the_followers_reflect_registrations_and_moves(zk):
     async with leading(zk) as leader, broker(zk, 3):
         async with broker(zk, 2) as first:
@@ -125,6 +128,7 @@ async def test_the_followers_reflect_registrations_and_moves(zk):
                 assert list(known) == replicas[1:]
 
 
+@pytest.mark.slow
 async def test_the_tracker_of_a_new_epoch_does_not_list_a_replica_that_a_move_has_removed(zk, hosts):
     async def track(grant):
         async with grant.track_followers(0) as tracker:
@@ -153,6 +157,7 @@ async def test_the_tracker_of_a_new_epoch_does_not_list_a_replica_that_a_move_ha
     assert first_followers == [[2, 3], [3]]
 
 
+@pytest.mark.slow
 async def test_trackers_share_one_watch_and_send_no_request_for_a_write(zk, hosts):
     async with behind_proxy(hosts) as (proxy, own), broker(zk, 2) as follower, leading(own) as leader:
         await elect(zk, 1, 0)
@@ -174,6 +179,7 @@ async def test_trackers_share_one_watch_and_send_no_request_for_a_write(zk, host
                 assert proxy.requests == []
 
 
+@pytest.mark.slow
 async def test_a_refused_follower_causes_few_requests(zk, hosts):
     async with behind_proxy(hosts) as (proxy, own), granted(zk, (1,), own) as (grant, follower):
         await zk.create(f"/admin/controlled_shutdown/2-{follower.epoch}", make_parents=True)
@@ -214,6 +220,7 @@ async def test_the_loss_of_the_grant_ends_every_wait(zk, hosts, cause):
         await expect_loss("lost", tracker.wait_replicated, 2)
 
 
+@pytest.mark.slow
 async def test_a_write_that_reveals_the_loss_acknowledges_nothing(zk, hosts):
     async with behind_proxy(hosts) as (proxy, own), granted(zk, own=own) as (grant, _):
         held = proxy.hold(Op.MULTI)

@@ -85,6 +85,7 @@ def isr_lines(caplog):
 # -- cost -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "topics", "seconds"),
     [pytest.param(600, 1, 0, marks=pytest.mark.slow), (1, 100, 0), (200, 1, 0.5)],
@@ -114,6 +115,7 @@ async def test_a_rejoin_takes_fewer_requests_than_it_has_partitions(
     assert sorted(notified) == sorted(keys)
 
 
+@pytest.mark.slow
 async def test_successive_calls_of_change_isr_do_not_wait_for_a_batch(zk, autojump_clock):
     async with granted(zk, zk, partitions_of(20), (1, 2)) as grants:
         began = trio.current_time()
@@ -122,6 +124,7 @@ async def test_successive_calls_of_change_isr_do_not_wait_for_a_batch(zk, autoju
         assert trio.current_time() - began < 1
 
 
+@pytest.mark.slow
 async def test_a_batch_shrinks_to_the_size_limit_of_the_server():
     keys = partitions_of(100)
     async with (
@@ -135,6 +138,7 @@ async def test_a_batch_shrinks_to_the_size_limit_of_the_server():
 # -- the checks of each change --------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("delayed", [Op.SYNC, Op.MULTI], ids=["read", "write"])
 @pytest.mark.parametrize("event", ["new epoch", "recreation", "deletion"])
 async def test_a_lost_partition_is_left_out(zk, hosts, delayed, event):
@@ -157,6 +161,7 @@ async def test_a_lost_partition_is_left_out(zk, hosts, delayed, event):
             assert await stored_isrs(zk, keys) == [(1,), (1, 2), (1,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delayed", [Op.SYNC, Op.MULTI], ids=["read", "write"])
 @pytest.mark.parametrize("has_returned", [False, True])
 async def test_a_follower_that_has_stopped_is_not_added(zk, hosts, delayed, has_returned):
@@ -202,6 +207,7 @@ async def test_concurrent_changes_of_one_partition_are_all_applied(zk):
         assert await stored_isrs(zk, keys) == [(1,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["new epoch", "shutdown", "restart", "removal", "nothing"])
 async def test_a_lagging_member_decides_no_change(event):
     """On the lagging member, the last change seems to need no write, which no transaction would check."""
@@ -243,6 +249,7 @@ async def test_a_lagging_member_decides_no_change(event):
 # -- refusals, cancellations and lost connections -------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_refused_change_costs_the_others_one_retry(zk, hosts, caplog):
     keys = partitions_of(40)
     async with behind_proxy(hosts) as (proxy, own), granted(zk, own, keys, (1, 2)) as grants:
@@ -257,6 +264,7 @@ async def test_a_refused_change_costs_the_others_one_retry(zk, hosts, caplog):
         assert caplog.text.count("cannot change") == 1
 
 
+@pytest.mark.slow
 async def test_an_invalid_record_stops_only_the_changes_of_its_topic(zk, hosts):
     keys = partitions_of(1, topics=3)
     async with (
@@ -272,6 +280,7 @@ async def test_an_invalid_record_stops_only_the_changes_of_its_topic(zk, hosts):
         assert results == [(1, 2), "lost", (1, 2)]
 
 
+@pytest.mark.slow
 async def test_changes_resume_when_a_shared_znode_is_writable_again(zk, caplog):
     async with granted(zk, zk, partitions_of(5), (1, 2)) as grants:
         await zk.set_acl(ISR_CHANGES, READ_ONLY)
@@ -303,6 +312,7 @@ async def test_a_cancelled_change_is_not_written_and_stops_no_other(zk, hosts, c
         assert await stored_isrs(zk, keys) == [(1, 2) if number == cancelled else (1,) for number in range(3)]
 
 
+@pytest.mark.slow
 async def test_an_expiry_ends_every_change(zk, hosts):
     async def shrink(grant):
         with pytest.raises((LeadershipLost, coord.SessionExpired)):
@@ -331,6 +341,7 @@ async def test_a_batch_whose_reply_is_lost_is_written_and_logged_once(zk, hosts,
 # -- the log --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_the_log_has_one_line_for_each_batch_and_reason(zk, caplog, autojump_clock):
     async def track(grant):
         async with grant.track_followers(1, max_lag=5) as tracker:

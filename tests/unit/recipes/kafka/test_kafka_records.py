@@ -175,6 +175,7 @@ def test_a_damaged_registration_raises_bad_record(data: bytes) -> None:
         decode_broker(3, data)
 
 
+@pytest.mark.slow
 @given(
     st.binary()
     | st.recursive(st.none() | st.integers() | st.text(), st.lists).map(lambda v: json.dumps(v).encode())
@@ -233,6 +234,7 @@ replicas = st.lists(st.integers(0, 99), min_size=1, max_size=4, unique=True).map
 by_number = st.dictionaries(st.integers(0, 12), replicas, max_size=4)
 
 
+@pytest.mark.slow
 @given(st.builds(TopicRecord, by_number, by_number, by_number, st.none() | st.text()))
 def test_a_topic_round_trips(record: TopicRecord) -> None:
     assert decode_topic("t", encode_topic(record)) == record

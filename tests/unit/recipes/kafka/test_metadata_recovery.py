@@ -74,6 +74,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from([*log(), "version", "cluster_id", "broker_id", "replicas"]),
     VALUES,
@@ -157,6 +158,7 @@ async def test_an_unsafe_recovery_is_refused(zk):
     assert list(await topics.records()) == ["other"]
 
 
+@pytest.mark.slow
 async def test_an_interrupted_recovery_can_be_repeated(hosts, zk):
     given_files = files(*[[log(partition=number) for number in range(600)]] * 2)
     expected = await Topics(zk).recover(given_files, brokers=[1, 2])
@@ -187,6 +189,7 @@ async def test_an_election_appends_only_the_next_partition(zk):
     assert await topics.state(added) == PartitionState(3, 4, 0, (3,))
 
 
+@pytest.mark.slow
 async def test_the_batches_adapt_to_a_small_size_limit():
     given_files = files([log(partition=number) for number in range(100)])
     async with embedded_server(jute_maxbuffer=8000) as server, coord.connect(server.connect_string) as zk:

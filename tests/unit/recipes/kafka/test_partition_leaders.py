@@ -131,6 +131,7 @@ async def proxied(hosts: str) -> AsyncIterator[tuple[Proxy, Client]]:
         yield proxy, client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 3])
 async def test_a_leaders_concurrent_change_is_not_overwritten(
     hosts: str, zk: Client, partitions: int
@@ -150,6 +151,7 @@ async def test_a_leaders_concurrent_change_is_not_overwritten(
         await BrokerRegistry(client).run_controller(1, control)
 
 
+@pytest.mark.slow
 async def test_partitions_added_while_a_move_ends_are_kept(hosts: str, zk: Client) -> None:
     topics = Topics(zk)
     async with broker(zk, 1), broker(zk, 2), proxied(hosts) as (proxy, client):
@@ -198,6 +200,7 @@ async def test_settle_notices_a_restart(zk: Client) -> None:
     await BrokerRegistry(zk).run_controller(1, control)
 
 
+@pytest.mark.slow
 async def test_a_follower_that_has_rejoined_is_preferred_to_a_restarted_leader(
     hosts: str, zk: Client
 ) -> None:

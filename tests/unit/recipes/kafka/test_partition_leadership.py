@@ -168,6 +168,7 @@ async def test_a_restarted_broker_waits_for_a_state_that_is_newer_than_its_regis
         assert (await leader.grant(2)).leader_epoch == 1
 
 
+@pytest.mark.slow
 async def test_a_broker_that_was_cut_off_stops_first_and_does_not_lead_from_its_old_view(zk, hosts, caplog):
     async with (
         behind_proxy(hosts) as (proxy, own),
@@ -190,6 +191,7 @@ async def test_a_broker_that_was_cut_off_stops_first_and_does_not_lead_from_its_
     assert caplog.text.count("broker 1 has stopped leading its partitions (2)") == 1
 
 
+@pytest.mark.slow
 async def test_the_function_restarts_in_the_same_epoch_if_the_session_survives(zk, hosts):
     async with behind_proxy(hosts) as (proxy, own), leading(own) as leader:
         await elect(zk, 1, 0)
@@ -268,6 +270,7 @@ async def test_an_error_stops_all_functions_and_is_raised_without_a_group(zk, er
     assert not leader.running
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("in_group", [False, True])
 @pytest.mark.parametrize("how", ["Topics.change_isr", "change_isr", "transaction", "verify"])
 async def test_a_function_that_finds_the_loss_itself_ends_only_its_grant(zk, how, in_group):
@@ -338,6 +341,7 @@ async def test_the_server_rejects_a_transaction_that_arrives_in_the_next_epoch(z
         assert await zk.exists("/written") is None
 
 
+@pytest.mark.slow
 async def test_the_server_rejects_a_transaction_that_arrives_after_the_topic_was_recreated(zk, hosts):
     async with behind_proxy(hosts) as (proxy, own), leading(own) as leader, controlled(zk) as topics:
         await topics.create("orders", {0: [1]})
@@ -351,6 +355,7 @@ async def test_the_server_rejects_a_transaction_that_arrives_after_the_topic_was
 # -- changing the ISR -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_follower_is_added_only_in_the_broker_epoch_in_which_it_caught_up(zk):
     async with broker(zk, 2) as earlier:
         pass
@@ -365,6 +370,7 @@ async def test_a_follower_is_added_only_in_the_broker_epoch_in_which_it_caught_u
         assert (grant.lost, grant.partition) == (False, ORDERS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delayed", [Op.SYNC, Op.MULTI], ids=["read", "write"])
 async def test_the_leader_of_a_deleted_topic_cannot_change_the_isr_of_its_successor(zk, hosts, delayed):
     async def shrink_isr(grant):
@@ -386,6 +392,7 @@ async def test_the_leader_of_a_deleted_topic_cannot_change_the_isr_of_its_succes
 # -- a lagging member -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_no_function_starts_from_the_old_state_of_a_lagging_member():
     async with on_a_follower() as (zk, follower, own), broker(own, 1) as registration:
         await zk.sync()
@@ -403,6 +410,7 @@ async def test_no_function_starts_from_the_old_state_of_a_lagging_member():
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use", [write, lambda grant: grant.verify()], ids=["transaction", "verify"])
 async def test_a_lagging_member_does_not_confirm_a_leadership_that_has_moved(use):
     async def expect_loss(grant):

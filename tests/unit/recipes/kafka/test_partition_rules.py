@@ -91,6 +91,7 @@ def test_racks_must_be_known_for_all_brokers_or_for_none() -> None:
         assign([1, 2], partitions=1, replication=2, racks={1: "a", 2: None})
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(st.integers(0, 99), st.sampled_from("abcd"), min_size=1, max_size=9),
     st.integers(1, 40),
@@ -266,6 +267,7 @@ def test_a_move_can_be_replaced_or_reversed() -> None:
 brokers = st.lists(st.integers(1, 6), min_size=1, max_size=4, unique=True).map(tuple)
 
 
+@pytest.mark.slow
 @given(brokers, st.lists(brokers, min_size=1, max_size=4), st.data())
 def test_after_any_moves_the_leader_is_a_replica(
     first: tuple[int, ...], targets: list[tuple[int, ...]], data: st.DataObject

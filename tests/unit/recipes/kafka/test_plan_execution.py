@@ -55,6 +55,7 @@ async def complete_in_turn(zk, keys, batch_size, others=()):
         await until_requested(zk, [*others, *keys[: done + batch_size + 1]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch_size", [5, 40])
 async def test_a_completed_copy_costs_a_constant_number_of_requests(hosts, zk, batch_size):
     completions = 20
@@ -68,6 +69,7 @@ async def test_a_completed_copy_costs_a_constant_number_of_requests(hosts, zk, b
         assert len(proxy.requests) < 30 * (completions + 1) + 2 * len(plan)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replicas", [(1, 2), (2,)], ids=["dead target", "no leader"])
 async def test_a_completed_copy_does_not_reread_the_states_of_idle_moves(hosts, zk, replicas):
     completions = 10
@@ -89,6 +91,7 @@ async def test_a_completed_copy_does_not_reread_the_states_of_idle_moves(hosts, 
         assert proxy.reply_bytes - bytes_before < completions * (2 * request.data_length + 5000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["none", "connection", "session"])
 async def test_an_idle_move_counts_again_when_its_target_leaves_the_isr(hosts, zk, fault):
     async with brokers(zk, 1, 3):

@@ -323,6 +323,7 @@ def test_the_stored_isr_replaces_the_known_one():
 WEIGHTS = {"append": 4, "copy": 8, "report": 8, "wait": 2, "restart": 1, "watch": 2, "write": 6}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_every_electable_follower_has_the_acknowledged_writes(seed):
     rng = random.Random(seed)

@@ -27,6 +27,11 @@ from tests.unit.recipes.kafka.kafka_cluster import (
 SUBSCRIPTION = "/admin/replica_removals/1"
 
 
+@pytest.fixture
+def tick_time():
+    return 5.0
+
+
 @asynccontextmanager
 async def cleaning(zk, stored=(), *, hangs=False):
     """Run broker 1 with `run_cleanup`, and yield the list of the removals that it gets."""
@@ -57,6 +62,7 @@ async def move(topics, target):
     await topics.wait_for_moves(timeout=10)
 
 
+@pytest.mark.slow
 async def test_a_move_removes_only_its_partition_and_only_earlier_epochs(zk):
     async with controlled(zk) as topics, broker(zk, 2), cleaning(zk) as removals:
         topic_id = await create_orders(topics)
@@ -72,6 +78,7 @@ async def test_a_move_removes_only_its_partition_and_only_earlier_epochs(zk):
         assert await zk.children("/admin/replica_removals") == ["1"]
 
 
+@pytest.mark.slow
 async def test_a_removal_waits_for_its_broker_and_starts_a_new_epoch(zk):
     async with controlled(zk) as topics, broker(zk, 2):
         async with cleaning(zk):
@@ -86,6 +93,7 @@ async def test_a_removal_waits_for_its_broker_and_starts_a_new_epoch(zk):
         assert await zk.children(SUBSCRIPTION) == []
 
 
+@pytest.mark.slow
 async def test_a_removal_does_not_apply_to_a_later_assignment(zk):
     async with controlled(zk, assume_in_sync=True) as topics, broker(zk, 2):
         async with cleaning(zk):
@@ -99,6 +107,7 @@ async def test_a_removal_does_not_apply_to_a_later_assignment(zk):
         assert (removals, await zk.children(SUBSCRIPTION)) == ([], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [2, pytest.param(300, marks=pytest.mark.slow)])
 async def test_a_deletion_removes_the_old_topic_but_not_its_successor(zk, partitions):
     async with controlled(zk) as topics, broker(zk, 2):
@@ -134,6 +143,7 @@ async def test_a_topic_that_survives_an_interrupted_deletion_has_a_new_id(hosts,
         assert removals[0].topic_id == old_id != (await topics.view()).topics["orders"].topic_id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["omitted", "damaged", "missing"])
 @pytest.mark.usefixtures("autojump_clock")
 async def test_without_a_removal_the_replica_is_kept_and_reported(zk, caplog, change):
@@ -153,6 +163,7 @@ async def test_without_a_removal_the_replica_is_kept_and_reported(zk, caplog, ch
     assert caplog.text.count(f"known to be removed (1): orders-0 (topic ID {record.topic_id})") == 1
 
 
+@pytest.mark.slow
 async def test_a_removal_waits_while_the_record_is_damaged(zk, caplog):
     async with controlled(zk) as topics, broker(zk, 2):
         async with cleaning(zk):
@@ -167,6 +178,7 @@ async def test_a_removal_waits_while_the_record_is_damaged(zk, caplog):
             await until(lambda: removals)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["move", "delete"])
 async def test_nothing_ends_without_its_removal(zk, action):
     async with controlled(zk) as topics, broker(zk, 2), cleaning(zk) as removals:
@@ -181,6 +193,7 @@ async def test_nothing_ends_without_its_removal(zk, action):
         await until_view(topics, lambda view: not view.errors)
 
 
+@pytest.mark.slow
 async def test_retiring_a_broker_drops_its_removals(zk):
     registry = BrokerRegistry(zk)
     async with controlled(zk) as topics, broker(zk, 2):

@@ -36,6 +36,7 @@ async def create_with_leaders(zk, topic, assignment):
         await topics.wait_for_leaders(topic, timeout=10)
 
 
+@pytest.mark.slow
 async def test_no_term_reads_the_unchanged_partitions(hosts, zk):
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts) as client, broker(zk, 2):
         controller = Controller(client)
@@ -52,6 +53,7 @@ async def test_no_term_reads_the_unchanged_partitions(hosts, zk):
                 assert proxy.reply_bytes - before < before / 10
 
 
+@pytest.mark.slow
 async def test_a_term_does_all_the_work_that_was_left_before_it(zk):
     topics, controller = Topics(zk), Controller(zk)
     async with controller.standby(), broker(zk, 1), broker(zk, 3):
@@ -69,6 +71,7 @@ async def test_a_term_does_all_the_work_that_was_left_before_it(zk):
     assert isrs == {"new-0": (3,), "orders-0": (1,), "orders-1": (1,), "orders-2": (3,)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expires", [False, True])
 async def test_changes_during_an_outage_are_read(hosts, zk, expires):
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts) as client, broker(zk, 1):
@@ -85,6 +88,7 @@ async def test_changes_during_an_outage_are_read(hosts, zk, expires):
         assert client.session.generation == 1 + expires
 
 
+@pytest.mark.slow
 async def test_a_record_of_another_cluster_with_the_same_zxid_is_not_trusted():
     async def create_orders(replica):
         while (await zk.set("/", b"")).mzxid & 0xFF < 20:
@@ -147,6 +151,7 @@ async def test_a_standby_on_a_lagging_member_elects_from_the_latest_isr():
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_term_outlives_the_block_which_can_be_entered_again(zk):
     controller = Controller(zk)
 

@@ -37,6 +37,7 @@ async def write_state(zk: Client, key: TopicPartition, leader: int) -> None:
     await zk.set(state_path(*key), encode_state(PartitionState(leader, 0, 1, (leader,))))
 
 
+@pytest.mark.slow
 async def test_one_change_makes_watchers_and_the_controller_read_little(hosts: str, zk: Client) -> None:
     topics = Topics(zk)
     async with (
@@ -67,6 +68,7 @@ async def test_one_change_makes_watchers_and_the_controller_read_little(hosts: s
             assert proxy.reply_bytes - before < complete / 20
 
 
+@pytest.mark.slow
 async def test_a_leader_reads_a_large_topic_once_for_many_reports(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
         await Topics(zk).create("orders", {number: [1, 2] for number in range(2000)})
@@ -163,6 +165,7 @@ async def test_the_client_may_have_a_persistent_watch_on_the_root(zk: Client) ->
         assert (await until_view(topics, lambda view: view.states)).led_by(1) == [ORDERS]
 
 
+@pytest.mark.slow
 async def test_a_view_is_stale_before_the_broker_registers_again(hosts: str, zk: Client) -> None:
     await Topics(zk).create("orders", {0: [1, 2]})
     await write_state(zk, ORDERS, 1)
@@ -210,6 +213,7 @@ async def test_a_view_does_not_mix_a_topic_with_its_successor(hosts: str, zk: Cl
         proxy.let_pass()
 
 
+@pytest.mark.slow
 async def test_a_cancelled_receive_loses_no_change(autojump_clock: trio.testing.MockClock) -> None:
     async with open_world(0) as world, Topics(world.zk).watch() as views:
         zk, seen = world.zk, [await anext(views)]

@@ -48,6 +48,7 @@ async def create_led(topics, name="orders", replicas=(1, 2)):
 # -- damage -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_damaged_record_is_reported_and_keeps_its_move(zk, caplog):
     grants = []
 
@@ -73,6 +74,7 @@ async def test_a_damaged_record_is_reported_and_keeps_its_move(zk, caplog):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("deleted", ["/partitions/0/state", "/partitions/0", "/partitions"])
 @pytest.mark.parametrize("assume_in_sync", [False, True])
 async def test_a_partition_that_lost_its_state_is_not_new(zk, caplog, deleted, assume_in_sync):
@@ -92,6 +94,7 @@ async def test_a_partition_that_lost_its_state_is_not_new(zk, caplog, deleted, a
             assert view.states[ORDERS].leader_epoch >= 5
 
 
+@pytest.mark.slow
 async def test_an_invalid_state_is_reported(zk):
     async with controlled(zk) as topics, broker(zk, 1), topics.watch() as views:
         await create_led(topics)
@@ -111,6 +114,7 @@ async def test_a_leader_that_the_record_omits_is_reported_as_damage(zk):
         assert "does not list the leader" in view.damaged_states[ORDERS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["view", "watch"])
 async def test_a_move_between_the_reads_of_record_and_state_is_not_shown_by_half(hosts, zk, call):
     async def read(topics):
@@ -138,6 +142,7 @@ async def test_a_move_between_the_reads_of_record_and_state_is_not_shown_by_half
 # -- refusals -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("acl", [READ_ONLY, UNREADABLE], ids=["read-only", "unreadable"])
 async def test_a_locked_topic_is_shown_and_retried(zk, caplog, acl):
     await zk.create("/brokers/topics", make_parents=True)
@@ -159,6 +164,7 @@ async def test_a_locked_topic_is_shown_and_retried(zk, caplog, acl):
             assert (view.leaderless, view.errors, view.damaged_topics) == ([], {}, {})
 
 
+@pytest.mark.slow
 async def test_a_quota_stops_only_its_topic():
     async with (
         embedded_server(enforce_quota=True, skip_acl=True) as server,
@@ -175,6 +181,7 @@ async def test_a_quota_stops_only_its_topic():
             assert "quota" in view.errors["audit"]
 
 
+@pytest.mark.slow
 async def test_a_locked_state_delays_neither_a_failover_nor_the_leader(zk, caplog):
     async def lead(partition, grant):
         if partition == AUDIT:
@@ -195,6 +202,7 @@ async def test_a_locked_state_delays_neither_a_failover_nor_the_leader(zk, caplo
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_refused_deletion_does_not_block_the_others(zk):
     async with controlled(zk) as topics, broker(zk, 1):
         for name in ("audit", "orders"):
@@ -241,6 +249,7 @@ async def test_an_invalid_request_is_logged(zk, caplog):
 # -- recreated topics ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_deletion_takes_the_topics_moves_with_it(zk):
     async with controlled(zk) as topics, broker(zk, 1), broker(zk, 3):
         for name in ("audit", "orders"):
@@ -253,6 +262,7 @@ async def test_a_deletion_takes_the_topics_moves_with_it(zk):
         assert stat.mzxid < (await zk.exists("/brokers/topics")).pzxid  # before the topic can be recreated
 
 
+@pytest.mark.slow
 async def test_a_delayed_request_does_not_move_a_recreated_topic(hosts, zk):
     async with (
         controlled(zk, assume_in_sync=True) as topics,
@@ -274,6 +284,7 @@ async def test_a_delayed_request_does_not_move_a_recreated_topic(hosts, zk):
         assert await topics.assignments() == {ORDERS: (1, 2)}
 
 
+@pytest.mark.slow
 async def test_a_deletion_whose_reply_was_lost_spares_a_recreated_topic(hosts, zk):
     async with (
         controlled(zk) as topics,
@@ -292,6 +303,7 @@ async def test_a_deletion_whose_reply_was_lost_spares_a_recreated_topic(hosts, z
         assert await topics.assignments() == {ORDERS: (2,)}
 
 
+@pytest.mark.slow
 async def test_a_request_that_is_older_than_its_topic_is_dropped(zk):
     await zk.create(REASSIGN_PARTITIONS, encode_reassignment({ORDERS: [3]}), make_parents=True)
     await Topics(zk).create("orders", {0: [1, 2]})
@@ -313,6 +325,7 @@ async def test_a_topic_that_is_being_deleted_gets_no_partitions_or_moves(zk):
 # -- shutdowns and sizes ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay", [0, 1])
 async def test_brokers_that_leave_together_finish(zk, delay):
     async def run(number):
@@ -333,6 +346,7 @@ async def test_brokers_that_leave_together_finish(zk, delay):
     assert all(state.isr for state in (await topics.view()).states.values())
 
 
+@pytest.mark.slow
 async def test_two_brokers_do_not_wait_for_each_other_while_a_third_stays(zk):
     async with broker(zk, 1) as first, broker(zk, 2) as second, broker(zk, 3):
         async with controlled(zk) as topics:
@@ -347,6 +361,7 @@ async def test_two_brokers_do_not_wait_for_each_other_while_a_third_stays(zk):
                     await until(lambda: len(nursery.child_tasks) == 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarted", [False, True])
 async def test_in_a_rolling_restart_a_broker_still_waits_for_an_in_sync_replica(zk, restarted):
     registry = BrokerRegistry(zk)
@@ -359,6 +374,7 @@ async def test_in_a_rolling_restart_a_broker_still_waits_for_an_in_sync_replica(
                 await registry.leave(first, timeout=10)
 
 
+@pytest.mark.slow
 async def test_the_controller_survives_damage_to_a_state_that_delays_a_shutdown(zk):
     async with controlled(zk) as topics, broker(zk, 1) as me:
         await create_led(topics)  # broker 2 is not registered, so only broker 1 is in sync

@@ -78,6 +78,7 @@ async def test_a_report_counts_unregistered_brokers_as_dead_without_a_controller
             await topics.describe("orders")
 
 
+@pytest.mark.slow
 async def test_a_report_says_what_a_move_is_waiting_for(zk):
     topics = Topics(zk)
 
@@ -124,6 +125,7 @@ async def test_extend_keeps_the_replication_factor_and_never_shrinks(zk):
 # -- plans ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_dead_brokers_that_are_drained_one_at_a_time_add_no_replicas(zk):
     async with brokers(zk, 1, 4, 5), controlled(zk, assume_in_sync=True) as topics:
         await topics.create("orders", {0: [1, 2, 3]})
@@ -137,6 +139,7 @@ async def test_dead_brokers_that_are_drained_one_at_a_time_add_no_replicas(zk):
         assert await topics.assignments() == {ORDERS: (1, 5, 4)}
 
 
+@pytest.mark.slow
 async def test_a_plan_starts_from_requested_moves_and_omits_deleted_topics(zk):
     topics = Topics(zk)
     async with brokers(zk, 1, 2, 3):
@@ -147,6 +150,7 @@ async def test_a_plan_starts_from_requested_moves_and_omits_deleted_topics(zk):
         assert await topics.plan_moves(drain=[1]) == [Move(*orders(1), (1,), (3,))]
 
 
+@pytest.mark.slow
 async def test_a_plan_is_submitted_as_its_moves_end_and_passes_one_that_is_stuck(zk):
     async with brokers(zk, 1, 2), controlled(zk) as topics, trio.open_nursery() as nursery:
         await topics.create("orders", {0: [9], 1: [1], 2: [1], 3: [1]})
@@ -164,6 +168,7 @@ async def test_a_plan_is_submitted_as_its_moves_end_and_passes_one_that_is_stuck
         assert (await topics.describe()).moving == [ORDERS]
 
 
+@pytest.mark.slow
 async def test_earlier_moves_count_unless_they_are_blocked_or_replaced(zk):
     topics = Topics(zk)
     async with brokers(zk, 1, 3), trio.open_nursery() as nursery:
@@ -180,6 +185,7 @@ async def test_earlier_moves_count_unless_they_are_blocked_or_replaced(zk):
         await until_requested(zk, orders(0, 1, 2))
 
 
+@pytest.mark.slow
 async def test_a_restart_of_the_target_does_not_lift_the_batch_size(zk, caplog):
     topics = Topics(zk)
     async with broker(zk, 1), trio.open_nursery() as nursery:
@@ -195,6 +201,7 @@ async def test_a_restart_of_the_target_does_not_lift_the_batch_size(zk, caplog):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_moves_that_become_blocked_during_the_run_count_although_they_are_idle(zk, caplog):
     topics = Topics(zk)
     async with brokers(zk, 1, 3), trio.open_nursery() as nursery:
@@ -211,6 +218,7 @@ async def test_moves_that_become_blocked_during_the_run_count_although_they_are_
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_move_with_a_dead_follower_counts_until_its_copy_is_complete(zk):
     topics = Topics(zk)
     async with brokers(zk, 1, 3), trio.open_nursery() as nursery:
@@ -232,6 +240,7 @@ async def test_a_move_with_a_dead_follower_counts_until_its_copy_is_complete(zk)
         await until_requested(zk, orders(0, 1, 2, 3, 4))
 
 
+@pytest.mark.slow
 async def test_a_plan_passes_a_stopped_destination_and_waits_for_its_return(zk, caplog):
     topics = Topics(zk)
     async with brokers(zk, 1, 3), trio.open_nursery() as nursery:
@@ -312,6 +321,7 @@ async def test_kafkas_controller_gets_one_batch_at_a_time(zk):
 # -- unclean elections ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_an_unclean_election_affects_one_partition(zk, caplog):
     topics = Topics(zk)
     async with brokers(zk, 2, 3):
@@ -328,6 +338,7 @@ async def test_an_unclean_election_affects_one_partition(zk, caplog):
             assert (await topics.change_isr(ORDERS, leader=2, leader_epoch=5, add=[3])).isr == (2, 3)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("replicas", "state", "arguments", "message"),
     [
@@ -364,6 +375,7 @@ async def test_an_election_is_refused_for_an_unknown_partition_and_for_kafkas_co
         await topics.elect_unclean(ORDERS, 1, leader_epoch=9)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("state", ["led", "lost", "damaged"])
 @pytest.mark.parametrize(("leader", "replicas"), [(2, (1, 2)), (3, (1, 2, 3))])
 async def test_any_broker_can_be_elected_in_a_higher_epoch(zk, state, leader, replicas):
@@ -397,6 +409,7 @@ async def test_an_election_whose_reply_was_lost_is_made_once(hosts, zk):
 # -- waits ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_wait_for_leaders_ends_when_the_last_partition_has_one(zk):
     topics = Topics(zk)
     with pytest.raises(NoNode, match="there is no topic orders"):
@@ -416,6 +429,7 @@ async def test_wait_for_leaders_ends_when_the_last_partition_has_one(zk):
             await until(lambda: not nursery.child_tasks)
 
 
+@pytest.mark.slow
 async def test_wait_for_moves_finds_a_move_that_no_request_lists(zk):
     async with brokers(zk, 1, 2), controlled(zk) as topics, trio.open_nursery() as nursery:
         await topics.create("orders", {0: [1], 1: [1]})

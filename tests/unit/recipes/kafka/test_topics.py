@@ -89,6 +89,7 @@ async def test_a_name_must_not_collide_or_be_marked_for_deletion(zk: Client) -> 
         await topics.create("doomed", {0: [1]})
 
 
+@pytest.mark.slow
 async def test_small_topics_are_spread_over_all_brokers_and_racks(zk: Client) -> None:
     topics, racks = Topics(zk), {1: "a", 2: "a", 3: "b", 4: "b"}
     with pytest.raises(ValueError, match=r"the number of brokers \(0\)"):
@@ -244,6 +245,7 @@ async def test_concurrent_reassignments_are_merged_and_can_be_cancelled(zk: Clie
     assert await topics.cancel_reassignment() == partitions[1:]
 
 
+@pytest.mark.slow
 async def test_a_request_that_was_created_again_is_not_overwritten(hosts: str, zk: Client) -> None:
     done, theirs, ours = (TopicPartition("orders", number) for number in range(3))
     await Topics(zk).create("orders", {number: [1, 2] for number in range(3)})
@@ -318,6 +320,7 @@ async def prepare(zk: Client) -> None:
     await zk.create(STATE, LED_BY_1, make_parents=True)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("session", ["kept", "lost"])
 @pytest.mark.parametrize("change", CHANGES)
 async def test_a_change_whose_reply_was_lost_is_made_once(
@@ -375,6 +378,7 @@ async def test_a_topic_that_is_deleted_before_the_reply_counts_as_deleted(hosts:
     assert await zk.children("/admin/delete_topics") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", CHANGES)
 async def test_a_cancelled_change_is_made_or_not(change: str, autojump_clock: trio.testing.MockClock) -> None:
     _, do = CHANGES[change]
@@ -463,6 +467,7 @@ async def test_a_leaders_write_does_not_hide_the_restart_of_a_follower(zk: Clien
             assert (await topics.change_isr(ORDERS, leader=1, leader_epoch=0, add=[3])).isr == (1, 3)
 
 
+@pytest.mark.slow
 async def test_simultaneous_changes_are_all_applied(zk: Client) -> None:
     others = range(2, 7)
     async with AsyncExitStack() as stack:

@@ -125,6 +125,7 @@ async def test_only_one_of_many_clients_gets_it(hosts: str) -> None:
     assert len([end for end in ends if end is not None]) == 1
 
 
+@pytest.mark.slow
 async def test_several_holders_each_get_a_lease(zk: Client, clock: Clock) -> None:
     one, two, three = (MultiLease(zk, 2, PATH, 60, name, clock=clock) for name in ("one", "two", "three"))
     first = await one.take()
@@ -151,6 +152,7 @@ async def test_the_holder_is_read_from_the_leader(hosts: str, clock: Clock) -> N
 # -- lost replies -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("session_too", [False, True])
 async def test_after_a_lost_reply_the_request_is_repeated(
     hosts: str, zk: Client, clock: Clock, session_too: bool

@@ -46,6 +46,7 @@ PATH = "/locks/one"
 # -- exclusive, in order ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_one_at_a_time_with_many_contenders(hosts: str) -> None:
     inside, most, entered, tokens = 0, 0, 0, []
 
@@ -83,6 +84,7 @@ async def test_first_come_first_served(zk: Client, layout: Layout) -> None:
     assert order == list(range(8))
 
 
+@pytest.mark.slow
 async def test_pitfall_9_one_release_wakes_one(hosts: str, zk: Client, zookeeper: str | None) -> None:
     """Fifty contenders wait, each for the one before it. When the holder leaves, a single one is woken."""
     holding = trio.Event()
@@ -128,6 +130,7 @@ HOLDER = f"held by session 0x[0-9a-f]+ with the data b'host7'{OWNER}$"
 HELD = f"{PATH} was not granted within 5 s: {HOLDER}"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("recipe", "message"),
     [
@@ -212,6 +215,7 @@ async def test_locked_says_whether_acquire_would_wait(zk: Client) -> None:
     assert await answers() == [False, False, False]
 
 
+@pytest.mark.slow
 async def test_the_constructor_sets_a_default_timeout(hosts: str, zk: Client) -> None:
     async def enter(block) -> None:
         async with block:
@@ -531,6 +535,7 @@ async def test_a_loss_that_a_child_task_notices_is_raised_bare(zk: Client) -> No
     await hold(on_loss="move_on")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs", [False, True])
 async def test_the_longest_time_of_holding(hosts: str, zk: Client, hangs: bool) -> None:
     tokens = []
@@ -553,6 +558,7 @@ async def test_the_longest_time_of_holding(hosts: str, zk: Client, hangs: bool) 
     assert zk.session.generation == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recipe", [Lock, partial(Semaphore, limit=1)], ids=["lock", "semaphore"])
 @pytest.mark.parametrize("tick_time", [10.0])
 @pytest.mark.usefixtures("autojump_clock")

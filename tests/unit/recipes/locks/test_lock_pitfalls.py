@@ -92,6 +92,7 @@ async def test_pitfall_6_being_first_with_a_znode_that_is_not_ours_is_not_enough
     await until_empty(zk, PATH)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
 async def test_pitfall_7_names_do_not_grow(hosts: str, zk: Client, layout: Layout) -> None:
     guid = {KAZOO: "[0-9a-f]{32}__lock__", CURATOR: "_c_[0-9a-f-]{36}-lock-"}[layout]
@@ -136,6 +137,7 @@ async def test_pitfall_31_a_predecessor_that_leaves_before_it_is_watched(hosts: 
         second.leave.set()
 
 
+@pytest.mark.slow
 async def test_pitfall_30_after_everything_was_lost_there_is_a_leader_again(hosts: str, zk: Client) -> None:
     """The path is deleted with all contenders, and all connections break."""
     led: list[int] = []

@@ -20,6 +20,7 @@ async def free(zk: Client, *paths: str) -> list[bool]:
     return [not await Lock(zk, path).contenders() for path in paths]
 
 
+@pytest.mark.slow
 async def test_all_locks_in_any_order(hosts: str, zk: Client) -> None:
     """Taken in the given order, they would deadlock here."""
     inside = 0

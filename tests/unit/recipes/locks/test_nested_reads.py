@@ -61,6 +61,7 @@ async def open_writer(hosts, layout=KAZOO):
         yield Writer(zk, nursery, layout)
 
 
+@pytest.mark.sampled
 @layouts
 @pytest.mark.parametrize("through", ["the same object", "another object", "another client"])
 async def test_a_nested_read_passes_a_waiting_writer(hosts, zk, layout, through):

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.trio(run=trio.run)  # kazoo uses real time
 PATH = "/shared/lock"
 
 
+@pytest.mark.slow
 async def test_kazoo_and_coord_exclude_each_other(hosts: str, zk: Client) -> None:
     inside, most, entered = 0, 0, 0
     guard = threading.Lock()

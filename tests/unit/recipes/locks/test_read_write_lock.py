@@ -102,6 +102,7 @@ async def test_pitfall_11_all_enter_in_order_and_readers_together(zk: Client, la
     assert await zk.children(PATH) == []
 
 
+@pytest.mark.slow
 async def test_many_readers_and_writers_at_once(hosts: str) -> None:
     readers = writers = most = 0
     tokens: list[int] = []
@@ -127,6 +128,7 @@ async def test_many_readers_and_writers_at_once(hosts: str) -> None:
     assert tokens == sorted(tokens)
 
 
+@pytest.mark.slow
 async def test_pitfall_9_each_contender_watches_one_other(hosts: str, zk: Client) -> None:
     """A reader watches the nearest writer before it, a writer its nearest predecessor."""
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as waiters:
@@ -343,6 +345,7 @@ async def downgrade(zk: Client) -> None:
         await reading.verify()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("session", [False, True], ids=["session kept", "session lost"])
 @pytest.mark.parametrize(
     ("attempt", "op"),

@@ -29,6 +29,7 @@ def tick_time() -> float:
     return 5.0
 
 
+@pytest.mark.slow
 async def test_one_of_several_workers_does_it_each_day(hosts: str) -> None:
     did: list[tuple[int, str]] = []
 
@@ -73,6 +74,7 @@ async def test_after_a_failure_or_crash_the_next_worker_does_it(hosts: str, zk: 
         assert grant is None
 
 
+@pytest.mark.slow
 async def test_a_worker_that_does_not_wait_relies_only_on_one_with_the_same_turn(
     hosts: str, zk: Client
 ) -> None:
@@ -155,6 +157,7 @@ async def test_a_turn_ends_well_with_exit_status_0_only(zk: Client) -> None:
     assert done == [True, True, False, False, False, False]
 
 
+@pytest.mark.slow
 async def test_a_cancellation_counts_only_before_the_end(zk: Client) -> None:
     done = 0
 
@@ -240,6 +243,7 @@ async def test_different_turns_are_done_at_once_if_the_job_allows_it(hosts: str,
             assert grant is None
 
 
+@pytest.mark.slow
 async def test_parallel_turns_of_one_client_conflict_at_most_once_each(hosts: str) -> None:
     names = [str(number) for number in range(10)]
     started: list[str] = []
@@ -266,6 +270,7 @@ async def test_parallel_turns_of_one_client_conflict_at_most_once_each(hosts: st
     assert len(names) <= operations.count("transaction") < 2 * len(names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("neighbour", ["serial", "released"])
 async def test_a_serial_worker_excludes_all_others(hosts: str, neighbour: str) -> None:
     inside: list[str] = []

@@ -51,6 +51,7 @@ def test_strings_integers_and_dates_are_turn_names() -> None:
 # -- where a record is ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(st.lists(any_text, min_size=2, max_size=2, unique=True))
 @example(["", "%"])
 @example([".", "%2E"])
@@ -83,6 +84,7 @@ def test_a_bucket_is_kept_as_long_as_its_records_and_not_much_longer(now_ms: int
         assert is_bucket_expired(bucket, end + int(remember * 250) + HOUR_MS)
 
 
+@pytest.mark.slow
 @given(times, lengths)
 def test_there_are_few_buckets_at_a_time(now_ms: int, remember: float) -> None:
     """A record may be written at any time since the oldest that is kept."""

@@ -97,6 +97,7 @@ IDENTIFIERS = st.text("ab-1", min_size=1, max_size=3)
 SOME_ITEMS = st.sets(st.text("xyz", min_size=1, max_size=2)) | st.sets(st.integers(-2, 20))
 
 
+@pytest.mark.slow
 @given(st.lists(IDENTIFIERS, min_size=1, max_size=6, unique=True), SOME_ITEMS)
 def test_the_allocation_is_kazoos(identifiers: list[str], items: set[str]) -> None:
     names = {one: f"{number:032x}-{one}" for number, one in enumerate(reversed(identifiers))}
@@ -140,6 +141,7 @@ def test_invalid_arguments_are_refused(arguments: dict[str, object]) -> None:
 # -- sharing --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_members_divide_the_items_and_only_those_that_move_are_released(hosts: str, zk: Client) -> None:
     floor = Floor()
     async with coord.connect(hosts, timeout=30) as other, trio.open_nursery() as nursery:
@@ -202,6 +204,7 @@ async def test_a_lock_is_released_after_its_worker_has_ended(hosts: str, zk: Cli
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_member_that_is_deleted_again_while_it_joins(hosts: str, zk: Client) -> None:
     """It sees the same list as before, without itself."""
     floor = Floor()
@@ -230,6 +233,7 @@ async def test_a_member_that_is_deleted_again_while_it_joins(hosts: str, zk: Cli
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_member_that_leaves_during_the_settle_time_changes_nothing(autojump_clock: MockClock) -> None:
     floor = Floor()
     async with open_world(2) as world:
@@ -262,6 +266,7 @@ async def test_integers_are_sorted_as_numbers_and_strings_as_text(
         assert sorted(owned) == share
 
 
+@pytest.mark.slow
 async def test_a_member_in_a_crash_loop_does_not_hold_up_the_others(
     autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -287,6 +292,7 @@ async def test_a_member_in_a_crash_loop_does_not_hold_up_the_others(
         assert caplog.text.count(f"the members of the partitioner {PATH} keep changing") == 2  # once each
 
 
+@pytest.mark.slow
 async def test_a_restarted_member_with_a_name_is_counted_once(autojump_clock: MockClock) -> None:
     floor = Floor()
     async with open_world(3) as world:
@@ -403,6 +409,7 @@ async def two_at_work(world: World, floor: Floor) -> None:
     await floor.until(one="ace", two="bd")
 
 
+@pytest.mark.slow
 async def test_workers_stop_before_another_member_can_start(autojump_clock: MockClock) -> None:
     floor = Floor()
     async with open_world(2) as world:
@@ -420,6 +427,7 @@ async def test_workers_stop_before_another_member_can_start(autojump_clock: Mock
         assert len(floor.calls) == calls + 3
 
 
+@pytest.mark.slow
 async def test_pitfall_52_a_short_interruption_has_no_effect(autojump_clock: MockClock) -> None:
     floor = Floor()
     async with open_world(2) as world:
@@ -458,6 +466,7 @@ async def test_pitfall_46_after_a_lost_session_it_joins_again(hosts: str, zk: Cl
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("session_too", [False, True], ids=["reply", "reply and session"])
 async def test_pitfall_46_joining_when_the_reply_is_lost(hosts: str, zk: Client, session_too: bool) -> None:
     floor = Floor()

@@ -41,6 +41,7 @@ async def test_overlapping_restarts_move_no_item(autojump_clock, caplog, sticky)
         assert "keep changing" not in caplog.text
 
 
+@pytest.mark.slow
 @both_algorithms
 async def test_a_group_that_starts_runs_each_item_once(autojump_clock, sticky):
     """The locks exist from an earlier run, but nobody holds them."""
@@ -54,6 +55,7 @@ async def test_a_group_that_starts_runs_each_item_once(autojump_clock, sticky):
         assert sorted(item for _, item in floor.calls) == list(LETTERS)
 
 
+@pytest.mark.slow
 @both_algorithms
 async def test_a_member_resumes_when_it_learns_its_items(autojump_clock, sticky):
     floor = Floor()
@@ -69,6 +71,7 @@ async def test_a_member_resumes_when_it_learns_its_items(autojump_clock, sticky)
         assert floor.at == before
 
 
+@pytest.mark.slow
 @both_algorithms
 async def test_a_member_resumes_at_once_in_a_new_session(autojump_clock, sticky):
     floor = Floor()

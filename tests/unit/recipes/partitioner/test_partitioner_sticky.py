@@ -45,6 +45,7 @@ class Run:
             await self.partitioner.run(worker)
 
 
+@pytest.mark.slow
 def test_the_formula_is_fixed_and_the_shares_are_roughly_even():
     members = [f"sticky-host{number}__party__" for number in range(10)]
     shares = [sticky_share_of(member, members, range(1000)) for member in members]
@@ -52,6 +53,7 @@ def test_the_formula_is_fixed_and_the_shares_are_roughly_even():
     assert [len(share) for share in shares] == [100, 91, 112, 83, 96, 114, 81, 108, 112, 103]
 
 
+@pytest.mark.slow
 async def test_only_the_items_that_must_move_are_interrupted(autojump_clock):
     floor = Floor()
     async with open_world(3) as world:
@@ -78,6 +80,7 @@ async def test_only_the_items_that_must_move_are_interrupted(autojump_clock):
         assert floor.calls == [(owner_of("i", "xy"), "i")]
 
 
+@pytest.mark.slow
 async def test_unnamed_members_with_equal_identifiers_share_the_items(autojump_clock):
     floor, items = Floor(), [f"item{number}" for number in range(32)]
     async with open_world(2) as world:
@@ -107,6 +110,7 @@ async def test_set_items_before_settling_and_with_invalid_items(autojump_clock, 
         assert floor.calls == [("x", "b")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sticky", [False, True])
 async def test_a_newcomer_with_the_other_algorithm_is_rejected(autojump_clock, sticky):
     floor = Floor()

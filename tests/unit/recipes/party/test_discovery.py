@@ -65,6 +65,7 @@ async def test_a_name_with_a_slash_is_refused(zk: Client, name: str) -> None:
         await Discovery(zk, "/services").instances(name)
 
 
+@pytest.mark.slow
 async def test_it_is_registered_again_with_its_latest_state(autojump_clock: MockClock) -> None:
     """After its znode was deleted, and in a new session."""
     async with open_world(1) as world:
@@ -99,6 +100,7 @@ async def test_invalid_instances_are_left_out(zk: Client, caplog: pytest.LogCapt
         assert [instance.id for instance in await services.instances("web")] == ["scratch", "seven"]
 
 
+@pytest.mark.slow
 async def test_an_id_belongs_to_one_live_instance(autojump_clock: MockClock) -> None:
     async with open_world(2) as world:
         one, two = (Discovery(member.zk, "/services") for member in world.members)

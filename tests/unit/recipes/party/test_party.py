@@ -144,6 +144,7 @@ async def test_pitfall_46_a_znode_of_an_earlier_session_is_replaced(
     assert await Party(zk, PATH, layout=layout).members() == NONE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outage", [0, 2 * TIMEOUT], ids=["session survives", "session expires"])
 async def test_present_shows_the_loss_while_the_block_continues(
     autojump_clock: MockClock, outage: float
@@ -189,6 +190,7 @@ async def test_a_name_belongs_to_one_live_member(autojump_clock: MockClock) -> N
                 assert (member.data, member.czxid) == (b"first", me.czxid)
 
 
+@pytest.mark.slow
 async def test_a_name_counts_as_taken_although_its_owner_changes_its_data(autojump_clock: MockClock) -> None:
     async with open_world(2) as world:
         one, two = (member.zk for member in world.members)
@@ -224,6 +226,7 @@ async def test_leaving_reads_from_the_leader(hosts: str, zk: Client) -> None:
         assert asked[asked.index(Op.EXISTS) - 1] == Op.SYNC
 
 
+@pytest.mark.slow
 async def test_a_member_that_has_lost_its_name_waits_for_it(autojump_clock: MockClock) -> None:
     """It waits without a limit, and the block is not cancelled."""
     async with open_world(1) as world:
@@ -278,6 +281,7 @@ async def test_exceptions_of_the_block_are_raised_as_they_are(zk: Client, failur
     assert await party.members() == NONE
 
 
+@pytest.mark.sampled
 @LAYOUTS
 @pytest.mark.parametrize("expired", [False, True])
 @pytest.mark.parametrize("op", [Op.CREATE2, Op.DELETE])
@@ -345,6 +349,7 @@ async def test_leaving_does_not_wait_for_a_connection(autojump_clock: MockClock,
         assert member.zk.session.generation == 1
 
 
+@pytest.mark.slow
 @LAYOUTS
 async def test_cancelled_at_any_step_it_leaves_nothing(autojump_clock: MockClock, layout: Layout) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
@@ -410,6 +415,7 @@ async def test_closing_wakes_a_receiving_task(zk: Client) -> None:
         await trio.testing.wait_all_tasks_blocked()
 
 
+@pytest.mark.slow
 async def test_members_are_listed_across_sessions(hosts: str, zk: Client) -> None:
     async with coord.connect(hosts, timeout=30) as other, Party(zk, PATH).join(b"me"):
         async with coord.connect(hosts, session=other.session.handle):
@@ -472,6 +478,7 @@ async def test_pitfall_49_the_path_may_be_deleted_and_created(zk: Client) -> Non
             await zk.delete(PATH)
 
 
+@pytest.mark.slow
 async def test_watching_continues_across_connections_and_sessions(hosts: str, zk: Client) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as other:
         async with Party(other, PATH).watch() as changes, Party(zk, PATH).join(b"1"):
@@ -502,6 +509,7 @@ def test_names_are_those_of_kazoo_and_curator() -> None:
     assert member_znode_name(KAZOO_SHALLOW, guid, b"abc", "abc") == "ba7816bf8f01cfea414140de5dae2223-abc"
 
 
+@pytest.mark.slow
 @LAYOUTS
 async def test_a_restarted_member_with_a_name_is_listed_once(
     autojump_clock: MockClock, layout: Layout
@@ -634,6 +642,7 @@ async def test_a_refused_update_is_dropped(hosts: str, zk: Client) -> None:
             await until_data(changes, [b"small"])
 
 
+@pytest.mark.slow
 async def test_an_update_writes_only_to_the_members_own_znode(autojump_clock: MockClock) -> None:
     """Another client has taken its name, so the update waits until the member has it back."""
     async with open_world(1) as world:

@@ -36,6 +36,7 @@ async def assert_absent_for_a_while(me):
         pytest.fail("the member claims to be present")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["expiry", "deletion"])
 async def test_each_period_of_refusals_is_logged_once(clients, caplog, cause):
     server, operator, zk = clients
@@ -54,6 +55,7 @@ async def test_each_period_of_refusals_is_logged_once(clients, caplog, cause):
     assert await operator.children(PATH) == []
 
 
+@pytest.mark.slow
 async def test_a_member_keeps_a_znode_that_it_may_not_read(clients, caplog):
     _, operator, zk = clients
     unreadable = [coord.ACL(coord.Perms.ADMIN, coord.Id("world", "anyone"))]
@@ -67,6 +69,7 @@ async def test_a_member_keeps_a_znode_that_it_may_not_read(clients, caplog):
     assert len(refusals(caplog)) == 1
 
 
+@pytest.mark.slow
 async def test_the_block_can_end_during_the_refusals(clients, caplog):
     _, operator, zk = clients
     async with Party(zk, PATH).join() as me:

@@ -69,6 +69,7 @@ async def test_reports_expire_and_are_ignored_if_all_instances_fail(autojump_clo
         assert picks(provider, 2) == "aa"
 
 
+@pytest.mark.slow
 async def test_the_last_view_outlasts_the_session(autojump_clock):
     async with open_world(1) as world:
         await register(world.zk, "a")
@@ -85,6 +86,7 @@ async def test_the_last_view_outlasts_the_session(autojump_clock):
             assert picks(provider, 2) == "bb"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [3, 3 * TIMEOUT], ids=["same session", "new session"])
 async def test_instances_get_one_session_timeout_to_return_after_an_outage(autojump_clock, seconds):
     async with open_world(1) as world:

@@ -278,6 +278,7 @@ async def test_timeout_none_means_no_limit(autojump_clock: MockClock) -> None:
                 assert item.data == b"late"
 
 
+@pytest.mark.slow
 async def test_many_consumers_take_each_item_once(hosts: str, zk: Client) -> None:
     """Two clients with eight tasks each start with an empty queue. Each item is taken by one task."""
     seen: list[bytes] = []
@@ -519,6 +520,7 @@ async def test_a_write_for_an_item_that_another_consumer_has_is_refused(hosts: s
     assert await zk.exists("/late") is None
 
 
+@pytest.mark.slow
 async def test_the_block_is_stopped_before_another_consumer_can_have_the_item(
     autojump_clock: MockClock,
 ) -> None:
@@ -546,6 +548,7 @@ async def test_the_block_is_stopped_before_another_consumer_can_have_the_item(
         assert order == ["the body was stopped", "the other has it"]
 
 
+@pytest.mark.slow
 async def test_pitfall_43_after_an_interruption_a_waiting_consumer_sees_new_items(
     hosts: str, zk: Client
 ) -> None:
@@ -793,6 +796,7 @@ async def test_putting_back_although_the_reply_is_lost(hosts: str, zk: Client) -
 # -- cancelled at any step ----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_writes", [False, True])
 async def test_cancelled_at_any_step_no_item_is_lost_or_doubled(
     autojump_clock: MockClock, with_writes: bool

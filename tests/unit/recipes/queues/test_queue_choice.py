@@ -168,6 +168,7 @@ def fill(model, chance, priorities=(100,)):
 seeds = pytest.mark.parametrize("seed", range(extent(30)))
 
 
+@pytest.mark.sampled
 @seeds
 def test_no_item_waits_forever_and_no_failed_step_is_repeated_without_a_pause(seed):
     chance = random.Random(seed)
@@ -189,6 +190,7 @@ def test_no_item_waits_forever_and_no_failed_step_is_repeated_without_a_pause(se
         assert all(after - before >= pause for before, after in pairwise(later))
 
 
+@pytest.mark.sampled
 @seeds
 def test_no_untried_item_of_a_higher_priority_is_overtaken(seed):
     chance = random.Random(seed)

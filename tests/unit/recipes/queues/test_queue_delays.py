@@ -76,6 +76,7 @@ async def test_an_item_does_not_starve_behind_a_standing_backlog():
         assert b"delayed" in taken
 
 
+@pytest.mark.slow
 async def test_many_delayed_items_do_not_slow_down_take():
     async with open_world(1) as world:
         costs = []
@@ -91,6 +92,7 @@ async def test_many_delayed_items_do_not_slow_down_take():
             assert many[1] <= few[1]
 
 
+@pytest.mark.slow
 async def test_large_items_that_are_due_together_are_moved():
     async with open_world(0) as world:
         queue, items = a_queue(world.zk), [b"", b"a" * 600_000, b"b" * 600_000, b"c"]
@@ -100,6 +102,7 @@ async def test_large_items_that_are_due_together_are_moved():
         assert await take_all(queue) == items
 
 
+@pytest.mark.slow
 async def test_only_a_lost_reply_to_the_write_makes_the_outcome_unknown():
     async with open_world(1) as world:
         queue, proxy = a_queue(world.members[0].zk), world.members[0].proxy
@@ -115,6 +118,7 @@ async def test_only_a_lost_reply_to_the_write_makes_the_outcome_unknown():
         assert proxy.lost.is_set()
 
 
+@pytest.mark.slow
 async def test_cancelled_at_any_step_an_item_is_moved_once():
     async with open_world(1) as world:
         zk, taken = world.members[0].zk, []

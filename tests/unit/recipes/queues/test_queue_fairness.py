@@ -47,6 +47,7 @@ async def attempt(queue, seconds=2 * SHORT):
     return item
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 6])
 @pytest.mark.parametrize("objects", ["shared", "per worker", "per item"])
 async def test_neither_untried_items_nor_any_retry_starves(zk, workers, objects):
@@ -76,6 +77,7 @@ async def test_neither_untried_items_nor_any_retry_starves(zk, workers, objects)
             nursery.start_soon(work)
 
 
+@pytest.mark.slow
 async def test_untried_items_get_as_much_time_as_a_failed_retry_took(zk):
     await put_failing(zk, 2)
     queue = Queue(zk, PATH, longest_delay=SHORT)
@@ -84,6 +86,7 @@ async def test_untried_items_get_as_much_time_as_a_failed_retry_took(zk):
     assert log.count(b"good") == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("longest_delay", "priority"), [(SHORT, 1), (0, None)])
 async def test_priorities_and_the_strict_order_do_not_take_turns(zk, longest_delay, priority):
     failing = await put_failing(zk, 2, priority=priority)
@@ -101,6 +104,7 @@ async def test_immediate_retries_do_not_wait_for_a_turn(zk):
     assert log in ([b"new"] * 3 + [b"bad"], [b"bad"] + [b"new"] * 3)
 
 
+@pytest.mark.slow
 async def test_items_in_backoff_are_read_in_batches(hosts, zk):
     names = await put_failing(zk, 400)
     await Queue(zk, PATH).put_all([b"good"] * 2)
@@ -110,6 +114,7 @@ async def test_items_in_backoff_are_read_in_batches(hosts, zk):
         assert len(proxy.requests) < 60
 
 
+@pytest.mark.slow
 async def test_items_that_others_have_retried_are_read_again_in_batches(hosts, zk):
     names = await put_failing(zk, 200)
     await trio.sleep(1)  # the first backoff
@@ -123,6 +128,7 @@ async def test_items_that_others_have_retried_are_read_again_in_batches(hosts, z
         assert len(proxy.requests) - before < 70
 
 
+@pytest.mark.slow
 async def test_large_items_are_read_in_small_batches(hosts, zk):
     await put_failing(zk, 21, tries=13, data=bytes(60_000))
     await Queue(zk, PATH).put(b"good")

@@ -291,6 +291,7 @@ async def test_an_item_that_cannot_be_written_backs_off_with_one_warning(zk, cap
     assert len(await queue.aside()) == (tries is not None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refusal", ["parent", "missing parent"])
 async def test_items_that_cannot_be_moved_block_nobody_and_are_moved_after_the_repair(zk, caplog, refusal):
     producer = Queue(zk, PATH)
@@ -313,6 +314,7 @@ async def test_items_that_cannot_be_moved_block_nobody_and_are_moved_after_the_r
     assert len(await queue.aside()) == 5
 
 
+@pytest.mark.slow
 async def test_a_new_item_does_not_inherit_the_backoff_of_its_name(zk):
     queue = Queue(zk, PATH)
     old = await queue.put(b"bad")

@@ -28,6 +28,7 @@ async def fail(queue):
             raise ZeroDivisionError
 
 
+@pytest.mark.slow
 @each_layout
 async def test_every_state_is_listed_and_only_a_held_item_cannot_be_removed(zk, layout):
     queue = a_queue(zk, layout)
@@ -136,6 +137,7 @@ async def test_remove_never_guesses_after_a_lost_connection(hosts, delay):
         assert await queue.size() == 0
 
 
+@pytest.mark.slow
 @each_layout
 async def test_each_item_is_either_removed_or_consumed(zk, hosts, layout):
     queue = a_queue(zk, layout)
@@ -182,6 +184,7 @@ async def test_items_that_leave_during_the_call_are_replaced_by_later_ones(hosts
         assert [item.name for item in await a_queue(client).pending(3)] == names[3:6]
 
 
+@pytest.mark.slow
 async def test_the_cost_depends_on_the_limit_and_not_on_the_length_of_the_queue():
     async with (
         embedded_server() as server,  # never Apache ZooKeeper, which lists all children

@@ -94,6 +94,7 @@ only_asyncio = pytest.mark.parametrize("scene", ["asyncio"], indirect=True)
 # -- the outcome of an item -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_items_are_processed_in_up_to_concurrency_tasks(consumer):
     consumer.put(*["2"] * 5)
     consumer.consume(concurrency=3)
@@ -130,6 +131,7 @@ def fail(error):
     raise error
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "end",
     [
@@ -186,6 +188,7 @@ def test_a_cancellation_from_elsewhere_is_a_failure_of_the_item(consumer):
     assert len(consumer.failures) == 1
 
 
+@pytest.mark.slow
 def test_an_item_that_fails_in_a_tight_loop_does_not_flood_the_log(consumer):
     async def work(item):
         if item.tries == 30:
@@ -258,6 +261,7 @@ def test_a_function_that_catches_its_cancellation_has_not_finished(consumer):
     assert consumer.drain() == {"inf": 2}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("grace", [0, math.inf])
 def test_a_stop_at_any_request_neither_repeats_an_item_nor_costs_a_try(scene, grace):
     async def work(item):
@@ -315,6 +319,7 @@ def test_a_cancellation_waits_briefly_for_the_consumption_of_a_finished_item(con
 # -- outages and errors of the queue ----------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_idle_run_returns_while_no_server_answers(consumer, scene):
     consumer.consume(concurrency=4)
     scene.disconnect()
@@ -323,6 +328,7 @@ def test_an_idle_run_returns_while_no_server_answers(consumer, scene):
     consumer.assert_returns()
 
 
+@pytest.mark.slow
 def test_run_returns_when_a_finished_item_is_lost_in_an_outage(consumer, scene):
     consumer.put("1")
     consumer.consume()
@@ -391,6 +397,7 @@ def test_a_function_with_other_parameters_is_refused_before_it_costs_a_try(consu
 # -- hold_at_most ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("method", ["run", "take"])
 @pytest.mark.parametrize("renews", [True, False])
 def test_an_item_is_lost_after_its_hold_limit_unless_it_is_renewed(consumer, method, renews):
@@ -425,6 +432,7 @@ def test_an_item_is_lost_after_its_hold_limit_unless_it_is_renewed(consumer, met
 each_request = pytest.mark.parametrize("kind", ["Election.stop", "Partitioner.stop", "move"])
 
 
+@pytest.mark.sampled
 @each_request
 def test_a_request_to_stop_the_function_stops_only_this_call_of_run(consumer):
     consumer.put("5", "0")
@@ -441,6 +449,7 @@ def test_a_request_to_stop_the_function_stops_only_this_call_of_run(consumer):
     consumer.wait_for("finished 0")
 
 
+@pytest.mark.sampled
 @each_request
 def test_the_outer_period_limits_the_items(consumer):
     consumer.put("inf")
@@ -481,6 +490,7 @@ def test_an_idle_take_does_not_cancel_the_items_of_a_run_in_another_task(consume
     assert consumer.drain() == {}
 
 
+@pytest.mark.slow
 def test_the_queue_runs_again_in_the_next_term(consumer, scene):
     consumer.start(lambda _: consumer.queue.run(consumer.work))
     scene.expire_session()

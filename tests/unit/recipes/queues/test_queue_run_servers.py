@@ -22,6 +22,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
+@pytest.mark.slow
 async def test_an_idle_run_sends_no_requests():
     async def work(item):
         queue.stop()
@@ -41,6 +42,7 @@ async def test_an_idle_run_sends_no_requests():
         await queue.put(b"1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", [ErrorCode.NOT_READ_ONLY, ErrorCode.QUOTA_EXCEEDED, ErrorCode.THROTTLED_OP])
 async def test_a_temporary_refusal_is_retried_slowly_with_one_warning(code, caplog):
     async def work(item):

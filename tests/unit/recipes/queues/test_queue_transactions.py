@@ -59,6 +59,7 @@ async def of_a_controller(zk, use):
 KINDS = [of_a_client, of_a_grant, of_a_term, of_an_item, of_a_consumption, of_a_run, of_a_controller]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_lazy", [False, True], ids=["Client", "LazyClient"])
 @pytest.mark.parametrize("with_transaction", KINDS)
 async def test_every_kind_of_transaction_enqueues_once_and_only_for_its_client(with_transaction, is_lazy):
@@ -102,6 +103,7 @@ async def test_several_items_and_queues_commit_together_or_not_at_all(layout):
         assert await take_all(second) == [b"one", b"two"]
 
 
+@pytest.mark.slow
 @each_layout
 async def test_a_delayed_item_wakes_an_idle_consumer(layout):
     async with open_world(1) as world, trio.open_nursery() as nursery:
@@ -117,6 +119,7 @@ async def test_a_delayed_item_wakes_an_idle_consumer(layout):
             assert 105 <= trio.current_time() - began < 105.1
 
 
+@pytest.mark.sampled
 @each_layout
 @pytest.mark.parametrize("with_transaction", KINDS)
 async def test_a_vanished_queue_fails_the_commit(with_transaction, layout):
@@ -148,6 +151,7 @@ async def test_a_former_holder_enqueues_nothing():
         assert await queue.size() == 0
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["swallow_reply", "lose_request"])
 @pytest.mark.parametrize("op", [Op.EXISTS, Op.SET_DATA, Op.MULTI])
 async def test_a_stage_hands_over_its_result_once_despite_a_lost_connection(op, fault):
@@ -164,6 +168,7 @@ async def test_a_stage_hands_over_its_result_once_despite_a_lost_connection(op, 
         assert (await source.size(), await take_all(target)) == (0, [b"result"])
 
 
+@pytest.mark.slow
 async def test_a_cancelled_call_leaves_the_transaction_unchanged():
     async with open_world(0) as world:
         transaction, lengths = world.zk.transaction(), []

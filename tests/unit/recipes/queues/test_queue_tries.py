@@ -42,6 +42,7 @@ async def fail(queue: Queue, *, wait: bool = True) -> int:
     return item.tries
 
 
+@pytest.mark.slow
 @each_layout
 async def test_a_failing_item_is_delayed_and_the_others_are_taken_first(
     autojump_clock: MockClock, layout: Layout
@@ -102,6 +103,7 @@ async def test_another_consumer_delays_it_too(autojump_clock: MockClock) -> None
             pass
 
 
+@pytest.mark.slow
 async def test_a_crash_counts_like_a_failure(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         await a_queue(world.zk).put(b"kills")
@@ -245,6 +247,7 @@ def test_clock_skew_never_lengthens_the_retry_delay() -> None:
         assert ItemChooser(None, 3600, 0).due_time("one", EntryState("id", 12, age), now=0) == due
 
 
+@pytest.mark.slow
 @each_layout
 async def test_cancelled_at_any_step_only_blocks_that_began_are_tries(
     autojump_clock: MockClock, layout: Layout

@@ -154,6 +154,7 @@ async def test_the_window_slides(world, monotonic_only):
     assert [await seconds_for(limiter) for _ in range(4)] == [0, 15, 5, 15]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("client_jump", "server_jump", "monotonic_only", "seconds"),
     [
@@ -309,6 +310,7 @@ async def test_a_lost_reply_is_counted_once(world, session):
     assert await counted(world.zk) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("queued", [False, True])
 async def test_a_cancelled_call_consumes_nothing(world, queued):
     zk, granted = world.zk, []

@@ -70,6 +70,7 @@ async def test_concurrent_calls_share_one_write_also_through_different_objects(w
 # -- order ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_the_callers_of_several_processes_are_served_in_order_of_arrival(world):
     limiters, served = [RateLimiter(member.zk, PATH, 1, 1) for member in world.members], []
 
@@ -99,6 +100,7 @@ async def test_a_small_call_is_served_when_a_large_one_ahead_of_it_leaves(world)
     assert trio.current_time() - began == pytest.approx(1)
 
 
+@pytest.mark.slow
 async def test_attempts_of_other_processes_do_not_starve_a_large_call_behind_many(world):
     limiter = RateLimiter(world.members[0].zk, PATH, 6, PERIOD)
     await limiter.acquire(6)
@@ -199,6 +201,7 @@ async def test_every_caller_gets_an_error_and_the_limiter_works_afterwards(world
     assert await world.zk.children(f"{PATH}/waiters") == []
 
 
+@pytest.mark.slow
 async def test_an_error_that_coincides_with_the_cancellation_of_all_calls_does_not_end_the_trio_run(world):
     limiter = RateLimiter(world.zk, PATH, 1, PERIOD, monotonic_only=True)
     await limiter.acquire()

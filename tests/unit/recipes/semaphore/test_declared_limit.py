@@ -37,6 +37,7 @@ async def store_limits_on_second_server(zk, number):
         await Semaphore(zk, "/api/b").set_limit(3)
 
 
+@pytest.mark.slow
 async def test_a_function_in_use_follows_the_limits_of_a_new_server():
     async with client_of_server_that_loses_its_data(store_limits_on_second_server) as (zk, lose_data):
         in_use = new_function(zk)

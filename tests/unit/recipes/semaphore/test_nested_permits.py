@@ -129,6 +129,7 @@ async def test_of_the_holders_that_all_want_another_permit_only_one_is_refused(z
     assert outcomes == ["refused"] + ["granted"] * (tasks - 1)
 
 
+@pytest.mark.sampled
 @layouts
 @pytest.mark.parametrize(("limit", "theirs", "wanted"), [(2, 1, 1), (3, 2, 2), (4, 1, 3)])
 async def test_a_wait_behind_a_waiter_that_others_can_serve_is_granted(

@@ -173,6 +173,7 @@ async def _pass_through(semaphore: Semaphore) -> None:
         pass
 
 
+@pytest.mark.slow
 @layouts
 async def test_pitfall_25_an_attempt_that_does_not_wait_leaves_nothing(hosts: str, layout: Layout) -> None:
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
@@ -456,6 +457,7 @@ async def test_the_block_is_cancelled_when_the_session_ends(hosts: str) -> None:
         assert lease.lost
 
 
+@pytest.mark.slow
 async def test_permits_lapse_before_another_client_can_have_them(autojump_clock: MockClock) -> None:
     async with open_world(2) as world:
         one, two = world.members
@@ -533,6 +535,7 @@ async def raised(zk: Client) -> None:
     await limit(zk)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("session", [False, True], ids=["session kept", "session lost"])
 @pytest.mark.parametrize(
     ("attempt", "op"),
@@ -563,6 +566,7 @@ async def test_pitfall_26_lost_replies(
         assert world.members[0].zk.session.generation == 1 + session
 
 
+@pytest.mark.slow
 async def test_a_lost_reply_to_the_release_of_several(autojump_clock: MockClock) -> None:
     async with open_world(1) as world:
         (member,) = world.members
@@ -579,6 +583,7 @@ async def test_a_lost_reply_to_the_release_of_several(autojump_clock: MockClock)
         assert await world.zk.children(PATH) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attempt", [one, two, curator, raised])
 async def test_cancelled_at_any_step_it_leaves_no_znode(autojump_clock: MockClock, attempt: Attempt) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:

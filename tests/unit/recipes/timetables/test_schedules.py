@@ -86,6 +86,7 @@ def test_a_time_of_day_is_when_cron_does_it(at: time, zone: str, moment: int) ->
         moment = mine.after(moment)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("zone", ZONES)
 @pytest.mark.parametrize("at", ["00:00", "00:30", "02:15", "02:59", "23:59"])
 def test_each_day_has_it_once(zone: str, at: str) -> None:
@@ -146,6 +147,7 @@ def test_looking_back_a_year_takes_no_year() -> None:
     assert latest_due_times(schedule, 0, A_LEAP_YEAR, 2) == [A_LEAP_YEAR - 1, A_LEAP_YEAR]
 
 
+@pytest.mark.slow
 @settings(max_examples=extent(200), deadline=None)
 @given(schedules, moments)
 def test_a_schedule_is_made_again_from_its_text(schedule: Schedule, moment: int) -> None:

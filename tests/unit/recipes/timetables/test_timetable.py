@@ -102,6 +102,7 @@ async def test_several_workers_share_the_due_times(hosts: str) -> None:
     assert {name for name, _ in log.done} == set("abc")
 
 
+@pytest.mark.slow
 async def test_the_history_says_who_did_it_when_and_for_how_long(zk: Client) -> None:
     async def work(run: Run) -> None:
         await trio.sleep(7)
@@ -138,6 +139,7 @@ async def test_the_history_has_a_hundred_runs(zk: Client) -> None:
     assert await mine.history("report", 0) == []
 
 
+@pytest.mark.slow
 async def test_after_a_crash_the_next_worker_does_it_again_and_the_history_names_it(
     hosts: str, zk: Client
 ) -> None:
@@ -165,6 +167,7 @@ async def test_after_a_crash_the_next_worker_does_it_again_and_the_history_names
     assert await outcomes(zk) == [("doomed", "interrupted", 1), ("heir", "done", 2)]
 
 
+@pytest.mark.slow
 async def test_a_worker_that_loses_the_right_is_stopped(zk: Client) -> None:
     stopped = 0
 
@@ -215,6 +218,7 @@ async def test_a_function_that_fails_because_it_is_stopped_ends_nothing_else(zk:
     assert await outcomes(zk) == [("me", "interrupted", 1), ("me", "done", 2)]
 
 
+@pytest.mark.slow
 async def test_a_job_that_the_server_refuses_stops_no_other(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -271,6 +275,7 @@ async def test_an_observer_is_notified_of_runs(hosts: str) -> None:
 # -- what is written exactly once -------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_the_transaction_of_a_run_marks_it_as_done(zk: Client) -> None:
     async def work(run: Run) -> None:
         async with run.transaction() as writes:
@@ -289,6 +294,7 @@ async def test_the_transaction_of_a_run_marks_it_as_done(zk: Client) -> None:
     assert await outcomes(zk) == [("me", "done", 1)]
 
 
+@pytest.mark.slow
 async def test_a_failed_write_leaves_the_run_as_it_was(zk: Client) -> None:
     async def work(run: Run) -> None:
         with pytest.raises(coord.NoNode):
@@ -309,6 +315,7 @@ async def test_a_failed_write_leaves_the_run_as_it_was(zk: Client) -> None:
     assert await outcomes(zk) == [("me", "done", 1)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("op", [Op.CREATE2, Op.MULTI])
 @pytest.mark.parametrize("number", [1, 2, 3])
 async def test_after_a_lost_reply_nothing_is_done_twice(hosts: str, zk: Client, op: Op, number: int) -> None:
@@ -345,6 +352,7 @@ async def test_after_a_lost_reply_nothing_is_done_twice(hosts: str, zk: Client, 
 # -- failures ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_failure_is_tried_again_if_the_job_says_so(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -359,6 +367,7 @@ async def test_a_failure_is_tried_again_if_the_job_says_so(
     assert "no disk" in caplog.text
 
 
+@pytest.mark.slow
 async def test_an_exit_ends_the_run_and_not_the_worker(zk: Client) -> None:
     async def work(run: Run) -> None:
         raise SystemExit(3 if run.due.minute % 2 else 0)
@@ -411,6 +420,7 @@ async def test_a_deployment_with_stop_repeats_nothing(zk: Client) -> None:
     assert (await Timetable(zk, PATH).jobs())[1].run is None
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("turns", range(0, 60, 6))
 async def test_stop_between_claiming_and_starting_leaves_no_interrupted_run(zk: Client, turns: int) -> None:
     log = Log()
@@ -428,6 +438,7 @@ async def test_stop_between_claiming_and_starting_leaves_no_interrupted_run(zk: 
     assert not await zk.exists(f"{PATH}/report/timetable/running")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("outage", "expected"), [(8, ["done"]), (30, [])])
 async def test_a_stopped_worker_waits_briefly_to_record_its_run(outage: float, expected: list[str]) -> None:
     """Both outages outlast the worker's grant."""
@@ -479,6 +490,7 @@ async def test_an_outage_at_the_end_of_a_run_neither_repeats_nor_skips_runs(outa
     log.assert_each_once(timedelta(seconds=2))
 
 
+@pytest.mark.slow
 async def test_a_failure_whose_reply_is_lost_is_counted_once(hosts: str, zk: Client) -> None:
     async def work(run: Run) -> None:
         if run.attempt == 1:
@@ -532,6 +544,7 @@ async def test_a_run_that_exceeds_its_time_limit_fails(zk: Client, caplog: pytes
     assert caplog.text.count("exceeded its time limit") == 1
 
 
+@pytest.mark.slow
 async def test_a_run_that_ignores_its_time_limit_does_not_block_other_workers(zk: Client) -> None:
     refused = []
 
@@ -600,6 +613,7 @@ async def test_an_order_during_a_run_is_kept(zk: Client) -> None:
     assert status.last.outcome == "done"
 
 
+@pytest.mark.slow
 async def test_a_command_whose_reply_is_lost_is_applied_once(hosts: str, zk: Client) -> None:
     log = Log()
     async with (
@@ -780,6 +794,7 @@ async def test_bad_input_is_an_error_at_once(zk: Client) -> None:
         mine.add("report", work, every=6)
 
 
+@pytest.mark.slow
 async def test_a_state_that_cannot_be_read_stops_only_its_job(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -162,6 +162,7 @@ def test_a_long_outage_is_made_up_for_by_overrun_and_missed() -> None:
         assert server.do_all() == [4 * 60]
 
 
+@pytest.mark.slow
 def test_a_job_that_always_takes_too_long_has_no_endless_queue() -> None:
     server = Server(job(overrun=3))
     server.now += 60

@@ -19,6 +19,7 @@ FEATURE_LEVELS = {
     "0.4.0": 8,
     "0.5.0": 8,
     "0.6.0": 8,
+    "0.7.0": 8,
 }
 """The highest feature level of each released version."""
 

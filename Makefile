@@ -67,7 +67,7 @@ $(VENV)/.compiled: $(VENV)/.ready
 	@$(BIN)/python -c 'from hypothesis import find, strategies; find(strategies.text(), bool)'
 	@touch $@
 
-test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each main job (about 5 minutes on two cores with pyenv's Python, after the installation)
+test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each main job (4 minutes for the tests, on two cores of a 2.0 GHz Xeon with pyenv's Python)
 	@$(MAKE) --no-print-directory --jobs 2 lint $(VENV)/.compiled
 	$(PYTEST) -m "not ($(SLOW) or $(SPECIAL))"
 
@@ -77,7 +77,7 @@ test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (12 mi
 test-all: lint  ## before a pull request: everything in `make test` and `make test-slow`
 	$(PYTEST)
 
-verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (ONLY="NAME ..." for some)
+verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (20 minutes on two fast cores; ONLY="NAME ..." for some)
 	$(BIN)/python -m tests.robustness.verify $(ONLY)
 
 test-console: $(VENV)/.ready  ## the console in a browser (needs Chromium)

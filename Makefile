@@ -71,7 +71,7 @@ test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each m
 	@$(MAKE) --no-print-directory --jobs 2 lint $(VENV)/.compiled
 	$(PYTEST) -m "not ($(SLOW) or $(SPECIAL))"
 
-test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (12 minutes)
+test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (20 minutes on the same cores, with Debian's Python)
 	$(PYTEST) -m "$(SLOW) and not ($(SPECIAL))"
 
 test-all: lint  ## before a pull request: everything in `make test` and `make test-slow`

@@ -9,7 +9,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import trio
 
@@ -39,26 +39,25 @@ async def output_file(out: Output, file: str | None, *, mode: int = 0o666) -> As
         path = trio.Path(file)
         is_device = await path.exists() and not await path.is_file()
         is_redirected = not is_device and await _names_descriptor(path)
-        is_device = is_device or is_redirected
-        if not is_device and await path.is_symlink():
+        is_in_place = is_device or is_redirected
+        if not is_in_place and await path.is_symlink():
             file = await trio.to_thread.run_sync(os.path.realpath, file)
-    part = file if is_device else f"{file}.{os.getpid()}.part"  # two jobs may write the same file
+    part = file if is_in_place else f"{file}.{os.getpid()}.part"  # two jobs may write the same file
     with _as_output_error(part):
-        stream = await trio.open_file(
-            part, "ab" if is_redirected else "wb", opener=partial(os.open, mode=mode)
-        )
+        open_mode: Literal["ab", "wb"] = "ab" if is_redirected else "wb"
+        stream = await trio.open_file(part, open_mode, opener=partial(os.open, mode=mode))
     try:
         async with stream:
             yield partial(_write, stream, part)
             with _as_output_error(part):
                 await stream.flush()
-                if not is_device:
+                if not is_in_place:
                     await trio.to_thread.run_sync(sync_data, stream.fileno())
-        if not is_device:
+        if not is_in_place:
             with _as_output_error(file):
                 os.replace(part, file)
     except BaseException:
-        if not is_device:
+        if not is_in_place:
             with suppress(OSError):
                 os.unlink(part)
         raise

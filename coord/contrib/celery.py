@@ -199,8 +199,9 @@ class Scheduler(beat.Scheduler):
         }
 
     def _note_leader(self, leader: Contender, description: dict[str, Any]) -> None:
+        """Record that the leader's definitions are still in effect, and log a new leader."""
         for name, entry in self.schedule.items():
-            self._defined_at[name] = now_of(entry).astimezone(UTC)  # until now, the leader's was in effect
+            self._defined_at[name] = now_of(entry).astimezone(UTC)
         if leader.data == self._logged_leader:
             return
         self._logged_leader = leader.data
@@ -243,7 +244,7 @@ class Scheduler(beat.Scheduler):
         crontab = crontab_of(entry)
         if crontab == record.crontab:
             return
-        since = record.crontab_since
+        since = None
         if crontab is not None and record.crontab is not None:
             local_now = now_of(entry)
             now = local_now.astimezone(UTC)
@@ -260,7 +261,7 @@ class Scheduler(beat.Scheduler):
                 )
             since = max(now, maybe_make_aware(entry.last_run_at).astimezone(UTC))
             entry.last_run_at = since.astimezone(local_now.tzinfo)
-        record = record._replace(crontab=crontab, crontab_since=since if crontab else None)
+        record = record._replace(crontab=crontab, crontab_since=since)
         term.write(record)
         if entry.name in self._unsent:
             self._unsent[entry.name].record = record

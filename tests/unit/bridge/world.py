@@ -47,7 +47,7 @@ class World:
         thread."""
 
         async def expire() -> None:
-            session = zk._real.session  # type: ignore[union-attr]  # the client for trio
+            session = zk._real.session
             generation = session.generation
             await self.server.expire_session(session.id)
             await self._pass_time_until(

@@ -28,6 +28,8 @@ BACKLOG_MAX: Final = 100
 """How many scheduled times of a job can wait to run."""
 FORGOTTEN_SECONDS: Final = 3600
 """A schedule is forgotten if no worker has used it for this long while others ran the job."""
+REFRESH_SECONDS: Final = FORGOTTEN_SECONDS // 2
+"""An idle worker moves its cursor past a time that another schedule handled this long ago."""
 LONGEST_PAUSE_MS: Final = 600_000
 """The maximum backoff between two attempts."""
 
@@ -231,6 +233,19 @@ def advance_idle_cursor(state: JobState, job: Job, now_ms: int, *, is_starting: 
     if own.evaluated_s >= evaluated:
         return None
     return Step(_with_cursor(state, job, Cursor(evaluated, since_s=own.since_s)))
+
+
+def refresh_idle_cursor(state: JobState, job: Job, now_ms: int) -> Step | None:
+    """Move an idle worker's cursor past the times that other schedules have handled. Otherwise its schedule
+    would seem unused, and would be forgotten."""
+    if state.run is not None or state.paused is not None:
+        return None  # the cursor may be behind times that still have to run
+    now = now_ms // 1000
+    own = state.schedules[job.schedule.text]
+    if job.schedule.after(own.evaluated_s) + REFRESH_SECONDS > now:
+        return None
+    (latest,) = latest_due_times(job.schedule, own.evaluated_s, now, 1)
+    return Step(_with_cursor(state, job, Cursor(latest, since_s=own.since_s)))
 
 
 def _other_cursors(state: JobState, job: Job) -> dict[str, Cursor]:

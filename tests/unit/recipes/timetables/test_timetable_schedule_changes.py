@@ -26,7 +26,7 @@ class Deployment:
         self._log = Log()
         self._start = time_of_day().replace(microsecond=0)
 
-    def worker(self, *times: int, run_minutes: int = 0) -> Timetable:
+    def worker(self, *times: float, run_minutes: int = 0) -> Timetable:
         times_of_day = [(self._start + timedelta(minutes=minute)).time() for minute in times]
         return timetable(self.zk, self._log.work("me", 60 * run_minutes), every=None, at=times_of_day)
 
@@ -148,6 +148,26 @@ async def test_a_shared_time_does_not_replace_the_schedule_that_did_not_run_it(j
         await job.sleep_until(72)
         await job.serve(job.worker(5, 70), until=73)
     assert job.runs == [5, 70]
+
+
+async def test_a_schedule_with_a_worker_is_not_forgotten_after_a_shared_time(job: Deployment) -> None:
+    """The last three runs fall between two polls, so a worker could not reintroduce its schedule in time."""
+    await job.serve(job.worker(5, 66.5), job.worker(5, 66.75), job.worker(66.25), until=68)
+    assert job.runs == [5, 66.25, 66.5, 66.75]
+
+
+async def test_a_shared_time_costs_one_more_write_and_none_during_a_deployment(job: Deployment) -> None:
+    async def writes_until(minute: int) -> int:
+        _, before = await job.zk.get(f"{PATH}/report/timetable")
+        await job.sleep_until(minute)
+        _, after = await job.zk.get(f"{PATH}/report/timetable")
+        return after.version - before.version
+
+    async with working(*(job.worker(5, later) for later in [600, 700] * 3)):
+        await job.sleep_until(7)
+        assert await writes_until(30) == 0
+        assert await writes_until(180) == 1
+    assert job.runs == [5]
 
 
 @pytest.mark.parametrize("schedules", [[5], [5, 10]])

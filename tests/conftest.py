@@ -12,8 +12,8 @@ from hypothesis import settings
 
 from benchmarks.harness.java import missing_zookeeper
 from coord.bridge import rebinding
+from tests.support import tiers
 from tests.support.extent import NIGHTLY, extent
-from tests.support.tiers import TierReport, pytest_collection_modifyitems  # noqa: F401 (pytest calls it)
 from tests.support.tools import require
 
 # Examples have no deadline, because their duration depends on the machine. Every run draws the same examples,
@@ -25,7 +25,8 @@ settings.load_profile("coord")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(TierReport())
+    config.pluginmanager.register(tiers)
+    config.pluginmanager.register(tiers.TierReport())
     # Background jobs and `nohup` start with these signals ignored, which child processes would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGQUIT, signal.SIG_DFL)

@@ -13,12 +13,12 @@ ROOT = Path(__file__).parents[2]
 
 CONFTEST = """
 from tests.support import tiers
-from tests.support.tiers import pytest_collection_modifyitems
 from tests.support.virtual_time import pytest_itemcollected
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "slow")
     config.addinivalue_line("markers", "sampled")
+    config.pluginmanager.register(tiers)
     config.pluginmanager.register(tiers.TierReport(reported_seconds=0.2))
 """
 

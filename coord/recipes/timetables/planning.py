@@ -215,11 +215,16 @@ def _is_rolled_back(state: JobState, job: Job, now: int) -> bool:
 
 
 def advance_idle_cursor(state: JobState, job: Job, now_ms: int, *, is_starting: bool) -> Step | None:
-    """Make an idle worker's cursor the latest, so that `due_next` follows its schedule. A worker does so when
-    it starts, and when another schedule has a time that no worker has handled."""
+    """Return the step that shows that an idle worker's schedule is in use, or None if none is needed."""
     if state.run is not None or state.paused is not None:
         return None  # the workers of all schedules have to wait
     now = now_ms // 1000
+    return _pass_other_cursors(state, job, now, is_starting) or _pass_shared_times(state, job, now)
+
+
+def _pass_other_cursors(state: JobState, job: Job, now: int, is_starting: bool) -> Step | None:
+    """Make the worker's cursor the latest, so that `due_next` follows its schedule. A worker does so when it
+    starts, and when another schedule has a time that no worker has handled."""
     to_pass = [
         cursor.evaluated_s
         for text, cursor in _other_cursors(state, job).items()
@@ -235,12 +240,9 @@ def advance_idle_cursor(state: JobState, job: Job, now_ms: int, *, is_starting: 
     return Step(_with_cursor(state, job, Cursor(evaluated, since_s=own.since_s)))
 
 
-def refresh_idle_cursor(state: JobState, job: Job, now_ms: int) -> Step | None:
-    """Move an idle worker's cursor past the times that other schedules have handled. Otherwise its schedule
-    would seem unused, and would be forgotten."""
-    if state.run is not None or state.paused is not None:
-        return None  # the cursor may be behind times that still have to run
-    now = now_ms // 1000
+def _pass_shared_times(state: JobState, job: Job, now: int) -> Step | None:
+    """Move the worker's cursor past the times that other schedules have handled. Otherwise its schedule would
+    seem unused, and would be forgotten."""
     own = state.schedules[job.schedule.text]
     if job.schedule.after(own.evaluated_s) + REFRESH_SECONDS > now:
         return None

@@ -55,7 +55,6 @@ from coord.recipes.timetables.planning import (
     begin_run,
     end_run,
     next_step,
-    refresh_idle_cursor,
     waits_for_clock,
 )
 from coord.recipes.timetables.run import JobZnode, Run, StateChanged
@@ -264,8 +263,6 @@ class JobWorker:
         step = next_step(state, self._job._replace(late=late), now_ms)
         if isinstance(step, Idle):
             step = advance_idle_cursor(state, self._job, now_ms, is_starting=self._is_starting) or step
-        if isinstance(step, Idle):
-            step = refresh_idle_cursor(state, self._job, now_ms) or step
         if isinstance(step, Idle):
             self._is_starting = False
         return step

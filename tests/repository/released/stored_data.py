@@ -24,7 +24,7 @@ import socket
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -35,16 +35,18 @@ import trio
 from apscheduler.events import EVENT_JOB_EXECUTED, EVENT_JOB_SUBMITTED
 from apscheduler.schedulers.background import BackgroundScheduler
 from celery import Celery
+from celery.schedules import crontab
 
 import coord
 from coord import blocking
 from coord.contrib.apscheduler import OnceExecutor
 from coord.contrib.celery import Scheduler
-from coord.recipes import CURATOR, KAZOO, BrokerRegistry
+from coord.recipes import CURATOR, KAZOO, BrokerRegistry, TopicPartition
+from coord.storage.metadata_files import load_owner, save_owner
 from tests.repository.released.server_interface import HOST, four_letter_word, running, serving
 from tests.support.archives import pack
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, until_view
+from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, until_led, until_view
 from tests.unit.recipes.kafka.test_replica_removals import cleaning, create_orders, move
 
 FIFTY_YEARS = timedelta(days=50 * 365)
@@ -178,6 +180,22 @@ async def remove_replicas(hosts: str) -> None:
             await topics.wait_for_deletion("audit", timeout=WAIT_SECONDS)
 
 
+async def replace_disk(hosts: str) -> None:
+    """Brokers 3 and 4 each have the only replica of a partition of "payments". While no controller runs,
+    broker 3 returns with another disk."""
+    async with coord.connect(hosts) as zk:
+        async with (
+            broker(zk, 3, disk_id="old disk"),
+            broker(zk, 4, disk_id="same disk"),
+            controlled(zk) as topics,
+        ):
+            await topics.create("payments", {0: [3], 1: [4]})
+            await until_led(topics, 3, TopicPartition("payments", 0))
+            await until_led(topics, 4, TopicPartition("payments", 1))
+        async with broker(zk, 3, disk_id="new disk"):
+            pass
+
+
 def write_inventories(directory: Path) -> None:
     """Brokers write these files themselves, so the samples hold files that the release has accepted.
 
@@ -204,12 +222,34 @@ def recover_topics(hosts: str, directory: Path, chroot: str) -> None:
 
 
 def run_beat(hosts: str, names: Sequence[str]) -> dict[str, object]:
+    """Run Celery's beat with an interval for each of `names`."""
+    entry = {"schedule": FIFTY_YEARS, "last_run_at": PAST - 2 * FIFTY_YEARS}
+    return _run_entries(hosts, "shop", dict.fromkeys(names, entry))
+
+
+def run_crontabs(hosts: str, hours: Mapping[str, int], **settings: object) -> dict[str, object]:
+    """Run Celery's beat with a crontab for each name in `hours`, which is due at that hour on June 1."""
+    entries = {
+        name: {"schedule": crontab(0, hour, day_of_month=1, month_of_year=6), "last_run_at": PAST}
+        for name, hour in hours.items()
+    }
+    return _run_entries(hosts, "office", entries, timezone="Europe/Berlin", **settings)
+
+
+def store_crontabs(hosts: str) -> None:
+    """Store two crontabs, and change one. The deadline prevents a run, so the last run stays in the past."""
+    for hours in ({"kept": 9, "moved": 9}, {"kept": 9, "moved": 10}):
+        assert run_crontabs(hosts, hours, beat_cron_starting_deadline=1)["sent"] == []
+
+
+def _run_entries(
+    hosts: str, app_name: str, definitions: Mapping[str, Mapping[str, object]], **settings: object
+) -> dict[str, object]:
     """Run Celery's beat until no entry is due, and return the tasks that it sent and the run counts.
     Without its record, an entry is due at once."""
-    app = Celery("shop", broker="memory://", set_as_current=False)
-    app.conf.update(coord_server=hosts, result_expires=None)
-    entry = {"schedule": FIFTY_YEARS, "last_run_at": PAST - 2 * FIFTY_YEARS}
-    app.conf.beat_schedule = {name: {"task": name, **entry} for name in names}
+    app = Celery(app_name, broker="memory://", set_as_current=False)
+    app.conf.update(coord_server=hosts, result_expires=None, **settings)
+    app.conf.beat_schedule = {name: {"task": name, **entry} for name, entry in definitions.items()}
     scheduler = Scheduler(app)
     try:
         entries = scheduler.schedule
@@ -218,7 +258,7 @@ def run_beat(hosts: str, names: Sequence[str]) -> dict[str, object]:
             sent = [messages.get(block=False) for _ in range(messages.qsize())]
             for message in sent:
                 message.ack()
-        counts = {name: entries[name].total_run_count for name in names}
+        counts = {name: entries[name].total_run_count for name in definitions}
         return {"sent": sorted(message.headers["task"] for message in sent), "counts": counts}
     finally:
         scheduler.close()
@@ -361,6 +401,14 @@ def _write_archive(directory: Path) -> None:
         wait_until(lambda: list(directory.glob("archive/*/*/log.*")), "a log segment is archived")
 
 
+def _make_owners_relative(samples: Path) -> None:
+    """Each file `owner` names its data directory, which must not be a path of the recording machine."""
+    for file in samples.rglob("owner"):
+        owner = load_owner(file.parent)
+        assert owner is not None
+        save_owner(file.parent, owner._replace(data=file.parents[1].relative_to(samples)))
+
+
 def write_samples(archive: Path) -> None:
     with tempfile.TemporaryDirectory() as directory:
         scratch = Path(directory)
@@ -377,9 +425,11 @@ def write_samples(archive: Path) -> None:
             put_delayed_items(zk)
             take_permits(zk)
             trio.run(remove_replicas, hosts)
+            trio.run(replace_disk, hosts)
             write_inventories(samples / "brokers")
             recover_topics(hosts, samples / "brokers", "/shop")
             assert run_beat(hosts, ["report"])["sent"] == ["report"]
+            store_crontabs(hosts)
             assert run_apscheduler(hosts) == ["cron", "date", "interval", "without id"]
             (samples / "znodes").write_text(json.dumps(znodes(zk)))
         _write_joined_member(samples, scratch)
@@ -387,6 +437,7 @@ def write_samples(archive: Path) -> None:
             _write_archive(scratch / "archived" / kind)
         for name in ("local", "joined", "archived"):
             shutil.copytree(scratch / name, samples / name, ignore=shutil.ignore_patterns(*NOT_IN_SAMPLES))
+        _make_owners_relative(samples)
         pack(samples, archive)
 
 

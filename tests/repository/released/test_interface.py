@@ -19,7 +19,17 @@ from tests.repository.released.interface import RECORDS, incompatibilities, read
 from tests.repository.released.server_interface import PORTS_NEEDED
 from tests.support.servers import free_ports
 
-RELEASES = ("d34588d", "a17983a", "9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84", "a513bfd2", "0e95c5fa")
+RELEASES = (
+    "d34588d",
+    "a17983a",
+    "9dbd3dc9",
+    "4a14853c",
+    "0efe68c6",
+    "88c37f84",
+    "a513bfd2",
+    "0e95c5fa",
+    "078973dc",
+)
 
 NOT_FOR_PROGRAMS = {
     r"\.(Guard|LiveSession|Item)\(": "only coord calls these constructors",

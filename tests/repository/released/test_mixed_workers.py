@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "0e95c5fab7e5346e21aaf219d02845f16daa3150"
+RELEASE = "078973dcb905c22e83be3dd4f6bce347c9f2a225"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

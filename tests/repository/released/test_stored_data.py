@@ -18,8 +18,10 @@ import trio
 
 import coord
 from coord import blocking
+from coord.internal.beat_record import BeatRecord, Crontab
 from coord.operating.backups.archive_history import load_history
 from coord.recipes import BrokerRegistry, ReplicaRemoval, TopicPartition, Topics
+from coord.recipes.kafka.records import NO_LEADER
 from coord.storage.metadata_files import load_lineage
 from coord.testing import embedded_server, server_in_thread
 from coord.tools import scheduled_jobs
@@ -30,9 +32,10 @@ from tests.repository.released.stored_data import FIFTY_YEARS, coord_command
 from tests.support.archives import unpack
 from tests.support.servers import free_ports
 from tests.support.waiting import until, wait_until
+from tests.unit.recipes.kafka.kafka_cluster import broker, controlled, until_led, until_view
 from tests.unit.recipes.kafka.test_replica_removals import cleaning
 
-RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84", "a513bfd2", "0e95c5fa")
+RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84", "a513bfd2", "0e95c5fa", "078973dc")
 """The releases that have samples, oldest first."""
 
 CONFIG = b"\xff written by the release"
@@ -195,6 +198,22 @@ def test_celery_beat_does_not_send_a_task_again(local: Opened) -> None:
     assert result == {"sent": ["new"], "counts": {"report": 1, "new": 1}}
 
 
+@pytest.mark.slow
+@since("078973dc")
+def test_celery_beat_notices_that_a_stored_crontab_has_changed(own_samples: Path) -> None:
+    with (
+        server_in_thread(data_dir=own_samples / "local") as server,
+        blocking.connect(server.connect_string, timeout=40) as zk,
+    ):
+        path = "/celery/office/entries/moved"
+        moved = BeatRecord.decode(zk.get(path)[0], path)
+        assert moved.crontab == Crontab(("0", "10", "*", "1", "6"), "Europe/Berlin")
+        assert moved.handled_until > moved.last_run_at
+
+        result = stored_data.run_crontabs(server.connect_string, {"kept": 11, "new": 11})
+        assert result["sent"] == ["new"]
+
+
 def test_apscheduler_does_not_run_a_due_time_again(local: Opened) -> None:
     assert stored_data.run_apscheduler(local.hosts, "new") == ["new"]
 
@@ -213,6 +232,23 @@ async def test_a_broker_finds_its_cluster_id_and_its_removals(own_samples: Path)
     deleted, moved = sorted(removals, key=lambda removal: removal.topic)
     assert deleted.covers(deleted.topic_id, TopicPartition("audit", 0), 99)
     assert moved == ReplicaRemoval("orders", topic_id, {0: 2})
+
+
+@pytest.mark.slow
+@since("078973dc")
+async def test_a_controller_elects_only_the_broker_that_has_kept_its_disk(own_samples: Path) -> None:
+    replaced = TopicPartition("payments", 0)
+    kept = TopicPartition("payments", 1)
+    async with (
+        embedded_server(data_dir=own_samples / "local") as server,
+        coord.connect(server.connect_string, timeout=40) as zk,
+    ):
+        async with controlled(zk) as topics:
+            await until_led(topics, NO_LEADER, kept)
+            await until_view(topics, lambda view: view.states[replaced].isr == ())
+        async with broker(zk, 3, disk_id="new disk"), broker(zk, 4, disk_id="same disk"), controlled(zk):
+            await until_led(topics, 4, kept)
+            assert (await topics.state(replaced)).leader == NO_LEADER
 
 
 @pytest.mark.slow

@@ -368,8 +368,7 @@ class Replica:
         return writes
 
     def _begin_install(self, writes: WriteBatch) -> None:
-        """Prepare to replace the state with the leader's snapshot. Watches cannot report the skipped changes,
-        so all clients are disconnected. When they reconnect, setWatches reports what they missed."""
+        """Prepare to replace the state with the leader's snapshot, which may take long to write."""
         assert writes.install is not None
         if self._half_applied is not None:
             for _ in self._half_applied:
@@ -380,12 +379,18 @@ class Replica:
         self._unapplied.clear()
         self.log_rolling.installed(writes.install.zxid)
         self.local.clear()
+        self._disconnect_for_snapshot()
+
+    def _disconnect_for_snapshot(self) -> None:
+        """Close all connections, because watches cannot report the changes that a snapshot skips. When the
+        clients reconnect, setWatches reports what they missed."""
         for connection in list(self.clients.connections):
             connection.close("this member is reloading its state from a snapshot")
 
     def persisted(self, ticket: int) -> None:
         """Record that each `WriteBatch` up to number `ticket` is durable, and any snapshot in it decoded."""
         if self._installing is not None and ticket >= self._installing.ticket:
+            self._disconnect_for_snapshot()  # read-only clients are served while the snapshot is written
             self.machine.replace_state(self._installing.restored)
             self._recorder.restart()
             self._installing = None

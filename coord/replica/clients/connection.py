@@ -741,6 +741,8 @@ class Connection:
 
     def event(self, frame: bytes) -> None:
         """Send a watch event. Its frame is packed once for all watchers (`pack_event`)."""
+        if self.phase is not _OPEN:  # the event could follow changes that a snapshot has skipped
+            return
         self._stats.sent += 1
         self.context.totals.sent += 1
         self.context.totals.watch_bytes += len(frame)

@@ -13,8 +13,13 @@ from coord.operating.monitoring.four_letter_words import respond_to
 from coord.operating.monitoring.server_view import ServerView
 from coord.replica.clients.session_tracker import is_read_only, new_read_only_id, new_session_id
 from coord.replica.interfaces import ConnectionPhase
+from coord.state.machine import Machine
+from coord.wire.log_entry import Batch
+from coord.wire.peer_messages import Append, Commit, Install, NewEpoch, NewLeader, Proposal
 from coord.wire.records import (
     ACL,
+    AddWatchMode,
+    AddWatchRequest,
     CheckVersionRequest,
     ConnectReply,
     CreateMode,
@@ -34,6 +39,9 @@ from coord.wire.records import (
     Xid,
     encode_multi,
 )
+from coord.wire.resumption import Position
+from coord.zab.history import epoch_of
+from coord.zab.interfaces import Link
 from tests.unit.replica.member import FakeClient, Member
 
 OPEN = [ACL(31, Id("world", "anyone"))]
@@ -306,6 +314,110 @@ def test_ids_of_read_only_sessions_are_their_own() -> None:
     assert not any(is_read_only(new_session_id(1, epoch << 32 | 1)) for epoch in range(1000))
     assert not is_read_only(new_session_id(255, 7 << 32 | 0xFFFF_FFFF))
     assert all(session_id >> 56 != -1 for session_id in ids), "the mark of a time to live is no session"
+
+
+# -- snapshots ----------------------------------------------------------------------------------------------
+
+LEADER = Link(2, 1)
+
+
+def begin_snapshot(member: Member) -> int:
+    """Let the member begin to write a leader's snapshot, in which /a has changed. Return its zxid."""
+    leader = Member(list(member.log))
+    leader.open_client().send(Op.SET_DATA, SetDataRequest("/a", b"new", -1))
+    leader.run_iteration()
+    machine = leader.replica.machine
+    peer = member.replica.peer
+    peer.follow(LEADER.member)
+    peer.link_opened(LEADER)
+    peer.receive(LEADER, NewEpoch(leader.replica.peer.epochs.current))
+    member.run_iteration()
+    peer.receive(LEADER, Install(machine.zxid, tuple(machine.snapshot())))
+    member.propose()
+    member.flush()
+    return machine.zxid
+
+
+def test_clients_read_the_old_state_while_a_snapshot_is_written() -> None:
+    member = left_alone()
+    begin_snapshot(member)
+    assert get(reader(member)) == (0, b"old")
+
+
+def test_a_client_reconnects_after_a_snapshot_and_learns_what_it_has_missed() -> None:
+    member = left_alone()
+    old_zxid = member.replica.machine.zxid
+    begin_snapshot(member)
+    bob = reader(member)
+    assert get(bob, watch=True) == (0, b"old")
+    member.persist()
+    assert bob.transport.is_closed
+    bob = reader(member)
+    bob.send(Op.SET_WATCHES, SetWatchesRequest(old_zxid, ["/a"], [], []), xid=Xid.SET_WATCHES)
+    (_, event), _ = bob.receive()
+    assert WatcherEvent.from_bytes(event).type == EventType.DATA_CHANGED
+    assert get(bob) == (0, b"new")
+
+
+def finish_snapshot(member: Member) -> None:
+    """Complete the snapshot's write. Unlike `Member.persist`, this leaves the connections unflushed."""
+    writes = member.writing
+    assert writes is not None
+    assert writes.install is not None
+    member.writing = None
+    writes.restored = Machine.restore(writes.install.chunks)
+    member.replica.persisted(writes.ticket)
+
+
+def test_requests_of_an_older_connection_are_not_answered_from_a_snapshot() -> None:
+    member = left_alone()
+    begin_snapshot(member)
+    bob = reader(member)
+    resumption = AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE).encode() + Position(0, 0, 0).encode()
+    bob.send_body(Op.ADD_WATCH, resumption)  # a long read, which waits for the scheduler
+    bob.send(Op.GET_DATA, PathWatchRequest("/a", False))
+    assert bob.connection.outstanding == 2
+    finish_snapshot(member)
+    bob.send(Op.PING, xid=Xid.PING)
+    assert bob.receive() == []
+
+
+def test_a_handshake_that_began_before_a_snapshot_is_not_completed() -> None:
+    member = left_alone()
+    begin_snapshot(member)
+    bob = FakeClient(member)
+    finish_snapshot(member)
+    bob.send_connect(read_only=True)
+    member.flush()
+    assert (bob.transport.is_closed, bob.transport.raw) == (True, b"")
+
+
+def test_an_older_connection_gets_no_shutdown_notice_after_a_snapshot() -> None:
+    member = left_alone()
+    begin_snapshot(member)
+    bob = reader(member)
+    ping(bob)
+    finish_snapshot(member)
+    member.replica.clients.drain()
+    assert bob.receive() == []
+
+
+def test_an_older_connection_gets_no_event_of_an_entry_after_a_snapshot() -> None:
+    member = left_alone()
+    snapshot_zxid = begin_snapshot(member)
+    bob = reader(member)
+    assert get(bob, watch=True) == (0, b"old")
+    finish_snapshot(member)
+    zxid = snapshot_zxid + 1
+    writer = max(member.replica.machine.sessions.timeouts)
+    batch = Batch(zxid, 0, [(writer, 0, int(Op.SET_DATA), (), SetDataRequest("/a", b"newer", -1).encode())])
+    peer = member.replica.peer
+    peer.receive(LEADER, NewLeader(epoch_of(zxid), snapshot_zxid))
+    peer.receive(LEADER, Append(Proposal(zxid, zxid, batch.encode())))
+    peer.receive(LEADER, Commit(zxid))
+    member.run_iteration()
+    assert member.replica.machine.tree.nodes["/a"].data == b"newer"
+    assert bob.receive() == []
 
 
 # -- four-letter words --------------------------------------------------------------------------------------

@@ -465,8 +465,8 @@ def connect(
     :param connect_timeout: The limit for each connection attempt. The default is a sixth of `timeout`, and at
         least one second.
     :param start_timeout: The longest wait for the first session. By default, there is no limit.
-    :param read_only: Whether the client also accepts a server without a quorum. Its state is then
-        CONNECTED_READ_ONLY.
+    :param read_only: Whether the client may open its session at a server without a quorum. Its state is then
+        CONNECTED_READ_ONLY. On a coord server, a running session never becomes read-only.
     :param auth: Pairs of a scheme and its credentials, such as ``("digest", "user:password")``.
     :param sasl: A user and a password for SASL (DIGEST-MD5).
     :param default_acl: The ACL of every znode that the client or a recipe creates without an explicit ACL.

@@ -190,7 +190,7 @@ class Config:
     skip_acl: bool = False
     """Whether ACL checks are disabled, so that all clients have all permissions."""
     read_only_mode_enabled: bool = False
-    """Whether a member without a leader serves clients that accept stale data."""
+    """Whether a member that has lost its leader opens read-only sessions, which may read stale data."""
     local_sessions_enabled: bool = False
     """Whether a member opens local sessions, which are not replicated and cannot own ephemeral znodes."""
     local_sessions_upgrading_enabled: bool = False

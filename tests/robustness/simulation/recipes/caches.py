@@ -4,6 +4,9 @@ A run has several *rounds*. In each, a writer changes the tree and its ACLs, fir
 connected, and then during a gap in which they cannot connect. Members restart, or all are restored from a
 backup and reuse their zxids. The writes then end, and the caches reconnect. As soon as a cache is not stale,
 it must equal the readable tree. docs/design/resuming_caches.md has the rules of a resumption.
+
+In the last rounds, a member is cut off and serves a cache in read-only mode. It then catches up with a
+snapshot, while the cache's client keeps reading.
 """
 
 from __future__ import annotations
@@ -17,22 +20,23 @@ from typing import Final
 
 import trio
 
-from coord import ConnectionLost, NodeExists, NoNode, NotEmpty, SessionExpired
+from coord import Client, ConnectionLost, NodeExists, NoNode, NotEmpty, SessionExpired, SessionState
 from coord.recipes.caches.cache import Cache, CachedTree
 from coord.replica.replica import Replica
-from coord.server.disk.writer import MemoryDisk
 from coord.state.node import Node
-from coord.storage.log import MemoryLog
 from coord.testing import EmbeddedMember, embedded_ensemble
 from coord.wire.paths import parent_of
-from coord.wire.peer_messages import Proposal
+from coord.wire.peer_messages import Install, Proposal
 from coord.wire.records import ACL, Id, Perms
 from coord.zab.interfaces import WriteBatch
 from tests.robustness.simulation.recipes.network import SESSION_SECONDS, ClientNetwork
 from tests.robustness.simulation.recipes.run import TICK_SECONDS, RecipeRun
+from tests.robustness.simulation.recipes.snapshot_disk import SnapshotDisk
 from tests.support.waiting import until
 
 ROUNDS: Final = 4
+READ_ONLY_ROUNDS: Final = 2
+READ_INTERVAL_SECONDS: Final = 0.1
 WAIT_SECONDS: Final = 120
 HISTORY_SIZES_KB: Final = [4, 8, 8192]
 """The small histories hold fewer changes than a long gap has."""
@@ -56,7 +60,9 @@ class CacheRun(RecipeRun):
         choices = random.Random(self._seed)
         size = choices.choice(HISTORY_SIZES_KB)
         self._note(f"the history has {size} KiB")
-        async with embedded_ensemble(tick_time=TICK_SECONDS, watch_history_size_kb=size) as ensemble:
+        async with embedded_ensemble(
+            tick_time=TICK_SECONDS, watch_history_size_kb=size, read_only_mode_enabled=True
+        ) as ensemble:
             readers = RefusingNetwork(ensemble, choices, self._note, self.injected)
             writers = ClientNetwork(ensemble, choices, self._note, self.injected)
             self.messages = readers.messages
@@ -72,6 +78,19 @@ class RefusingNetwork(ClientNetwork):
         if self.refuses_connections:
             raise ConnectionRefusedError("the simulated network refuses connections during a gap")
         return super().choose_member()
+
+
+class ReadOnlyNetwork(ClientNetwork):
+    """A network whose clients reach only one member, and accept it without a quorum."""
+
+    read_only = True
+
+    def __init__(self, other: ClientNetwork, member: EmbeddedMember) -> None:
+        super().__init__(other.ensemble, other.random, other.note, other.faults)
+        self._member = member
+
+    def choose_member(self) -> EmbeddedMember:
+        return self._member
 
 
 class Rounds:
@@ -98,6 +117,7 @@ class Rounds:
         for counter in ("watch_resumptions", "watch_rereads"):
             self._done[counter] = sum(getattr(replica.context.totals, counter) for replica in self._replicas)
             assert self._done[counter], f"expected {counter} to be positive on some member, but it is 0"
+        await self._run_read_only_rounds()
 
     # -- rounds -----------------------------------------------------------------------------------------
 
@@ -114,6 +134,7 @@ class Rounds:
         await trio.sleep(choose([0, 0.1, 0.1, 0.1, 0.5, SESSION_SECONDS / 2]))  # the longest includes a ping
         await self._begin_gap()
         if backup:
+            self._record("restored ensemble")
             await self._restore(backup)
         elif choose([1, 0, 0]):
             await self._restart(choose(self._ensemble.members))
@@ -158,6 +179,56 @@ class Rounds:
                     else:
                         await zk.set(path, data)
 
+    # -- read-only mode ---------------------------------------------------------------------------------
+
+    async def _run_read_only_rounds(self) -> None:
+        """These rounds come last and cut off the same member, because it cannot restart after a snapshot."""
+        await self._restore([_back_up(member) for member in self._ensemble.members])  # onto `SnapshotDisk`s
+        member = self._random.choice(self._ensemble.members)
+        for _ in range(READ_ONLY_ROUNDS):
+            await self._run_read_only_round(member)
+
+    async def _run_read_only_round(self, member: EmbeddedMember) -> None:
+        replica = member.server.replica
+        self._ensemble.partition(member)
+        with _waiting_for("read-only mode"):
+            await until(lambda: replica.read_only.active, interval=0.1)
+        async with (
+            ReadOnlyNetwork(self._readers, member).client("read-only reader") as zk,
+            Cache(zk, ROOT) as cache,
+            trio.open_nursery() as nursery,
+        ):
+            assert cache.stale, "a cache at a read-only member is not stale"
+            await self._write(self._random.choice([1, 5]), acl_probability=0)
+            await self._purge_logs([other for other in self._ensemble.members if other is not member])
+            nursery.start_soon(_keep_reading, zk)
+            await self._install_snapshot(member)
+            with _waiting_for("a regular session"):
+                await zk.session.state.wait_value(SessionState.CONNECTED)
+            leader = await self._ensemble.wait_leader()
+            await self._compare(cache, _readable_tree(leader.server.replica, None))
+            nursery.cancel_scope.cancel()
+
+    async def _purge_logs(self, members: list[EmbeddedMember]) -> None:
+        """Leave these members only a snapshot for a member that is behind."""
+        machine = (await self._ensemble.wait_leader()).server.replica.machine
+        snapshot = Install(machine.zxid, tuple(machine.snapshot()))
+        for member in members:
+            member._environment.memory_disk.snapshot = snapshot
+        await self._restart(*members)  # a leader also has its recent proposals in memory
+
+    async def _install_snapshot(self, member: EmbeddedMember) -> None:
+        """End the member's partition. The network fails again while the member writes its snapshot, so that
+        it stays in read-only mode for some time afterwards."""
+        disk = member._environment.memory_disk
+        disk.write_seconds = self._random.choice([0.1, 2, 5])
+        self._ensemble.heal()
+        with _waiting_for("a snapshot"):
+            await until(lambda: disk.busy, interval=0.05)
+        self._record("snapshot at a read-only member")
+        with self._ensemble.partition(member):
+            await trio.sleep(disk.write_seconds + self._random.choice([0, 0.5, 3]))
+
     # -- gaps -------------------------------------------------------------------------------------------
 
     async def _begin_gap(self) -> None:
@@ -198,13 +269,12 @@ class Rounds:
         self._readers.note(fault)
 
     async def _restart(self, *members: EmbeddedMember) -> None:
-        self._record("crash of one member" if len(members) == 1 else "crash of all members")
+        self._record("crash of one member" if len(members) == 1 else "crash of several members")
         for member in members:
             await member.kill()
         await self._start_stopped_members()
 
-    async def _restore(self, backup: list[MemoryDisk]) -> None:
-        self._record("restored ensemble")
+    async def _restore(self, backup: list[SnapshotDisk]) -> None:
         for member, disk in zip(self._ensemble.members, backup, strict=True):
             await member.kill()
             member._environment.memory_disk = disk
@@ -226,11 +296,18 @@ def _waiting_for(condition: str) -> Iterator[None]:
     assert not limit.cancelled_caught, f"the run has waited {WAIT_SECONDS} seconds in vain for {condition}"
 
 
-def _back_up(member: EmbeddedMember) -> MemoryDisk:
+async def _keep_reading(zk: Client) -> None:
+    """Each reply moves the position from which the client's caches resume."""
+    while True:
+        await zk.exists(ROOT)
+        await trio.sleep(READ_INTERVAL_SECONDS)
+
+
+def _back_up(member: EmbeddedMember) -> SnapshotDisk:
     """Return a copy of the member's disk, as a volume snapshot would make."""
     disk = member._environment.memory_disk
     proposals = [Proposal(*record) for record in disk.records()]
-    backup = MemoryDisk(MemoryLog(), keep=True)
+    backup = SnapshotDisk(member)
     backup.begin(WriteBatch(0, proposals=proposals, epochs=disk.epochs), roll=False)
     return backup
 

@@ -46,6 +46,9 @@ _REPLY_HEADER: Final = struct.Struct(">iqi")
 class ClientNetwork:
     """Creates clients, and decides the fate of their connections."""
 
+    read_only = False
+    """Whether the clients accept a member without a quorum."""
+
     def __init__(
         self, ensemble: EmbeddedEnsemble, random: Random, note: Callable[[str], None], counts: Counter[str]
     ) -> None:
@@ -85,8 +88,9 @@ class ClientNetwork:
 
         if name not in self.names:
             self.names.append(name)
-        core = Session(SESSION_SECONDS, handle=session)
+        core = Session(SESSION_SECONDS, read_only=self.read_only, handle=session)
         addresses = HostProvider(HOSTS, Random(self.random.random()), [prefer] if prefer else [])
+        addresses.accepts_read_only = self.read_only
         connector = Connector(core, addresses, connect_timeout=CONNECT_SECONDS, open_stream=open_stream)
         return Client(connector, core, Chroot(""))
 

@@ -17,5 +17,11 @@ def test_a_cache_that_is_not_stale_equals_the_readable_tree():
         assert outcome.failure is None, f"{outcome.failure}; replay: {outcome.replay}"
         return outcome.faults
 
-    faults = ["changed ACL", "restored ensemble", "crash of one member", "expired sessions"]
+    faults = [
+        "changed ACL",
+        "restored ensemble",
+        "crash of one member",
+        "expired sessions",
+        "snapshot at a read-only member",
+    ]
     run_until_seen(faults, injected_faults, at_most=30)

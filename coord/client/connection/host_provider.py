@@ -29,7 +29,7 @@ from typing import Final
 
 import trio
 
-from coord.client.connection.host_resolver import HostResolver
+from coord.client.connection.host_resolver import SLOW_LOOKUP_SECONDS, HostResolver
 from coord.client.connection.hosts import SRV_PORT, Address, Host
 from coord.internal.doubling_pause import DoublingPause
 from coord.internal.tasks import gather
@@ -44,8 +44,6 @@ SHORT_CONNECTIONS_WITHOUT_BACKOFF: Final = 4
 SHORT_CONNECTIONS_BEFORE_WARNING: Final = 10
 RECONNECT_PAUSE_MAX: Final = 1 / 10
 """The longest backoff after a connection, as a fraction of the session timeout, which it must not use up."""
-SLOW_LOOKUP_SECONDS: Final = 0.1
-"""If a host's name takes longer to resolve, the hosts after it are tried first."""
 LOOKUP_TIMEOUT_SECONDS: Final = 5.0
 """If no lookup has finished, a round ends after this time."""
 FALLBACK_SHARE: Final = 3 / 4
@@ -163,6 +161,7 @@ class HostProvider:
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
+            self._resolver.begin_outage()
             self.demote_last_host()
             await trio.sleep(self._pause_after_connection(duration))
         while (address := self._pop_address(has_session)) is None:

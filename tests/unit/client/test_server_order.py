@@ -1,8 +1,9 @@
-"""Neither a last known address nor a preference delays a failover."""
+"""Neither a last known address, nor a slow SRV target, nor a preference delays a failover."""
 
 from __future__ import annotations
 
 import socket
+from collections import Counter
 from math import inf
 from random import Random
 from types import SimpleNamespace
@@ -36,9 +37,11 @@ class Site(trio.abc.HostnameResolver):
         self.silent = set()
         self.lookup_seconds = dict.fromkeys(NAMES, 0)
         self.connect_seconds = 0
+        self.lookups = Counter()
 
     async def getaddrinfo(self, host, *_):
         name = host.decode()
+        self.lookups[name] += 1
         await trio.sleep(self.lookup_seconds[name])
         if name in self.unresolved:
             raise socket.gaierror(socket.EAI_NONAME, "no such name")
@@ -164,6 +167,90 @@ async def test_a_retired_srv_target_does_not_hide_a_loss_of_data(site):
         await site.server.drop()
         with trio.fail_after(60):
             await until(lambda: zk.session.generation == 2, interval=1)
+
+
+# -- slow targets of an SRV record ----------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("downtime", [0, 1])
+async def test_a_slow_srv_target_does_not_delay_the_others(site, nursery, downtime):
+    async def start_servers():
+        await trio.sleep(downtime)
+        site.server.refusing = False
+
+    site.lookup_seconds["d"] = 1000
+    site.server.refusing = True
+    nursery.start_soon(start_servers)
+    with trio.fail_after(2 * downtime + 0.5):
+        async with site.client(1, SRV) as zk:
+            await zk.get("/a")
+
+
+@pytest.mark.parametrize("lookup_seconds", [0.3, 20])
+@pytest.mark.parametrize("others", ["refuse", "are silent", "do not resolve"])
+async def test_a_slow_srv_target_is_used_if_it_is_the_only_live_server(site, lookup_seconds, others):
+    site.lookup_seconds["d"] = lookup_seconds
+    faults = {"refuse": site.server.down, "are silent": site.silent, "do not resolve": site.unresolved}
+    faults[others].update("abc")
+    with trio.fail_after(61 if site.silent else lookup_seconds + 2.2):
+        async with site.client(1, SRV) as zk:
+            assert zk.session.server == "d:2181"
+
+
+@pytest.mark.parametrize("lookup_seconds", [0.3, 20])
+async def test_a_session_moves_to_a_slow_srv_target_when_the_others_die(site, lookup_seconds):
+    site.lookup_seconds["d"] = lookup_seconds
+    async with site.client(1, SRV) as zk:
+        await trio.sleep(lookup_seconds)
+        site.server.down = {"a", "b", "c"}
+        assert await site.fail_over(zk, 0.5) == "d"
+
+
+async def test_a_slow_srv_target_has_one_lookup_in_flight(site):
+    site.lookup_seconds["d"] = 1000
+    site.server.refusing = True
+    with trio.move_on_after(5):
+        async with site.client(1, SRV):
+            pytest.fail("the client has connected")
+    assert site.lookups["a"] > 3
+    assert site.lookups["d"] == 1
+
+
+async def test_a_lookup_from_before_the_outage_does_not_confirm_a_slow_srv_target(site):
+    """The address may belong to another ensemble by now, whose server does not know the session."""
+    async with site.client(1, SRV) as zk:
+        site.lookup_seconds["d"] = 1000
+        site.server.down = {"a", "b", "c"}
+        site.server.sessions = set()
+        handshakes = site.server.handshakes
+        await site.server.drop()
+        with trio.fail_after(3):
+            await until(lambda: site.server.handshakes > handshakes + 2)
+        assert site.server.sessions == set()
+        assert zk.session.generation == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lookup_seconds", [0.3, 3])
+@pytest.mark.parametrize("is_retired", [False, True])
+async def test_a_slow_srv_target_does_not_hide_a_loss_of_data(site, lookup_seconds, is_retired):
+    async with site.client(1, SRV) as zk:
+        await zk.get("/a")
+        site.lookup_seconds["d"] = lookup_seconds
+        site.unresolved = {"d"} if is_retired else set()
+        site.server.last_zxids = dict.fromkeys(NAMES, 0)
+        await site.server.drop()
+        with trio.fail_after(60):
+            await until(lambda: zk.session.generation == 2, interval=1)
+
+
+@pytest.mark.slow
+async def test_an_srv_target_that_is_not_resolved_yet_may_still_have_the_data(site):
+    site.lookup_seconds["d"] = 60
+    async with site.client(1, SRV) as zk:
+        await zk.get("/a")
+        site.server.last_zxids = dict.fromkeys("abc", 0)
+        assert await site.fail_over(zk, 65) == "d"
 
 
 # -- preferred servers ----------------------------------------------------------------------------------

@@ -147,6 +147,7 @@ class HostProvider:
         self._next_addresses: list[Address] = []  # further addresses of the current host
         self._failed_rounds = 0  # rounds without a connection
         self._connected_at: float | None = None  # set from a handshake until the next call of `next`
+        self._previous_host: Host | None = None  # that of the latest connection
         self._short_connections = 0  # consecutive ones
         self._session_timeout = inf
 
@@ -228,6 +229,7 @@ class HostProvider:
         self._fallbacks = _Fallbacks()
         self._end_search()
         self._connected_at = trio.current_time()
+        self._previous_host = self._attempt[0].host if self._attempt else None
         self._session_timeout = session_timeout
 
     def try_next(self, address: Address) -> None:
@@ -309,8 +311,12 @@ class HostProvider:
         self._round_deadline = -inf  # one lookup has finished, so do not wait for slow ones
         if lookup.addresses:
             self._move_to_end(host)
-            self._next_addresses = lookup.addresses.copy()
+            self._next_addresses = self._stack(lookup.addresses)
             self._fallbacks.cancel_backoff()
+
+    def _stack(self, addresses: list[Address]) -> list[Address]:
+        """Return a stack with the previous host at the bottom. An SRV record has addresses of many hosts."""
+        return sorted(addresses, key=lambda address: address.host != self._previous_host)
 
     def _move_to_end(self, host: Host) -> None:
         self.hosts.remove(host)
@@ -434,7 +440,7 @@ class HostProvider:
         hosts.remove(host)
         if known := self._unconfirmed(host):
             self._random.shuffle(known)
-            self._fallbacks.addresses = known
+            self._fallbacks.addresses = self._stack(known)
             self._move_to_end(host)
 
     async def _wait_for_slow_lookups(self, now: float, has_session: bool) -> None:

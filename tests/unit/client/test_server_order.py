@@ -169,7 +169,7 @@ async def test_a_retired_srv_target_does_not_hide_a_loss_of_data(site):
             await until(lambda: zk.session.generation == 2, interval=1)
 
 
-# -- slow targets of an SRV record ----------------------------------------------------------------------
+# -- targets of an SRV record ---------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("downtime", [0, 1])
@@ -204,6 +204,24 @@ async def test_a_session_moves_to_a_slow_srv_target_when_the_others_die(site, lo
         await trio.sleep(lookup_seconds)
         site.server.down = {"a", "b", "c"}
         assert await site.fail_over(zk, 0.5) == "d"
+
+
+@pytest.mark.sampled
+@seeds
+@pytest.mark.parametrize("unresolved", ["", "abcd"])
+async def test_the_srv_target_of_the_failed_connection_comes_last(site, seed, unresolved):
+    async with site.client(seed, SRV) as zk:
+        site.unresolved = set(unresolved)
+        for _ in range(8):
+            site.silent = {zk.session.server.removesuffix(":2181")}
+            assert await site.fail_over(zk, 0.1) not in site.silent
+
+
+async def test_the_srv_target_of_the_failed_connection_is_still_tried(site):
+    async with site.client(1, SRV) as zk:
+        previous = zk.session.server.removesuffix(":2181")
+        site.server.down = set(NAMES) - {previous}
+        assert await site.fail_over(zk, 0.1) == previous
 
 
 async def test_a_slow_srv_target_has_one_lookup_in_flight(site):

@@ -7,6 +7,8 @@ reports the bytes written to files and sent to other members. A client that conn
 - The counts are never reset. Read them twice and subtract.
 - Counting slows the server down, so the amount of work must not depend on real time. The server therefore
   runs with a `DeterministicClock`.
+- The server lingers only after the counts have first been read. While it lingers on that clock, its trio
+  tasks hardly run, so a client that polls it during startup would make the members' handshakes time out.
 - Each thread has its own counters, because threads that share a counter lose updates. The thread that reports
   the totals is not counted.
 """
@@ -30,6 +32,7 @@ from coord.server import timers
 from coord.server.disk import writer
 from coord.server.disk.code_version import code_hash
 from coord.server.environment import Environment
+from coord.server.server import Server
 
 RECEIVES: Final = {f"socket.{name}" for name in ("recv", "recv_into", "recvmsg", "recvfrom", "recvmsg_into")}
 SENDS: Final = {f"socket.{name}" for name in ("send", "sendall", "sendmsg", "sendto")}
@@ -45,6 +48,8 @@ TCP_INFO_BYTES_SENT: Final = 200
 TIMERS: Final = ((writer, "TRAILER_SECONDS"), (timers, "WATERMARK_SAVE_SECONDS"))
 """The intervals of the server's frequent background writes. Their number depends on time and not on requests,
 so a slow machine would count more of them. They are postponed beyond the end of the measurement."""
+MAY_LINGER: Final = Server.may_linger
+"""The server's own property, which is replaced during startup."""
 
 
 class DeterministicClock(Environment):
@@ -143,9 +148,15 @@ def _bytes_sent(sock: socket.socket) -> int:
         return 0
 
 
+def _set_may_linger(value: object) -> None:
+    """Replace the server's property instead of wrapping it, because a wrapper's calls would be counted."""
+    Server.may_linger = value  # type: ignore[assignment, method-assign]  # this patches the class
+
+
 def _serve_counts(listener: socket.socket, threads: list[ThreadCounts], pages: bool) -> None:
     while True:
         connection, _ = listener.accept()
+        _set_may_linger(MAY_LINGER)
         if pages:  # the server is busy, and a collection in this thread could crash Python 3.11.2
             gc.disable()
         else:
@@ -162,6 +173,7 @@ def main(config: str, *, pages: bool = False) -> None:
     for module, interval in TIMERS:
         assert hasattr(module, interval), f"{module.__name__}.{interval} was renamed"
         setattr(module, interval, 3600.0)
+    _set_may_linger(False)
     threads: list[ThreadCounts] = []
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(f"{config}.counts")

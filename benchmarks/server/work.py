@@ -125,6 +125,7 @@ def measure(members: int, only: str = "") -> dict[str, Measured]:
             if time.monotonic() > deadline:
                 raise TimeoutError("the servers did not finish starting within 120 s; is coord installed?")
             time.sleep(0.01)
+        _counts(ensemble)  # from now on the servers linger
         for load in LOADS:
             if only not in load.name:
                 continue

@@ -7,8 +7,13 @@ failure shows which counts have grown, and how to update the table.
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+from pathlib import Path
+
 import pytest
 
+from benchmarks.harness.servers import Ensemble, Flavour
+from benchmarks.harness.wire import serves
 from benchmarks.server import work
 from benchmarks.server.work import (
     EXPECTED,
@@ -22,6 +27,7 @@ from benchmarks.server.work import (
     write_table,
 )
 from tests.support.extent import nightly_only
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
@@ -39,6 +45,22 @@ def test_the_server_does_no_more_than_expected(members: int) -> None:
     assert alone["file bytes"] >= members * 1000 * 100
     assert (alone["bytes to members"] >= 2 * 1000 * 100) == (members > 1)
     assert measured["lone reads"].work["syncs"] == 0
+
+
+@pytest.mark.slow
+def test_members_that_are_polled_during_startup_find_each_other(tmp_path: Path) -> None:
+    """Each connection arrives before a lingering member would yield to trio, which runs its handshakes."""
+    ensemble = Ensemble(Flavour.COORD, 3, tmp_path, config=work.CONFIG, command=work.COMMAND)
+
+    def all_serve() -> bool:
+        answers = [serves(member.port) for member in ensemble.members]
+        return all(answers)
+
+    with ExitStack() as stack:
+        for member in ensemble.members:
+            member.start()
+            stack.callback(member.kill)
+        wait_until(all_serve, "all members serve", interval=0.1)
 
 
 def test_the_table_is_complete() -> None:

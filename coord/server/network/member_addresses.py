@@ -17,7 +17,7 @@ from coord.replica.members.deployment import Deployment, confirms_any, used_line
 from coord.replica.members.peer_info import PeerInfo
 from coord.server.network.member_sockets import own_addresses_of
 from coord.zab.following import Following
-from coord.zab.peer import Peer
+from coord.zab.peer import Peer, Role
 
 
 class MemberAddresses:
@@ -123,6 +123,7 @@ def _distinct(addresses: Iterable[Member | None]) -> list[Member]:
 # -- observer masters ----------------------------------------------------------------------------------
 
 ATTEMPTS_PER_FOLLOWER: Final = 4
+"""A follower closes an observer's link until it is established itself, so the observer retries there."""
 ATTEMPTS_BEFORE_LEADER: Final = 24
 """After this many failures an observer tries the leader, in case no follower has the port open."""
 ATTEMPT_RESET_SECONDS: Final = 5.0
@@ -135,6 +136,10 @@ class UpstreamChooser:
     An observer master is a follower that serves observers on `observerMasterPort`. Observers are spread over
     the followers by id. If a follower does not serve an observer, the observer tries the other followers, and
     finally the leader.
+
+    The `Following` role ends if no master answers in time, which interrupts the current attempt. If that was
+    the role's first attempt, the follower has had the whole timeout, and the observer tries the next one. A
+    later attempt had less time than a slow link may need, so the next role repeats it.
     """
 
     def __init__(self, config: Config, peer: Peer) -> None:
@@ -142,7 +147,10 @@ class UpstreamChooser:
         self._peer = peer
         self._searches = -1
         self._attempts = 0
+        self._attempts_left = 0  # at the current follower
         self._last_at = 0.0
+        self._role: Role | None = None  # the role in which the last attempt began
+        self._was_first_of_role = False
 
     def choose(self, leader: int, now: float) -> tuple[int, int]:
         """Return the member to connect to, and its observer master port or 0 for the leader. `now` is in
@@ -158,12 +166,31 @@ class UpstreamChooser:
             or needs_leader
         ):
             return leader, 0
-        self._attempts = self._attempts + 1 if now - self._last_at < ATTEMPT_RESET_SECONDS else 1
-        self._last_at = now
+        self._count_attempt(now)
         if self._attempts % ATTEMPTS_BEFORE_LEADER == 0:
             return leader, 0
-        self._searches += self._attempts % ATTEMPTS_PER_FOLLOWER == 1  # move on to the next follower
+        if self._attempts_left == 0:
+            self._searches += 1
+            self._attempts_left = ATTEMPTS_PER_FOLLOWER
+        self._attempts_left -= 1
         return pick_follower(config.my_id, self._searches, followers), config.observer_master_port
+
+    def skip_follower(self) -> None:
+        """Make the next attempt go to the next follower."""
+        self._attempts_left = 0
+
+    def _count_attempt(self, now: float) -> None:
+        """Count a new attempt, and skip the follower if the previous attempt has lasted long enough."""
+        if now - self._last_at >= ATTEMPT_RESET_SECONDS:
+            self._attempts = 0
+            self.skip_follower()
+        is_first_of_role = self._peer.role is not self._role
+        if is_first_of_role and self._was_first_of_role:
+            self.skip_follower()
+        self._attempts += 1
+        self._last_at = now
+        self._role = self._peer.role
+        self._was_first_of_role = is_first_of_role
 
     @property
     def is_outdated(self) -> bool:

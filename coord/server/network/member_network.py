@@ -291,7 +291,9 @@ class MemberNetwork:
             while True:
                 to, port = self._upstream.choose(leader, trio.current_time())
                 stream = await self._connect(to, Purpose.PEER, port)
-                if stream is not None:
+                if stream is None:
+                    self._upstream.skip_follower()
+                else:
                     try:
                         await self._run_link(stream, to, to_leader=True, via_observer_master=port > 0)
                     finally:
